@@ -21,7 +21,7 @@ use crate::net::frame::{Frame, FrameError};
 use crate::net::receive::{ReceiveError, Receiver, SMALL_BYTES};
 use crate::net::registry::{ConnectionState, Holding, Registered};
 use crate::net::sniff::foreign_protocol;
-use crate::request::{FREE_REPLY_BYTES, Reply, Request, lease_bytes};
+use crate::request::{FREE_REPLY_BYTES, Reply, ReplyHead, Request, lease_bytes};
 
 /// Lease of a produce request while it is received, beside its batches: its future, and the first of its answer.
 const STREAM_BYTES: u64 = 1536 + FREE_REPLY_BYTES as u64;
@@ -181,15 +181,16 @@ async fn run(broker: &Arc<Broker>, receiver: &mut Receiver) -> Result<(), Connec
         first = false;
         let size = i32::from_be_bytes(prefix);
         let limit = broker.socket_request_max_bytes;
-        if size < 8 || size > limit {
+        if size < HEAD_BYTES as i32 || size > limit {
             return Err(ConnectionError::FrameSize { size, limit });
         }
         let size = size as usize;
         receiver.consume(4);
         broker.metrics.requests.inc();
         // A small frame is complete before anything is made for it: the small buffer may wait for the peer.
-        receiver.ensure(if size <= SMALL_BYTES { size } else { 8 }).await?;
-        let Head { api, version, correlation_id } = Head::of(receiver.available())?;
+        receiver.ensure(if size <= SMALL_BYTES { size } else { HEAD_BYTES }).await?;
+        let head = head_of(receiver)?;
+        let ReplyHead { api, version, correlation_id, .. } = head;
         let served = handlers::served(api).is_some_and(|range| range.contains(version));
         if !served {
             // An unknown version may have any header and body; the answer tells the versions that are known.
@@ -200,7 +201,7 @@ async fn run(broker: &Arc<Broker>, receiver: &mut Receiver) -> Result<(), Connec
         }
         broker.metrics.apis.began(api, version);
         let took = match api {
-            ApiKey::Produce => serve_produce(broker, receiver, size).await,
+            ApiKey::Produce => serve_produce(broker, receiver, head, size).await,
             _ => serve_request(broker, receiver, api, size).await,
         };
         broker.metrics.apis.ended(api, took.as_ref().ok().copied());
@@ -208,29 +209,23 @@ async fn run(broker: &Arc<Broker>, receiver: &mut Receiver) -> Result<(), Connec
     }
 }
 
-/// What a frame begins with.
-struct Head {
-    api: ApiKey,
-    version: i16,
-    correlation_id: i32,
-}
+/// Bytes that every frame begins with: API key, version and correlation id.
+const HEAD_BYTES: usize = 8;
 
-impl Head {
-    /// Of an API that is served, in a version that is served or (ApiVersions only) not.
-    fn of(bytes: &[u8]) -> Result<Head, ConnectionError> {
-        let &[k0, k1, v0, v1, c0, c1, c2, c3, ..] = bytes else {
-            return Err(ConnectionError::Receive(ReceiveError::Closed));
-        };
-        let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-        let correlation_id = i32::from_be_bytes([c0, c1, c2, c3]);
-        let api = ApiKey::from_code(key).filter(|api| {
-            let range = handlers::served(*api);
-            range.is_some_and(|range| range.contains(version) || *api == ApiKey::ApiVersions)
-        });
-        match api {
-            Some(api) => Ok(Head { api, version, correlation_id }),
-            None => Err(ConnectionError::NotServed { key, version }),
-        }
+/// What the next frame begins with. Its API is served, its version is or (ApiVersions only) not.
+fn head_of(receiver: &Receiver) -> Result<ReplyHead, ConnectionError> {
+    let &[k0, k1, v0, v1, c0, c1, c2, c3, ..] = receiver.available() else {
+        return Err(ConnectionError::Receive(ReceiveError::Closed));
+    };
+    let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
+    let correlation_id = i32::from_be_bytes([c0, c1, c2, c3]);
+    let api = ApiKey::from_code(key).filter(|api| {
+        let range = handlers::served(*api);
+        range.is_some_and(|range| range.contains(version) || *api == ApiKey::ApiVersions)
+    });
+    match api {
+        Some(api) => Ok(ReplyHead { api, version, correlation_id, connection: receiver.state.id }),
+        None => Err(ConnectionError::NotServed { key, version }),
     }
 }
 
@@ -238,6 +233,7 @@ impl Head {
 async fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
+    head: ReplyHead,
     size: usize,
 ) -> Result<Took, ConnectionError> {
     let began = Instant::now();
@@ -248,7 +244,7 @@ async fn serve_produce(
             Some(broker.budgets.streams.lease(STREAM_BYTES, Holder::new("produce", receiver.state.id)).await?)
         }
     };
-    let reply = Box::pin(stream(broker, receiver, size, lease)).await?;
+    let reply = Box::pin(stream(broker, receiver, head, size, lease)).await?;
     receiver.release_if_empty();
     let local_us = micros(began);
     let send_us = answer(broker, receiver, ApiKey::Produce, reply).await?;
@@ -259,11 +255,13 @@ async fn serve_produce(
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
+    head: ReplyHead,
     size: usize,
     lease: Option<Lease>,
 ) -> Result<Option<Reply>, ConnectionError> {
     let _owes_progress = lease.is_some().then(|| receiver.state.holds(Holding::Stream));
-    k00_produce::stream(broker, Frame::new(receiver, size)).await
+    receiver.consume(HEAD_BYTES);
+    k00_produce::stream(broker, head, Frame::new(receiver, size - HEAD_BYTES)).await
 }
 
 /// Receives a request of `api` in a frame of `size` bytes, and answers it.
@@ -383,7 +381,7 @@ mod tests {
     }
 
     fn size_of_stream<'a, F>(
-        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, usize, Option<Lease>) -> F,
+        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, ReplyHead, usize, Option<Lease>) -> F,
     ) -> usize {
         size_of::<F>()
     }

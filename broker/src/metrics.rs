@@ -180,15 +180,20 @@ pub(crate) fn bucket_us(index: usize) -> u64 {
     128 << index
 }
 
-type Buckets = [AtomicU64; TIME_BUCKETS + 1];
-
-/// Times of one kind: since the start, and of the present minute and the one before it.
+/// Times of one kind: since the start, and of the present minute and the one before it. What a short time counts in lies
+/// together: each request notes several.
 #[derive(Debug, Default)]
+#[repr(C, align(64))]
 pub(crate) struct Times {
-    all: Buckets,
-    sum_us: AtomicU64,
-    recent: [Buckets; 2],
     window: AtomicUsize,
+    sum_us: AtomicU64,
+    buckets: [Bucket; TIME_BUCKETS + 1],
+}
+
+#[derive(Debug, Default)]
+struct Bucket {
+    all: AtomicU64,
+    recent: [AtomicU64; 2],
 }
 
 impl Times {
@@ -196,38 +201,38 @@ impl Times {
     pub(crate) fn note(&self, took: Duration) {
         let us = took.as_micros() as u64;
         let bucket = (0..TIME_BUCKETS).find(|index| us <= bucket_us(*index)).unwrap_or(TIME_BUCKETS);
-        self.all[bucket].fetch_add(1, Ordering::Relaxed);
-        self.recent[self.window.load(Ordering::Relaxed) & 1][bucket].fetch_add(1, Ordering::Relaxed);
+        let Bucket { all, recent } = &self.buckets[bucket];
+        all.fetch_add(1, Ordering::Relaxed);
+        recent[self.window.load(Ordering::Relaxed) & 1].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
     /// Begins a new minute.
     pub(crate) fn turn(&self) {
         let next = (self.window.load(Ordering::Relaxed) + 1) & 1;
-        self.recent[next].iter().for_each(|count| count.store(0, Ordering::Relaxed));
+        self.buckets.iter().for_each(|bucket| bucket.recent[next].store(0, Ordering::Relaxed));
         self.window.store(next, Ordering::Relaxed);
     }
 
     /// Counts by bucket since the start, and the sum of all times in microseconds.
     pub(crate) fn since_start(&self) -> ([u64; TIME_BUCKETS + 1], u64) {
-        (load(&self.all), self.sum_us.load(Ordering::Relaxed))
+        (self.counts(|bucket| bucket.all.load(Ordering::Relaxed)), self.sum_us.load(Ordering::Relaxed))
     }
 
     /// How many there were since the start.
     pub(crate) fn count(&self) -> u64 {
-        load(&self.all).iter().sum()
+        self.since_start().0.iter().sum()
     }
 
     /// Quantile `q` of the last one to two minutes in milliseconds, between the bounds of its bucket; 0 without any.
     pub(crate) fn recent_quantile_ms(&self, q: f64) -> f64 {
-        let (one, other) = (load(&self.recent[0]), load(&self.recent[1]));
-        let counts: [u64; TIME_BUCKETS + 1] = std::array::from_fn(|index| one[index] + other[index]);
-        quantile_ms(&counts, bucket_us, q)
+        let recent = |bucket: &Bucket| bucket.recent.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+        quantile_ms(&self.counts(recent), bucket_us, q)
     }
-}
 
-fn load(counts: &Buckets) -> [u64; TIME_BUCKETS + 1] {
-    std::array::from_fn(|index| counts[index].load(Ordering::Relaxed))
+    fn counts(&self, of: impl Fn(&Bucket) -> u64) -> [u64; TIME_BUCKETS + 1] {
+        std::array::from_fn(|index| of(&self.buckets[index]))
+    }
 }
 
 /// The parts of the time that a request took, in microseconds.

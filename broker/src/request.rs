@@ -767,17 +767,17 @@ struct Place {
 /// Bytes of a reply that is written while it comes about, under a lease that follows their capacity.
 pub(crate) struct Growing {
     head: ReplyHead,
-    bytes: Vec<u8>,
+    sink: Bounded,
     lease: Option<Lease>,
-    first_error: Option<i16>,
 }
 
 impl Growing {
     /// Begins with the frame's size, which [`Growing::finish`] sets, and the header.
     pub(crate) fn new(head: ReplyHead) -> Self {
-        let mut bytes = Vec::with_capacity(FREE_REPLY_BYTES / 2);
+        const BYTES: usize = FREE_REPLY_BYTES / 2;
+        let mut bytes = Vec::with_capacity(BYTES);
         head.put(&mut bytes, 0);
-        Growing { head, bytes, lease: None, first_error: None }
+        Growing { head, sink: Bounded::new(bytes, BYTES), lease: None }
     }
 
     /// Whether it holds more than every connection may.
@@ -792,9 +792,16 @@ impl Growing {
         replies: &Budget,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
     ) -> Result<(), ConnectionError> {
-        let needed = self.bytes.len() + count(&encode)?;
-        if needed > self.bytes.capacity() {
-            let grown = needed.max(2 * self.bytes.capacity());
+        loop {
+            let before = self.sink.bytes.len();
+            encode(&mut self.sink)?;
+            let Bounded { bytes, limit, wanted, .. } = &mut self.sink;
+            if wanted <= limit {
+                return Ok(());
+            }
+            let grown = (*wanted).max(2 * *limit);
+            bytes.truncate(before);
+            *wanted = before;
             let lease = match grown {
                 0..=FREE_REPLY_BYTES => None,
                 bytes => {
@@ -802,26 +809,18 @@ impl Growing {
                     Some(lease_patiently(replies, bytes as u64 + SEND_BYTES, holder).await?)
                 }
             };
-            self.bytes.reserve_exact(grown - self.bytes.len());
+            bytes.reserve_exact(grown - before);
+            *limit = grown;
             self.lease = lease;
         }
-        let mut watched = Watched { out: &mut self.bytes, first_error: self.first_error };
-        encode(&mut watched)?;
-        self.first_error = watched.first_error;
-        Ok(())
     }
 
     /// The reply, with its size in front.
-    pub(crate) fn finish(mut self) -> Reply {
-        let size = (self.bytes.len() - 4) as i32;
-        self.bytes[..4].copy_from_slice(&size.to_be_bytes());
-        Reply {
-            bytes: self.bytes,
-            lease: self.lease,
-            holding: Some(Holding::Replies),
-            first_error: self.first_error,
-            ..Reply::default()
-        }
+    pub(crate) fn finish(self) -> Reply {
+        let Growing { sink: Bounded { mut bytes, first_error, .. }, lease, .. } = self;
+        let size = (bytes.len() - 4) as i32;
+        bytes[..4].copy_from_slice(&size.to_be_bytes());
+        Reply { bytes, lease, holding: Some(Holding::Replies), first_error, ..Reply::default() }
     }
 }
 

@@ -50,15 +50,15 @@ const SHORT_RECODED_BYTES: u64 = 16 * 1024;
 /// Bytes of the body shown to the codec to tell what inflating it will take.
 const CODEC_PREFIX_BYTES: usize = 64;
 
-/// Reads one produce request and appends its batches. `None`: the client wants no answer (acks=0).
+/// Reads one produce request, behind its correlation id, and appends its batches. `None`: the client wants no answer
+/// (acks=0).
 pub(crate) async fn stream(
     broker: &Arc<Broker>,
+    head: ReplyHead,
     mut frame: Frame<'_>,
 ) -> Result<Option<Reply>, ConnectionError> {
     let connection = Arc::clone(&frame.receiver().state);
-    let _key = frame.i16("api key").await?;
-    let version = frame.i16("api version").await?;
-    let correlation_id = frame.i32("correlation id").await?;
+    let version = head.version;
     // Not held: it may be long.
     frame.skip_string("client id", false).await?;
     let flexible = ApiKey::Produce.is_flexible(version);
@@ -67,7 +67,6 @@ pub(crate) async fn stream(
     let acks = frame.i16("acks").await?;
     let _timeout_ms = frame.i32("timeout").await?;
 
-    let head = ReplyHead { api: ApiKey::Produce, version, correlation_id, connection: connection.id };
     let mut answers = Answers { replies: &broker.budgets.replies, version, bytes: None, first_error: None };
     let mut owes_progress = None;
     let topic_count = frame.array_length("number of topics", flexible).await?;
@@ -108,7 +107,6 @@ pub(crate) async fn stream(
     }
     frame.skip_tags(flexible).await?;
     frame.finish()?;
-    connection.active();
 
     answers.write(|w| put_i32(w, THROTTLE_TIME_MS)).await?;
     answers.end_of_fields(flexible).await?;
