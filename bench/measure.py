@@ -1,6 +1,7 @@
-"""What the attacks and the benchmarks measure a broker with: its CPU time and its anonymous memory from /proc,
-our C programs, topics, and the machine's memory touched before anything is timed."""
+"""What the attacks and the benchmarks measure a broker with: its CPU time, its anonymous memory from /proc, our
+C programs, topics, and the machine's memory touched before anything is timed."""
 
+import ctypes
 import json
 import mmap
 import os
@@ -16,7 +17,7 @@ import brokers
 from brokers import INTEROP
 
 VENV = INTEROP / "venv" / "bin" / "python"
-TICK = os.sysconf("SC_CLK_TCK")
+LIBC = ctypes.CDLL(None)
 MIB = 1 << 20
 
 
@@ -29,9 +30,11 @@ def in_venv():
 
 
 def cpu_seconds(pid):
-    """User and system time that a process has used so far."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICK
+    """User and system time that a process has used so far, to the nanosecond: a paced piece takes a tenth of a second."""
+    clock = ctypes.c_int()
+    if error := LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise ProcessLookupError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def rss_anon(pid):

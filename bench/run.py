@@ -27,11 +27,12 @@ import measure
 from measure import INTEROP, MIB, Peak, cpu_seconds, mib, program, rss_anon
 
 PARTITIONS = 8
-FASTEST = 1 << 30  # bytes a second that no load here exceeds
-PIECE = 2  # seconds of a load in which one contender has its turn
+# Seconds of a load in which one contender has its turn. Before each the machine's memory is touched, and what lies free
+# for longer a virtual machine's host may take back: then the same work costs ten times as much.
+PIECE = 1
 WRITTEN = 1 << 30  # most bytes that a piece of a load writes
-TOUCHED = 3 * WRITTEN  # bytes of memory touched before each piece: the load queues up to twice what it writes
-# name: (arguments of rdload, seconds as a factor). Paced loads first, before the disk has much to write back.
+TOUCHED = 3 * WRITTEN  # bytes of memory: the load queues up to twice what it writes
+# name: arguments of rdload. Paced loads first, before the disk has much to write back.
 LOADS = {
     "paced, 16 producers, 80 k/s of 1 KiB": dict(producers=16, size=1024, acks=1, rate=80000),
     "paced, 16 producers, 200 k/s of 100 B": dict(producers=16, size=100, acks=1, rate=200000),
@@ -158,15 +159,13 @@ def read(pid, how, address, seconds, *arguments):
 
 
 def produce(contenders, name, load, seconds):
-    """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them. No
-    piece and its load take more than the memory that was touched just before it."""
+    """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them."""
     topic = f"load-{time.time_ns()}"
     for c in contenders:
         c.make_topic(topic)
-    piece = min(PIECE, WRITTEN / min(FASTEST, load.get("rate", FASTEST) * load["size"]))
-    for number in range(max(1, round(seconds / piece))):
+    for number in range(max(1, round(seconds / PIECE))):
         for c in contenders if number % 2 == 0 else reversed(contenders):
-            c.note(name, c.produce(load, topic, piece))
+            c.note(name, c.produce(load, topic, PIECE))
     for c in contenders:
         c.drop_topic(topic)
     time.sleep(1)  # its files go
