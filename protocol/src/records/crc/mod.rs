@@ -1,5 +1,8 @@
 //! CRC-32C (Castagnoli), incremental: the checksum of batches and of most of Kafka's files.
 
+#[cfg(target_arch = "x86_64")]
+mod avx2;
+
 use std::io::IoSlice;
 
 use crc_fast::{CrcAlgorithm, Digest};
@@ -8,31 +11,40 @@ use super::header::{BatchHeader, CRC_COVERED_HEADER_BYTES};
 
 /// An incremental CRC-32C. Feeding slices in any split gives the same value as feeding their concatenation.
 #[derive(Debug, Clone, Copy)]
-pub struct Crc32c(Digest);
+pub struct Crc32c(u32);
 
 impl Crc32c {
     /// A checksum over nothing yet.
     #[must_use]
     pub fn new() -> Self {
-        Self(Digest::new(CrcAlgorithm::Crc32Iscsi))
+        Self(u32::MAX)
     }
 
     /// Adds bytes.
     #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        #[cfg(target_arch = "x86_64")]
+        if !is_x86_feature_detected!("avx512vl")
+            && let Some(state) = avx2::update(self.0, bytes)
+        {
+            self.0 = state;
+            return;
+        }
+        self.0 = update(self.0, bytes);
     }
 
     /// The checksum of all bytes so far; more may be added afterwards.
     #[must_use]
     pub fn value(&self) -> u32 {
-        self.0.finalize() as u32
+        !self.0
     }
 
     /// The checksum of one slice.
     #[must_use]
     pub fn of(bytes: &[u8]) -> u32 {
-        crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
+        let mut crc = Self::new();
+        crc.update(bytes);
+        crc.value()
     }
 }
 
@@ -40,6 +52,13 @@ impl Default for Crc32c {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// The state of a CRC after `bytes` more, on any processor.
+fn update(state: u32, bytes: &[u8]) -> u32 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(state));
+    digest.update(bytes);
+    digest.get_state() as u32
 }
 
 /// The CRC that a batch with this header and body must carry: over the header from its attributes on, then the body.
@@ -65,7 +84,7 @@ pub(super) fn exchange_header(
     // Start value and final inversion cancel out, so the difference of the two headers, as a polynomial, moved up by
     // the length of the body is the difference of the two CRCs.
     let difference = Crc32c::of(old) ^ Crc32c::of(new);
-    old_crc ^ multiply(difference, x_to_the_bytes(body_length_bytes))
+    old_crc ^ multiply(difference, x_to_the(8 * body_length_bytes))
 }
 
 /// The Castagnoli polynomial, bits reversed as everywhere here: bit 31 is x⁰.
@@ -84,11 +103,11 @@ const fn multiply(mut a: u32, mut b: u32) -> u32 {
     product
 }
 
-/// x^(8 · 2^k) for each k.
-const POWERS: [u32; 32] = {
-    let mut powers = [0; 32];
-    // x⁸.
-    let mut power = 1 << 23;
+/// x^(2^k) for each k.
+const POWERS: [u32; 64] = {
+    let mut powers = [0; 64];
+    // x¹.
+    let mut power = 1 << 30;
     let mut k = 0;
     while k < powers.len() {
         powers[k] = power;
@@ -98,12 +117,40 @@ const POWERS: [u32; 32] = {
     powers
 };
 
-/// x^(8 · bytes): what moving a CRC up by that many bytes multiplies it with. Bodies are shorter than 2³² bytes.
-fn x_to_the_bytes(bytes: u64) -> u32 {
-    let one = 1 << 31;
-    POWERS
-        .iter()
-        .enumerate()
-        .filter(|(k, _)| bytes >> k & 1 == 1)
-        .fold(one, |product, (_, &power)| multiply(product, power))
+/// x^bits: what moving a CRC up by that many bits multiplies it with.
+const fn x_to_the(mut bits: u64) -> u32 {
+    let mut product = 1 << 31;
+    while bits != 0 {
+        product = multiply(product, POWERS[bits.trailing_zeros() as usize]);
+        bits &= bits - 1;
+    }
+    product
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_checksum_of_the_nine_digits_is_the_standard_one() {
+        assert_eq!(Crc32c::of(b"123456789"), 0xe306_9283);
+    }
+
+    #[test]
+    fn every_implementation_agrees_with_the_definition_at_every_length_and_alignment() {
+        let bytes: Vec<u8> =
+            (0..2000_u32).map(|at| (at * at).wrapping_mul(0x9e37_79b9).to_be_bytes()[0]).collect();
+        for from in 0..64 {
+            let start = (from as u32).wrapping_mul(0x85eb_ca6b);
+            let mut expected = start;
+            for to in from..bytes.len() {
+                assert_eq!(update(start, &bytes[from..to]), expected, "{from}..{to}");
+                #[cfg(target_arch = "x86_64")]
+                if let Some(state) = avx2::update(start, &bytes[from..to]) {
+                    assert_eq!(state, expected, "{from}..{to}");
+                }
+                expected = multiply(expected ^ u32::from(bytes[to]), x_to_the(8));
+            }
+        }
+    }
 }
