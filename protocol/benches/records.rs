@@ -12,6 +12,7 @@ const SLICE_BYTES: usize = 16 << 10;
 
 fn main() {
     crc();
+    runs();
     for record_bytes in [100, 1024] {
         for codec in Codec::ALL {
             batch(codec, record_bytes);
@@ -49,6 +50,12 @@ fn crc() {
         });
         report(&format!("crc-32c, slices of {slice_bytes} B"), body.len(), body.len() / slice_bytes, time);
     }
+    let time = best(|| {
+        for slice in body.chunks(SLICE_BYTES) {
+            black_box(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, black_box(slice)));
+        }
+    });
+    report("the same by crc-fast alone", body.len(), body.len() / SLICE_BYTES, time);
     let header = BatchHeader { batch_length: 1 << 20, ..BatchHeader::default() };
     let time = best(|| {
         let mut header = black_box(header);
@@ -58,6 +65,30 @@ fn crc() {
         black_box(header);
     });
     report("stamp a 1 MiB batch with the append time", 0, 1000, time);
+}
+
+/// Small records of differing sizes, from one to many in a millisecond.
+fn runs() {
+    const RECORDS: usize = 10_000;
+    for per_ms in [1, 2, 10, 1000] {
+        let mut builder = BatchBuilder::new(Codec::None);
+        for index in 0..RECORDS {
+            let value = &[7; 130][..70 + index * 37 % 60];
+            builder.append((index / per_ms) as i64, None, Some(value), &[]).unwrap();
+        }
+        let batch = builder.build().unwrap();
+        let (header, body) = as_held(&batch);
+        let (options, mut scratch) = (ValidateOptions::default(), Scratch::new(0));
+        let time = best(|| {
+            black_box(validate(black_box(&header), &body, &options, &mut scratch).unwrap());
+        });
+        report(&format!("70 to 130 B, {per_ms} a millisecond: validate"), batch.len(), RECORDS, time);
+    }
+}
+
+fn as_held(batch: &[u8]) -> (BatchHeader, Vec<IoSlice<'_>>) {
+    let (front, body) = batch.split_first_chunk().unwrap();
+    (BatchHeader::parse(front).unwrap(), body.chunks(SLICE_BYTES).map(IoSlice::new).collect())
 }
 
 fn batch(codec: Codec, record_bytes: usize) {
@@ -83,9 +114,7 @@ fn batch(codec: Codec, record_bytes: usize) {
     }
     let plain_bytes = builder.uncompressed_size_bytes();
     let batch = builder.build().unwrap();
-    let (front, body) = batch.split_first_chunk().unwrap();
-    let header = BatchHeader::parse(front).unwrap();
-    let body: Vec<IoSlice<'_>> = body.chunks(SLICE_BYTES).map(IoSlice::new).collect();
+    let (header, body) = as_held(&batch);
     let name = format!("{codec}, {record_bytes} B records");
     let mut scratch = Scratch::new(Scratch::USUAL_RETAIN_BYTES);
     let options = ValidateOptions {

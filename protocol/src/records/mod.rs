@@ -31,6 +31,7 @@ mod inflate;
 mod lookup;
 mod recompress;
 mod renumber;
+mod run;
 mod scratch;
 mod validate;
 mod varint;

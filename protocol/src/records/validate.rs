@@ -448,4 +448,16 @@ impl Visitor for Checks {
         }
         Ok(ControlFlow::Continue(()))
     }
+
+    fn may_pass(&self, last: RecordMeta) -> u32 {
+        // The run behind a refused record is refused too, one by one.
+        if self.error_count > 0 || self.offset_deltas_differ {
+            return 0;
+        }
+        u32::try_from(self.last_offset_delta - last.offset_delta).unwrap_or(0)
+    }
+
+    fn passed(&mut self, count: u32) {
+        self.next_offset_delta += i64::from(count);
+    }
 }

@@ -2,10 +2,12 @@
 //!
 //! A record that lies whole within a piece is parsed in place ([`parse_record`]); one that crosses a border goes
 //! through a state machine byte by byte, except that keys and values are skipped in one step. Both give the same
-//! errors for the same bytes, whatever the split (tested).
+//! errors for the same bytes, whatever the split (tested). Records that have nothing new for the visitor are checked
+//! without it ([`super::run`]).
 
 use std::ops::ControlFlow;
 
+use super::run::Run;
 use super::varint::{self, VarintError, read_i32, read_i64};
 use super::{BatchError, Field, RecordFault};
 
@@ -18,10 +20,18 @@ pub(super) struct RecordMeta {
     pub(super) has_key: bool,
 }
 
-/// Sees every record of a walk.
+/// Sees the records of a walk.
 pub(super) trait Visitor {
     /// Called once a record was found well-formed. `Break` ends the walk without an error.
     fn record(&mut self, meta: RecordMeta) -> Result<ControlFlow<()>, BatchError>;
+
+    /// How many records of the [`Run`] behind `last`, which it has just seen, it only needs to count.
+    fn may_pass(&self, _last: RecordMeta) -> u32 {
+        0
+    }
+
+    /// So many of those were well-formed, and are not shown.
+    fn passed(&mut self, _count: u32) {}
 }
 
 /// The parts of a record that lies in one slice, as positions in it.
@@ -117,7 +127,7 @@ fn check_header_count(count: i32, left: u64) -> Result<u32, RecordFault> {
 }
 
 #[inline(never)]
-fn skip_headers(record: &[u8], mut at: usize, count: i32) -> Result<usize, RecordFault> {
+pub(super) fn skip_headers(record: &[u8], mut at: usize, count: i32) -> Result<usize, RecordFault> {
     let count = check_header_count(count, (record.len() - at) as u64)?;
     for _ in 0..count {
         let key_length = read_i32(record, &mut at).map_err(|e| varint_fault(e, Field::HeaderKeyLength))?;
@@ -162,8 +172,7 @@ fn word_at(piece: &[u8], at: usize) -> Option<u64> {
 }
 
 /// The usual record: short varints, whole in the piece with some bytes behind it, well-formed. `None` says nothing
-/// but that [`exact_record`] must have a look. This is the loop that every produced record passes through: two or
-/// three fields are taken from each word that is read.
+/// but that [`exact_record`] must have a look. Two or three fields are taken from each word that is read.
 #[inline(always)]
 fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, RecordMeta)> {
     let mut word = word_at(piece, at)?;
@@ -327,6 +336,7 @@ impl Walk {
     ) -> Result<usize, BatchError> {
         // A local, so that the loop keeps it in a register.
         let mut seen = self.seen;
+        let mut timestamp_delta = self.meta.timestamp_delta;
         while at < piece.len() {
             if seen == self.expected {
                 return Err(Self::trailing(piece.len() - at));
@@ -344,6 +354,16 @@ impl Walk {
             if visitor.record(meta)?.is_break() {
                 self.stopped = true;
                 break;
+            }
+            // Where each record has a time of its own, no run is looked for.
+            if std::mem::replace(&mut timestamp_delta, meta.timestamp_delta) == meta.timestamp_delta
+                && let most @ 1.. = visitor.may_pass(meta).min(self.expected - seen)
+                && let Some(run) = Run::behind(meta)
+            {
+                let (bytes, count) = run.pass(&piece[at..], most);
+                visitor.passed(count);
+                at += bytes;
+                seen += count;
             }
         }
         self.seen = seen;

@@ -4,6 +4,7 @@ mod fuzz;
 mod golden;
 mod hostile;
 mod roundtrip;
+mod runs;
 mod snappy;
 
 use std::io::IoSlice;

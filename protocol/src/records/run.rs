@@ -1,0 +1,106 @@
+//! Runs: records of one millisecond with consecutive offsets, all with a key or all without. A busy producer's batch is
+//! a few of them, and of their records only the lengths are news.
+//!
+//! Method: attributes, timestamp and offset of the next record are known, so they are compared as one word and not
+//! decoded. Invariant: a record that is passed here is one that the walk finds well-formed; whatever else comes ends the
+//! run, and the walk says what it is.
+
+use super::walk::{RecordMeta, skip_headers};
+
+/// The varint -1: the length of what is null.
+const NULL: u8 = 1;
+
+/// What the records of a run begin with behind their size, in the low bytes of a word.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Run {
+    /// Attributes, timestamp delta and offset delta of the next record.
+    front: u64,
+    front_bytes: usize,
+    /// What raises the offset delta in `front` by one.
+    step: u64,
+    /// Records until the offset delta takes one more byte.
+    most: u32,
+    has_key: bool,
+}
+
+impl Run {
+    /// The run that may follow `last`; `None` where its deltas are too large for a word.
+    #[inline]
+    pub(super) fn behind(last: RecordMeta) -> Option<Run> {
+        let offset_delta = i64::from(last.offset_delta) + 1;
+        let (timestamp, timestamp_bytes) = encoded(last.timestamp_delta)?;
+        let (offset, offset_bytes) = encoded(offset_delta)?;
+        let offset_shift = 8 * (1 + timestamp_bytes);
+        Some(Run {
+            front: timestamp << 8 | offset << offset_shift,
+            front_bytes: 1 + timestamp_bytes + offset_bytes,
+            step: 2 << offset_shift,
+            most: (1 << (7 * offset_bytes - 1)) - offset_delta as u32,
+            has_key: last.has_key,
+        })
+    }
+
+    /// Passes up to `most` records of the run at the beginning of `bytes`; returns their bytes and their number. Input is
+    /// untrusted.
+    #[inline(never)]
+    pub(super) fn pass(mut self, bytes: &[u8], most: u32) -> (usize, u32) {
+        let most = most.min(self.most);
+        // A carry goes through a varint's continuation bit and clears it.
+        let continuations = self.front & 0x8080_8080_8080_8080;
+        let (mut rest, mut count) = (bytes, 0);
+        while count < most
+            && let Some(behind) = self.record(rest)
+        {
+            self.front = (self.front + self.step) | continuations;
+            (rest, count) = (behind, count + 1);
+        }
+        (bytes.len() - rest.len(), count)
+    }
+
+    /// What lies behind the record at the beginning of `bytes`, if that is the run's next one.
+    #[inline(always)]
+    fn record<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (record, behind) = counted(bytes)?;
+        let mask = (1 << (8 * self.front_bytes)) - 1;
+        if u64::from_le_bytes(*record.first_chunk()?) & mask != self.front {
+            return None;
+        }
+        let key = record.get(self.front_bytes..)?;
+        let value = if self.has_key { counted(key)?.1 } else { key.strip_prefix(&[NULL])? };
+        let (_, headers) = counted(value)?;
+        (headers == [0] || are_headers(headers)).then_some(behind)
+    }
+}
+
+/// A varint that is not negative and of at most three bytes, and how many it has.
+#[inline]
+fn encoded(value: i64) -> Option<(u64, usize)> {
+    let raw = u64::try_from(value).ok()? << 1;
+    let groups = raw & 0x7f | raw << 1 & 0x7f00 | raw << 2 & 0x7f_0000;
+    match raw {
+        0..0x80 => Some((groups, 1)),
+        0x80..0x4000 => Some((groups | 0x80, 2)),
+        0x4000..0x20_0000 => Some((groups | 0x8080, 3)),
+        _ => None,
+    }
+}
+
+/// The bytes that a length of up to two bytes counts, and those behind them; `None` for null, too.
+#[inline(always)]
+fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let raw = usize::from(u16::from_le_bytes(*bytes.first_chunk()?));
+    if raw & 0x8081 == 0x80 {
+        bytes[2..].split_at_checked(raw >> 1 & 0x3f | raw >> 8 << 6)
+    } else if raw & 0x81 == 0 {
+        bytes[1..].split_at_checked(raw >> 1 & 0x3f)
+    } else {
+        None
+    }
+}
+
+/// Whether `bytes` are a count of one byte and so many headers.
+#[cold]
+fn are_headers(bytes: &[u8]) -> bool {
+    let count = bytes.first().filter(|count| *count & 0x81 == 0);
+    count.is_some_and(|count| skip_headers(bytes, 1, i32::from(count >> 1)) == Ok(bytes.len()))
+}
