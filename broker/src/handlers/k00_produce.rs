@@ -20,8 +20,7 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::records::{
     BatchError, BatchErrorKind, BatchHeader, BatchSummary, BatchValidator, Codec, Compression,
     HEADER_SIZE_BYTES, InflateLimits, Origin, Rewrite, Scratch, TimestampType as RecordTimestampType,
-    ValidateOptions, compressor_memory_bytes, crc_of, max_working_memory_bytes, recompress,
-    working_memory_bytes,
+    ValidateOptions, compressor_memory_bytes, max_working_memory_bytes, recompress, working_memory_bytes,
 };
 use weir_protocol::wire::{
     EncodeError, Sink, Uuid, put_array_len, put_empty_tags, put_i32, put_string, put_uuid,
@@ -491,34 +490,22 @@ impl<'a> Work<'a> {
             (None, Some((lease, _))) if summary.offset_deltas_differ => {
                 self.append_renumbered(options, body, &summary, lease)
             }
-            _ => self.append(self.stamped(options, &summary), body, &summary, true),
+            _ => self.append(self.stamped(options, &summary), body, &summary),
         }
     }
 
     /// Sets what the broker decides inside the CRC: the append time, or a maximum timestamp that the client got wrong.
-    fn stamped(&self, options: &ValidateOptions, summary: &BatchSummary) -> (BatchHeader, bool) {
+    fn stamped(&self, options: &ValidateOptions, summary: &BatchSummary) -> BatchHeader {
         let mut header = self.header;
         if options.timestamp_type == RecordTimestampType::LogAppendTime {
             header.stamp_log_append_time(options.now_ms);
-            (header, true)
         } else if summary.max_timestamp_differs {
             header.correct_max_timestamp(summary.max_timestamp);
-            (header, true)
-        } else {
-            (header, false)
         }
+        header
     }
 
-    fn append(
-        &self,
-        (mut header, changed): (BatchHeader, bool),
-        body: &[IoSlice<'_>],
-        summary: &BatchSummary,
-        crc_follows_body: bool,
-    ) -> Answer {
-        if changed && crc_follows_body {
-            header.crc = crc_of(&header, body);
-        }
+    fn append(&self, header: BatchHeader, body: &[IoSlice<'_>], summary: &BatchSummary) -> Answer {
         let now_ms = self.now_ms;
         let appended =
             self.partition.append(&header, body, AppendOrigin::Client, now_ms).and_then(|appended| {
@@ -587,7 +574,7 @@ impl<'a> Work<'a> {
     ) -> Answer {
         let out_lease = lease.split(ChunkChain::lease_bytes(capacity));
         let mut out = ChunkChain::new(&self.broker.pool, out_lease, capacity);
-        let (header, _) = self.stamped(options, summary);
+        let header = self.stamped(options, summary);
         let mut scratch = Scratch::new(0);
         let rewrite = Rewrite { to, renumbers: summary.offset_deltas_differ };
         let mut sink = |bytes: &[u8]| match out.extend(bytes) {
@@ -600,7 +587,7 @@ impl<'a> Work<'a> {
             _ => block_in_place(recode),
         };
         match recoded {
-            Ok(header) => self.append((header, false), &out.slices(0), summary, false),
+            Ok(header) => self.append(header, &out.slices(0), summary),
             Err(error) => {
                 self.note_refused(&error);
                 Answer::refused(&error)
