@@ -60,7 +60,9 @@ impl<'a> Frame<'a> {
 
     async fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], FrameError> {
         self.claim(what, N)?;
-        self.receiver.ensure(N).await?;
+        if self.receiver.available().len() < N {
+            self.receiver.ensure(N).await?;
+        }
         let mut out = [0; N];
         out.copy_from_slice(&self.receiver.available()[..N]);
         self.receiver.consume(N);

@@ -8,14 +8,15 @@
 //! connection whose batches are larger than a window takes none. A read that leaves room has drained the socket, which
 //! is not asked again before it has told of more.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustix::net::RecvFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::task::coop;
 use weir_budget::{Budget, Chunk, ChunkChain, ChunkPool, Holder, Lease};
 
 use super::arrival;
@@ -41,7 +42,7 @@ const ARRIVAL_PATIENCE: Duration = Duration::from_millis(50);
 /// Why nothing more can be received.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
-    /// The peer closed; `mid_frame` when it owed bytes.
+    /// The peer closed.
     #[error("the peer closed the connection")]
     Closed,
     /// The socket failed.
@@ -129,7 +130,7 @@ impl Receiver {
             let mut awaited = self.state.awaits(missing);
             while self.end - self.start < count {
                 let before = self.end - self.start;
-                self.fill().await?;
+                poll_fn(|context| self.poll_fill(context)).await?;
                 awaited.read(self.end - self.start - before);
             }
         }
@@ -137,32 +138,27 @@ impl Receiver {
     }
 
     /// Reads at least one more byte into the buffer.
-    async fn fill(&mut self) -> Result<(), ReceiveError> {
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
         loop {
-            // A peer that sends without a pause must not keep the others from running. The turn is given up here and
-            // not inside of a poll, which would look like a socket without data that is readable all the same.
-            if !coop::has_budget_remaining() {
+            // Pending also at the end of the task's turn: a peer that sends without a pause must not keep others from running.
+            if self.stream.poll_read_ready(context)?.is_pending() {
                 self.put_window_back();
-                tokio::task::yield_now().await;
+                return Poll::Pending;
             }
-            coop::consume_budget().await;
             self.make_room();
             let Receiver { stream, storage, end, .. } = self;
             let free = &mut storage.bytes_mut()[*end..];
             match try_read(stream, free.len(), || {
                 Ok(rustix::net::recv(&**stream, free, RecvFlags::empty())?.0)
             }) {
-                Ok(0) => return Err(ReceiveError::Closed),
+                Ok(0) => return Poll::Ready(Err(ReceiveError::Closed)),
                 Ok(count) => {
                     *end += count;
-                    return Ok(());
+                    return Poll::Ready(Ok(()));
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.put_window_back();
-                    self.stream.readable().await?;
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error.into()),
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+                Err(error) => return Poll::Ready(Err(error.into())),
             }
         }
     }
@@ -292,7 +288,7 @@ impl Receiver {
         let mut awaited = self.state.awaits(count);
         while out.len() < target {
             if self.start == self.end {
-                self.fill().await?;
+                poll_fn(|context| self.poll_fill(context)).await?;
             }
             let part = (target - out.len()).min(self.end - self.start);
             if out.capacity() - out.len() < part {
@@ -308,10 +304,14 @@ impl Receiver {
 
     /// Reads past `count` bytes, holding none of them.
     pub(crate) async fn skip(&mut self, mut count: usize) -> Result<(), ReceiveError> {
+        if count <= self.end - self.start {
+            self.consume(count);
+            return Ok(());
+        }
         let mut awaited = self.state.awaits(count);
         while count > 0 {
             if self.start == self.end {
-                self.fill().await?;
+                poll_fn(|context| self.poll_fill(context)).await?;
             }
             let part = count.min(self.end - self.start);
             self.consume(part);
@@ -389,7 +389,7 @@ pub(super) mod tests {
     }
 
     async fn is_pending<F: Future>(mut future: std::pin::Pin<&mut F>) -> bool {
-        std::future::poll_fn(|cx| std::task::Poll::Ready(future.as_mut().poll(cx).is_pending())).await
+        poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx).is_pending())).await
     }
 
     /// Until so many bytes lie unread in the receiver's socket, as in that of a connection without a turn.
