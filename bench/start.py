@@ -20,11 +20,12 @@ from pathlib import Path
 
 import measure
 from frames import Client, Unanswered, batch
-from measure import MIB, Peak, mib, program, rss_anon
+from measure import MIB, Peak, cpu_seconds, mib, program, rss_anon
 
 TOPIC_PARTITIONS = 1000
 # Recovery looks at every log that is not known to be whole: at a window's worth of its end at least.
 SCAN_PER_PARTITION = 4096
+REST_SECONDS = 10
 
 
 def size(text):
@@ -101,6 +102,9 @@ def contender(kind, options, directory, report):
             # Until housekeeping has run over the logs.
             time.sleep(3)
         result.update(make_seconds=time.monotonic() - began, make_peak=peak.peak, open_anon=rss_anon(broker.pid))
+        before = cpu_seconds(broker.pid)
+        time.sleep(REST_SECONDS)
+        result["rest_cores"] = (cpu_seconds(broker.pid) - before) / REST_SECONDS
 
         began = time.monotonic()
         code = broker.stop(timeout=300)
@@ -180,6 +184,7 @@ def main():
         ("start after kill -9 with that tail, s", lambda r: f"{r['killed_seconds']:.2f}{scanned(r['killed_scanned'])}"),
         ("start after kill -9 at once again, s", lambda r: f"{r['again_seconds']:.2f}{scanned(r['again_scanned'])}"),
         ("clean stop, s", lambda r: f"{r['stop_seconds']:.2f}"),
+        ("CPU at rest, of one core", lambda r: f"{r['rest_cores']:.1%}"),
         ("RssAnon with all partitions made, MiB", lambda r: mib(r["open_anon"])),
         ("RssAnon after the clean start, MiB (peak)", lambda r: f"{mib(r['clean_anon'])} ({mib(r['clean_peak'])})"),
         ("RssAnon after the recovery, MiB (peak)", lambda r: f"{mib(r['killed_anon'])} ({mib(r['killed_peak'])})"),

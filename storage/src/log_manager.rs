@@ -5,8 +5,9 @@
 //! periodic calls take the time as an argument and run on the caller's threads; none of them depends on how long the
 //! process has been up.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -160,7 +161,7 @@ pub struct LogManager {
     shared: Arc<LogShared>,
     dirs: Vec<Arc<LogDir>>,
     last_checkpoints: Vec<Mutex<LastCheckpoints>>,
-    pub(crate) logs: RwLock<HashMap<TopicPartition, Arc<Log>>>,
+    pub(crate) logs: RwLock<BTreeMap<TopicPartition, Arc<Log>>>,
     /// Creations and deletions take turns.
     changes: Mutex<()>,
     /// Oldest first.
@@ -281,11 +282,7 @@ impl LogManager {
         });
         let opened = opened.into_inner();
         summary.opened = opened.len();
-        {
-            let mut logs = self.logs.write();
-            logs.reserve(opened.len());
-            logs.extend(opened.into_iter().map(|log| (log.topic_partition().clone(), log)));
-        }
+        self.logs.write().extend(opened.into_iter().map(|log| (log.topic_partition().clone(), log)));
         for (log_dir, options, error) in failed.into_inner() {
             if matches!(error, StorageError::TopicIdMismatch { .. }) {
                 tracing::warn!(partition = %options.topic_partition, %error, "the directory is not this topic's");
@@ -404,6 +401,17 @@ impl LogManager {
     pub fn logs_at_most(&self, most: usize) -> Option<Vec<Arc<Log>>> {
         let logs = self.logs.read();
         (logs.len() <= most).then(|| logs.values().cloned().collect())
+    }
+
+    /// Up to `most` logs in the order of their names, from `first` on, or from the beginning.
+    pub(crate) fn logs_from(&self, first: Option<&TopicPartition>, most: usize) -> Vec<Arc<Log>> {
+        let names = (first.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded);
+        self.logs
+            .read()
+            .range::<TopicPartition, _>(names)
+            .take(most)
+            .map(|(_, log)| Arc::clone(log))
+            .collect()
     }
 
     /// How many logs there are.
@@ -831,7 +839,8 @@ impl LogManager {
     /// number of partitions.
     pub fn memory_bytes(&self) -> usize {
         let logs = self.logs.read();
-        let table = logs.capacity() * (std::mem::size_of::<(TopicPartition, Arc<Log>)>() + 1);
+        // The nodes of the tree may be half empty.
+        let table = 2 * logs.len() * std::mem::size_of::<(TopicPartition, Arc<Log>)>();
         let all: usize = logs.values().map(|log| log.memory_bytes()).sum();
         table + all + self.shared.handles.memory_bytes()
     }

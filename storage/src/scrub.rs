@@ -4,6 +4,8 @@
 //! a sealed segment's offset index names a batch, and that its transaction index says what the markers in the log say.
 //! Indexes are rebuilt; damaged batches are remembered by their log, so that a read of them is an explicit error. The
 //! caller sets the pace by the bytes that it allows per step.
+//!
+//! A log is read as far as it went when the scrub came to it: one that grows faster than that pace would keep it for ever.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +20,9 @@ use crate::scan::{SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::{LONGEST_WALK_BYTES, Segment};
 use crate::topic_partition::TopicPartition;
 use crate::transaction_index;
+
+/// What a look at a segment counts for beside its bytes: it may open files and move a disk's head, however little is there.
+const VISIT_BYTES: u64 = 64 * 1024;
 
 /// What one step did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,6 +44,8 @@ pub struct ScrubReport {
 struct Cursor {
     /// The log that is being read; the next one is found by order, so logs may come and go.
     log: Option<TopicPartition>,
+    /// Base offset and size of the segment that was active when the scrub came to the log.
+    end: (i64, u64),
     base_offset: i64,
     position: u64,
     expected: i64,
@@ -53,6 +60,16 @@ struct Cursor {
     saw_marker: bool,
     /// A part of the segment was stepped over: what its indexes should say is not known.
     stepped_over: bool,
+}
+
+impl Cursor {
+    /// Before the first segment of a log, or of all.
+    fn before(log: Option<&Arc<Log>>) -> Self {
+        let Some(log) = log else { return Cursor::default() };
+        let end =
+            log.segments.read().last().map_or((0, 0), |active| (active.base_offset, active.size_bytes()));
+        Cursor { log: Some(log.topic_partition().clone()), end, base_offset: i64::MIN, ..Cursor::default() }
+    }
 }
 
 /// Reads logs for damage. One per process is enough. Holds a window of 64 KiB.
@@ -74,49 +91,41 @@ impl Scrubber {
         Self { window: vec![0; SCAN_WINDOW_BYTES].into_boxed_slice(), cursor: Cursor::default() }
     }
 
-    /// Reads on for about `max_bytes` (at least one batch).
+    /// Reads on for about `max_bytes` (at least one batch), of which each segment that it comes to takes 64 KiB.
     ///
     /// # Errors
     /// [`StorageError::Io`]: the log is passed over for this time.
     pub fn step(&mut self, manager: &LogManager, max_bytes: u64) -> Result<ScrubReport, StorageError> {
-        let mut logs = manager.logs();
-        logs.sort_unstable_by(|a, b| a.topic_partition().cmp(b.topic_partition()));
-        self.step_over(&logs, max_bytes)
+        // One more than it can get through: it must not take their end for the end of all.
+        let most = usize::try_from(max_bytes.div_ceil(VISIT_BYTES) + 1).unwrap_or(usize::MAX);
+        self.step_over(&manager.logs_from(self.cursor.log.as_ref(), most), max_bytes)
     }
 
     /// As [`Self::step`], over logs sorted by their names.
     ///
     /// # Errors
     /// As [`Self::step`].
-    pub fn step_over(&mut self, logs: &[Arc<Log>], max_bytes: u64) -> Result<ScrubReport, StorageError> {
+    pub fn step_over(&mut self, logs: &[Arc<Log>], mut max_bytes: u64) -> Result<ScrubReport, StorageError> {
         let mut report = ScrubReport::default();
-        let mut index = match &self.cursor.log {
-            None => 0,
-            Some(name) => logs.partition_point(|log| log.topic_partition() < name),
-        };
-        while report.bytes < max_bytes {
-            let Some(log) = logs.get(index) else {
-                self.cursor = Cursor::default();
-                report.pass_finished = true;
-                return Ok(report);
-            };
+        let first = logs.partition_point(|log| Some(log.topic_partition()) < self.cursor.log.as_ref());
+        let mut rest = &logs[first..];
+        while let [log, behind @ ..] = rest
+            && report.bytes < max_bytes
+        {
             if self.cursor.log.as_ref() != Some(log.topic_partition()) {
-                self.cursor = Cursor { log: Some(log.topic_partition().clone()), ..Cursor::default() };
-                self.cursor.base_offset = i64::MIN;
+                self.cursor = Cursor::before(Some(log));
             }
-            match self.scrub_log(log, max_bytes, &mut report) {
-                Ok(true) => index += 1,
-                Ok(false) => {}
-                Err(error) => {
-                    // Begin with the next log next time.
-                    self.cursor = Cursor {
-                        log: logs.get(index + 1).map(|next| next.topic_partition().clone()),
-                        base_offset: i64::MIN,
-                        ..Cursor::default()
-                    };
-                    return Err(error);
-                }
+            let is_done = self.scrub_log(log, max_bytes, &mut report);
+            if !matches!(is_done, Ok(false)) {
+                self.cursor = Cursor::before(behind.first());
+                rest = behind;
             }
+            is_done?;
+            max_bytes = max_bytes.saturating_sub(VISIT_BYTES);
+        }
+        if rest.is_empty() {
+            self.cursor = Cursor::default();
+            report.pass_finished = true;
         }
         Ok(report)
     }
@@ -128,7 +137,8 @@ impl Scrubber {
         max_bytes: u64,
         report: &mut ScrubReport,
     ) -> Result<bool, StorageError> {
-        let segments = log.all_segments();
+        let mut segments = log.all_segments();
+        segments.retain(|segment| segment.base_offset <= self.cursor.end.0);
         let at = segments.partition_point(|segment| segment.base_offset < self.cursor.base_offset);
         let Some(segment) = segments.get(at) else { return Ok(true) };
         if segment.base_offset != self.cursor.base_offset {
@@ -155,6 +165,7 @@ impl Scrubber {
     fn enter(&mut self, segment: &Segment) {
         self.cursor = Cursor {
             log: self.cursor.log.take(),
+            end: self.cursor.end,
             base_offset: segment.base_offset,
             expected: segment.base_offset,
             largest_timestamp: -1,
@@ -181,6 +192,9 @@ impl Scrubber {
         let mut scanner = Scanner::new(disk, &handle, &mut self.window, self.cursor.position, size);
         let longest_walk = LONGEST_WALK_BYTES.max(u64::from(log.config.read().index_interval_bytes) * 2);
         loop {
+            if (segment.base_offset, self.cursor.position) >= self.cursor.end {
+                return Ok(true);
+            }
             if report.bytes >= max_bytes {
                 return Ok(false);
             }

@@ -9,7 +9,7 @@ use weir_protocol::wire::Uuid;
 use weir_storage::disk::{Disk, Op};
 use weir_storage::faults::Faults;
 use weir_storage::{
-    Claim, LogConfig, LogDir, LogManager, LogManagerConfig, LogTopics, StartSummary, StorageError,
+    Claim, LogConfig, LogDir, LogManager, LogManagerConfig, LogTopics, Scrubber, StartSummary, StorageError,
     TopicPartition,
 };
 
@@ -714,5 +714,51 @@ fn a_stop_of_logs_that_nobody_touched_writes_nothing_of_theirs() {
         }
         manager.close(1, NOW).unwrap();
         assert_eq!(*writes.0.lock().unwrap(), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn the_scrub_takes_a_few_of_many_small_logs_in_a_step_and_each_once_in_a_pass() {
+    let root = tempfile::tempdir().unwrap();
+    let manager = open(root.path(), 1);
+    for partition in 0..100 {
+        Batch::new(2, 20, NOW).append(&create(&manager, &name("t", partition))).unwrap();
+    }
+    let log_bytes = manager.logs()[0].size_bytes();
+    let mut scrubber = Scrubber::new();
+    for (max_bytes, logs_in_a_step) in [(640 << 10, 10), (1000, 1), (u64::MAX, 100)] {
+        for left in (0..100 / logs_in_a_step).rev() {
+            let report = scrubber.step(&manager, max_bytes).unwrap();
+            assert_eq!((report.bytes, report.pass_finished), (logs_in_a_step * log_bytes, left == 0));
+        }
+    }
+}
+
+#[test]
+fn a_log_that_grows_faster_than_the_scrub_reads_does_not_keep_it_and_has_no_index_rebuilt() {
+    for rolls in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let manager = open(root.path(), 1);
+        let [busy, quiet] = ["busy", "quiet"].map(|topic| create(&manager, &name(topic, 0)));
+        let grow = |log| {
+            for _ in 0..10 {
+                Batch::new(5, 1000, NOW).append(log).unwrap();
+            }
+        };
+        grow(&busy);
+        grow(&quiet);
+        let mut unread = (busy.size_bytes() + quiet.size_bytes()) as i64;
+        let mut scrubber = Scrubber::new();
+        let is_finished = (0..50).any(|_| {
+            let report = scrubber.step(&manager, 20_000).unwrap();
+            assert_eq!((report.damaged, report.gaps, report.rebuilt), (0, 0, 0));
+            unread -= report.bytes as i64;
+            grow(&busy);
+            if rolls {
+                busy.roll(NOW).unwrap();
+            }
+            report.pass_finished
+        });
+        assert_eq!((is_finished, unread), (true, 0), "rolls: {rolls}");
     }
 }
