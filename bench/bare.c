@@ -10,10 +10,11 @@
 #include "crc32c.h"
 #include "wire.h"
 #include <pthread.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <signal.h>
 
-enum { PRODUCE = 0, METADATA = 3, API_VERSIONS = 18, MAX_LOGS = 1024, BATCH_HEADER = 61 };
+enum { PRODUCE = 0, METADATA = 3, API_VERSIONS = 18, MAX_LOGS = 1024, MAX_FRAME = 128 << 20, BATCH_HEADER = 61 };
 
 typedef struct {
     char topic[250];
@@ -37,7 +38,7 @@ static log_file *log_of(const char *topic, int partition) {
         snprintf(path, sizeof path, "%s/%s-%d.log", directory, topic, partition);
         snprintf(logs[i].topic, sizeof logs[i].topic, "%s", topic);
         logs[i].partition = partition;
-        if ((logs[i].fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644)) < 0) die("%s: %s", path, strerror(errno));
+        if ((logs[i].fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0644)) < 0) die("%s: %s", path, strerror(errno));
         pthread_mutex_init(&logs[i].lock, NULL);
         log_count++;
     }
@@ -141,15 +142,17 @@ static void api_versions(int version, bytes *out) {
 static void *serve(void *argument) {
     int fd = (int)(intptr_t)argument;
     size_t room = 64 << 10, start = 0, have = 0;
-    unsigned char *buffer = malloc(room);
+    // At the beginning of a page: to 16 bytes behind it, where malloc puts it, some processors copy at a quarter of their speed.
+    unsigned char *buffer = mmap(NULL, MAX_FRAME, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (buffer == MAP_FAILED) die("out of memory");
     bytes out = {0};
     for (;;) {
         size_t need = have - start < 4 ? 4 : 4 + (size_t)get32(buffer + start);
-        if (need > 128 << 20) die("frame of %zu bytes", need);
+        if (need > MAX_FRAME) die("frame of %zu bytes", need);
         if (have - start < need) {
             // What comes is read in one go; the frame is moved to the front only where it does not fit behind.
             if (start + need > room) memmove(buffer, buffer + start, have - start), have -= start, start = 0;
-            if (need > room && !(buffer = realloc(buffer, room = need))) die("out of memory");
+            if (need > room) room = need;
             ssize_t n = recv(fd, buffer + have, room - have, 0);
             if (n <= 0) break;
             have += (size_t)n;
@@ -169,7 +172,7 @@ static void *serve(void *argument) {
         if (send_all(fd, out.data, out.length) < 0) break;
         if ((start += need) == have) start = have = 0;
     }
-    free(buffer);
+    munmap(buffer, MAX_FRAME);
     free(out.data);
     close(fd);
     return NULL;

@@ -1,6 +1,7 @@
 """What the attacks and the benchmarks measure a broker with: its CPU time, its anonymous memory from /proc, our
 C programs, topics, and the machine's memory touched before anything is timed."""
 
+import contextlib
 import ctypes
 import json
 import mmap
@@ -35,6 +36,17 @@ def cpu_seconds(pid):
     if error := LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
         raise ProcessLookupError(error, os.strerror(error))
     return time.clock_gettime(clock.value)
+
+
+def compiler_seconds(pid):
+    """The part of `cpu_seconds` that the compilers of a JVM have used; 0 for any other process."""
+    ticks = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            name, fields = (thread / "stat").read_text().rsplit(")", 1)
+            if "CompilerThre" in name:
+                ticks += sum(map(int, fields.split()[11:13]))
+    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def rss_anon(pid):
@@ -112,9 +124,7 @@ def drop_topic(bootstrap, name):
 def touch_machine(size):
     """Takes `size` bytes of memory, touches them, and gives them back: the first touch of a virtual machine's memory is
     dearer than the second, and the first contender must not pay for all."""
-    with mmap.mmap(-1, size) as memory:
-        for page in range(0, size, mmap.PAGESIZE):
-            memory[page] = 1
+    mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
 
 
 def mib(value):

@@ -3,13 +3,15 @@
 loads, peak anonymous memory, and fetches beside a bare sendfile loop. With them a bare produce server (bare.c), which
 receives, checks, appends and answers and does nothing else: what a broker could reach here.
 
-    run.py [--rounds 2] [--seconds 8] [--only TEXT]   everything; about five minutes a round
-    run.py --quick                                    one round, short loads, fewer of them
+    run.py [--rounds 1] [--pieces 9] [--only TEXT]    everything; about half an hour a round
+    run.py --quick                                    three pieces, fewer loads
+    run.py --check                                    exit code 1 where a target is missed
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
-neighbouring pieces are what counts."""
+neighbouring pieces are what counts. Kafka is measured once its compilers have come to rest under that very load: until
+then they take up to half of its CPU time, which would double every ratio."""
 
 import argparse
 import json
@@ -24,15 +26,21 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 import measure
-from measure import INTEROP, MIB, Peak, cpu_seconds, mib, program, rss_anon
+from measure import INTEROP, MIB, Peak, compiler_seconds, cpu_seconds, mib, program, rss_anon
 
 PARTITIONS = 8
 # Seconds of a load in which one contender has its turn. Before each the machine's memory is touched, and what lies free
 # for longer a virtual machine's host may take back: then the same work costs ten times as much.
 PIECE = 1
+PACED_PIECE = 3  # writes little, and making its connections must not count for much
+# A server is warm after so many pieces in a row in which compilers took no more than this part of its CPU time.
+WARM_PIECES, WARM_PART = 3, 0.05
+MOST_WARMING_PIECES = 80
+# Targets: multiples of Kafka's records per CPU-second, Kafka's p99 over ours, and the part of a bare sendfile loop.
+FULL_SPEED_TARGET, PACED_TARGET, P99_TARGET, FETCH_TARGET = 3, 4, 2, 0.9
 WRITTEN = 1 << 30  # most bytes that a piece of a load writes
 TOUCHED = 3 * WRITTEN  # bytes of memory: the load queues up to twice what it writes
-# name: arguments of rdload. Paced loads first, before the disk has much to write back.
+# name: arguments of rdload
 LOADS = {
     "paced, 16 producers, 80 k/s of 1 KiB": dict(producers=16, size=1024, acks=1, rate=80000),
     "paced, 16 producers, 200 k/s of 100 B": dict(producers=16, size=100, acks=1, rate=200000),
@@ -70,19 +78,39 @@ class Contender:
         measure.make_topic(self.broker.bootstrap, topic, PARTITIONS)
 
     def drop_topic(self, topic):
+        """Returns when its files are gone: to remove them is no part of the next piece."""
         measure.drop_topic(self.broker.bootstrap, topic)
+        deadline = time.monotonic() + 120
+        while any(self.broker.data.glob(f"{topic}-*")):
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"{self.kind} does not remove the files of {topic}")
+            time.sleep(0.05)
 
-    def produce(self, load, topic, seconds):
+    def warm(self, load):
+        """Runs pieces of a load until nothing is compiled for it any more; returns how many that took."""
+        quiet = 0
+        for count in range(1, MOST_WARMING_PIECES + 1):
+            quiet = quiet + 1 if self.produce(load)["compiling"] <= WARM_PART else 0
+            if quiet == WARM_PIECES or not compiler_seconds(self.broker.pid):
+                return count
+        raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of {load}")
+
+    def produce(self, load):
+        """One piece of a load, into a topic of its own, so that each finds the page cache as the last one did."""
+        topic, seconds = f"load-{time.time_ns()}", PACED_PIECE if "rate" in load else PIECE
+        self.make_topic(topic)
         subprocess.run(["sync"], check=True)
         measure.touch_machine(TOUCHED)
         arguments = [x for k, v in load.items() for x in (f"--{k}", v)]
-        before = cpu_seconds(self.broker.pid)
+        compiled, before = compiler_seconds(self.broker.pid), cpu_seconds(self.broker.pid)
         with Peak(self.broker.pid) as peak:
             result = program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", seconds, *arguments)
         cpu = cpu_seconds(self.broker.pid) - before
+        compiling = (compiler_seconds(self.broker.pid) - compiled) / cpu
+        self.drop_topic(topic)
         if result["failed"] or not result["complete"]:
             raise RuntimeError(f"{self.kind}: {result}")
-        return {"records_per_cpu_second": result["records"] / max(cpu, 0.01), "peak": peak.peak,
+        return {"records_per_cpu_second": result["records"] / cpu, "peak": peak.peak, "compiling": compiling,
                 **{k: result[k] for k in ("records_per_second", "p50_ms", "p99_ms", "p999_ms")}}
 
     def consume(self, seconds, pieces):
@@ -158,17 +186,16 @@ def read(pid, how, address, seconds, *arguments):
     return result["bytes"] / MIB / result["seconds"], result["bytes"] / MIB / max(cpu, 0.01)
 
 
-def produce(contenders, name, load, seconds):
+def produce(contenders, name, load, pieces):
     """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them."""
-    topic = f"load-{time.time_ns()}"
-    for c in contenders:
-        c.make_topic(topic)
-    for number in range(max(1, round(seconds / PIECE))):
+    warming = [c.warm(load) for c in contenders]
+    for number in range(pieces):
         for c in contenders if number % 2 == 0 else reversed(contenders):
-            c.note(name, c.produce(load, topic, PIECE))
-    for c in contenders:
-        c.drop_topic(topic)
-    time.sleep(1)  # its files go
+            c.note(name, c.produce(load))
+    for c, count in zip(contenders, warming):
+        r = {k: statistics.median(v) for k, v in c.figures[name].items()}
+        print(f"  {name}: {c.kind}: {r['records_per_cpu_second']:,.0f} records per broker-CPU-second, {r['records_per_second']:,.0f}/s, "
+              f"p99 {r['p99_ms']:.1f} ms, {mib(r['peak'])} MiB; warm after piece {count}, {r['compiling']:.0%} compiling", flush=True)
 
 
 def one_round(kinds, directory, loads, options):
@@ -176,22 +203,11 @@ def one_round(kinds, directory, loads, options):
     try:
         for kind in kinds:
             contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget))
-        # The same for all, though only one of them has a compiler to warm.
-        for c in contenders:
-            for warm in (dict(producers=16, size=1024, acks=1), dict(producers=16, size=100, acks=1, rate=100000)):
-                topic = f"warm-{time.time_ns()}"
-                c.make_topic(topic)
-                c.produce(warm, topic, options.warm)
-                c.drop_topic(topic)
         for name, load in loads.items():
-            produce(contenders, name, load, options.seconds)
-            for c in contenders:
-                r = {k: statistics.median(v) for k, v in c.figures[name].items()}
-                print(f"  {name}: {c.kind}: {r['records_per_cpu_second']:,.0f} records per broker-CPU-second, {r['records_per_second']:,.0f}/s, "
-                      f"p99 {r['p99_ms']:.1f} ms, {mib(r['peak'])} MiB", flush=True)
+            produce(contenders, name, load, options.pieces)
         if not options.only or any(o in "consume fetch" for o in options.only):
             for c in (c for c in contenders if c.kind != BARE):
-                c.consume(PIECE, max(1, round(options.seconds / PIECE)))
+                c.consume(PIECE, options.pieces)
                 r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
                 print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
                       f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
@@ -212,19 +228,24 @@ def floor(directory, size):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--contenders", default="kafka-4.4.0,weir,bare")
-    parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--seconds", type=float, default=8)
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--pieces", type=int, default=9, help="turns of each contender at each load")
     parser.add_argument("--budget", default="64MiB", help="memory.budget.bytes of weir")
     parser.add_argument("--only", action="append", default=[])
     parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--check", action="store_true")
     parser.add_argument("--report")
     options = parser.parse_args()
     if options.quick:
-        options.rounds, options.seconds = 1, 4
-    options.warm = 5
+        options.pieces = 3
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     loads = {n: v for n, v in LOADS.items() if (not options.quick or n.startswith(QUICK)) and (not options.only or any(o in n for o in options.only))}
     contenders = options.contenders.split(",")
+    peer = next((c for c in contenders if c.startswith("kafka")), None)
+    ours = "weir" if "weir" in contenders else None
+    bare = BARE if BARE in contenders else None
+    if options.check and not (ours and peer):
+        parser.error(f"--check needs weir and a Kafka among the contenders, which are {options.contenders}")
     rounds, floors = [], []
     directory = Path(tempfile.mkdtemp(prefix="weir-bench-"))
     try:
@@ -240,17 +261,14 @@ def main():
 
     def median(kind, load, what):
         return statistics.median(values(kind, load, what))
-    peer = next((c for c in contenders if c.startswith("kafka")), None)
-    ours = "weir" if "weir" in contenders else None
-    bare = BARE if BARE in contenders else None
 
-    def ratio(load, what, one, other, inverse=False):
-        """Of the pieces that ran one after the other: their median, the least and the most."""
-        pairs = list(zip(values(one, load, what), values(other, load, what))) if one and other else []
-        if not pairs:
-            return "-"
-        all_of_them = sorted(b / a if inverse else a / b for a, b in pairs)
-        return f"{statistics.median(all_of_them):.2f} ({all_of_them[0]:.2f}-{all_of_them[-1]:.2f})"
+    def quotients(load, what, one, other):
+        """Of the pieces that ran one after the other."""
+        return [a / b for a, b in zip(values(one, load, what), values(other, load, what))] if one and other else []
+
+    def ratio(*of):
+        each = quotients(*of)
+        return f"{statistics.median(each):.2f} ({min(each):.2f}-{max(each):.2f})" if each else "-"
     print("\nProduce and consume, medians")
     heading = ["load"]
     for c in contenders:
@@ -267,7 +285,7 @@ def main():
             row += [f"{median(c, n, 'records_per_second'):,.0f}", f"{median(c, n, 'records_per_cpu_second'):,.0f}", latency, mib(max(values(c, n, "peak")))]
         rows.append(row)
         ratios.append([n, *(ratio(n, "records_per_cpu_second", *pair) for pair in ((ours, peer), (ours, bare), (bare, peer))),
-                       ratio(n, "p99_ms", ours, peer, True) if n.startswith("paced") else "-"])
+                       ratio(n, "p99_ms", peer, ours) if n.startswith("paced") else "-"])
     measure.print_table(rows)
     print("\nRatios of records per broker-CPU-second in neighbouring pieces: their median, the least and the most")
     measure.print_table(ratios)
@@ -288,7 +306,13 @@ def main():
         print(f"{c}: serves after {median(c, 'start', 'seconds'):.2f} s with {mib(median(c, 'start', 'rss'))} MiB")
     if options.report:
         Path(options.report).write_text(json.dumps({"rounds": rounds, "floors": floors}, indent=1) + "\n")
-    return 0
+    targets = [(n, quotients(n, "records_per_cpu_second", ours, peer), PACED_TARGET if "rate" in load else FULL_SPEED_TARGET)
+               for n, load in loads.items()]
+    targets += [(f"{n}, lower p99", quotients(n, "p99_ms", peer, ours), P99_TARGET) for n, load in loads.items() if "rate" in load]
+    targets += [(FETCH, values(ours, FETCH, "wall_ratio") if ours else [], FETCH_TARGET)]
+    missed = [f"missed: {n}: {statistics.median(each):.2f} of {least}" for n, each, least in targets if each and statistics.median(each) < least]
+    print(*missed, sep="\n")
+    return 1 if options.check and missed else 0
 
 
 if __name__ == "__main__":
