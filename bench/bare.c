@@ -10,7 +10,6 @@
 #include "crc32c.h"
 #include "wire.h"
 #include <pthread.h>
-#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <signal.h>
 
@@ -142,9 +141,7 @@ static void api_versions(int version, bytes *out) {
 static void *serve(void *argument) {
     int fd = (int)(intptr_t)argument;
     size_t room = 64 << 10, start = 0, have = 0;
-    // At the beginning of a page: to 16 bytes behind it, where malloc puts it, some processors copy at a quarter of their speed.
-    unsigned char *buffer = mmap(NULL, MAX_FRAME, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
-    if (buffer == MAP_FAILED) die("out of memory");
+    unsigned char *buffer = map_buffer(MAX_FRAME);
     bytes out = {0};
     for (;;) {
         size_t need = have - start < 4 ? 4 : 4 + (size_t)get32(buffer + start);

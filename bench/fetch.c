@@ -51,7 +51,7 @@ int main(int argc, char **argv) {
     if (!address) die("--address is missing");
     struct sockaddr_in to = address_of(address);
     if ((fd = connect_to(&to, 0)) < 0) die("cannot connect to %s: %s", address, strerror(errno));
-    if (!(window = malloc(window_room))) die("out of memory");
+    window = map_buffer(window_room);
     double began = now(), end = began + seconds;
     uint64_t records_bytes = 0, batches = 0, requests = 0, passes = 0;
 

@@ -68,8 +68,7 @@ int main(int argc, char **argv) {
     struct sockaddr_in at;
     int listener = listen_on(&at);
     size_t window = 256 << 10;
-    unsigned char *buffer = malloc(window);
-    if (!buffer) die("out of memory");
+    unsigned char *buffer = map_buffer(window);
     pid_t sender = fork();
     if (sender == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);

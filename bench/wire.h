@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
@@ -21,6 +22,14 @@ static void die(const char *format, ...) {
     va_end(args);
     fprintf(stderr, "\n");
     exit(2);
+}
+
+// A buffer that begins with a page. To 16 bytes behind that, where malloc puts a large one, some processors copy
+// whole pages at a quarter of their speed.
+static unsigned char *map_buffer(size_t size) {
+    void *buffer = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (buffer == MAP_FAILED) die("no memory for %zu bytes", size);
+    return buffer;
 }
 
 static double now(void) {
