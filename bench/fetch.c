@@ -5,7 +5,7 @@
 //   fetch stream --address H:P --seconds S
 //       reads whatever a server sends (the bare sendfile loop of floor.c)
 //
-// One JSON object on standard output: bytes of records, seconds, bytes per second.
+// One JSON object on standard output: bytes of whole batches, all bytes received, seconds, bytes per second.
 
 #include "wire.h"
 
@@ -64,7 +64,8 @@ int main(int argc, char **argv) {
         bytes b = {0};
         while (now() < end) {
             begin_frame(&b, 1, 4, (int)requests++);
-            put32(&b, -1), put32(&b, 100), put32(&b, 1), put32(&b, max_bytes), put8(&b, 0);
+            // No wait: the empty answer that ends a pass comes at once.
+            put32(&b, -1), put32(&b, 0), put32(&b, 0), put32(&b, max_bytes), put8(&b, 0);
             put32(&b, 1), put_string(&b, topic), put32(&b, partitions);
             // The first partition of a request changes, as in a client, so that each has its turn.
             for (int i = 0; i < partitions; i++) {
@@ -83,7 +84,6 @@ int main(int argc, char **argv) {
                     skip(16);
                     for (int aborted = take32(); aborted > 0; aborted--) skip(16);
                     int32_t length = take32();
-                    if (length > 0) records_bytes += (uint64_t)length;
                     while (length > 0) {
                         unsigned char h[27];
                         if (length < 27) {
@@ -101,7 +101,7 @@ int main(int argc, char **argv) {
                         skip((size_t)rest);
                         length -= (int32_t)rest;
                         next[p] = get64(h) + get32(h + 23) + 1;
-                        batches++;
+                        batches++, records_bytes += 27 + (uint64_t)rest;
                     }
                 }
             }
@@ -113,8 +113,8 @@ int main(int argc, char **argv) {
         }
     }
     double took = now() - began;
-    printf("{\"bytes\": %llu, \"seconds\": %.3f, \"mib_per_second\": %.0f, \"batches\": %llu, \"requests\": %llu, \"passes\": %llu}\n",
-           (unsigned long long)records_bytes, took, (double)records_bytes / took / 1048576, (unsigned long long)batches,
-           (unsigned long long)requests, (unsigned long long)passes);
+    printf("{\"bytes\": %llu, \"received\": %llu, \"seconds\": %.3f, \"mib_per_second\": %.0f, \"batches\": %llu, \"requests\": %llu, \"passes\": %llu}\n",
+           (unsigned long long)records_bytes, (unsigned long long)received, took, (double)records_bytes / took / 1048576,
+           (unsigned long long)batches, (unsigned long long)requests, (unsigned long long)passes);
     return 0;
 }
