@@ -18,6 +18,8 @@ use crate::transaction_index::{self, AbortedTxn};
 
 /// More aborted transactions than these make a read shorter.
 const MAX_ABORTED: usize = 1000;
+/// Where batches have this size, to send a part of one in vain costs more than to ask the index where it begins.
+const LARGE_BATCH_BYTES: u64 = 32 * 1024;
 
 /// How far a read may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,8 +73,9 @@ pub struct LogRead {
     /// The records; `None` when there are none yet, or when the first batch is larger than `max_bytes` and it was not
     /// asked for at least one.
     pub range: Option<FileRange>,
-    /// Size of the first batch, 0 when there is none.
-    pub first_batch_bytes: u32,
+    /// Bytes within `max_bytes` that are left out behind the range, since they end in the middle of a large batch: a
+    /// reader would drop that part and ask for it again.
+    pub withheld_bytes: u32,
     /// Base offset of the first batch, the offset asked for when there is none.
     pub base_offset: i64,
     /// The log start offset.
@@ -137,7 +140,7 @@ impl Log {
         };
         let mut read = LogRead {
             range: None,
-            first_batch_bytes: 0,
+            withheld_bytes: 0,
             base_offset: offset,
             log_start_offset,
             high_watermark,
@@ -153,7 +156,6 @@ impl Log {
         let segment_end = next_base.unwrap_or(log_end_offset.get());
         let end = if bound >= segment_end { size } else { self.position_of(&segment, bound, size)? };
         let end = self.end_before_damage(&segment, found.position, end);
-        read.first_batch_bytes = u32::try_from(found.size_bytes).unwrap_or(u32::MAX);
         read.base_offset = found.base_offset;
         let limit =
             if min_one_batch { u64::from(max_bytes).max(found.size_bytes) } else { u64::from(max_bytes) };
@@ -164,7 +166,12 @@ impl Log {
         let file = segment
             .handle(self.place(segment.base_offset), Access::Read)
             .map_err(|error| self.io_error("open", segment.base_offset, error))?;
+        let is_cut = found.size_bytes < length && found.position + length < end;
         let mut length = u32::try_from(length).unwrap_or(u32::MAX);
+        if is_cut && found.size_bytes >= LARGE_BATCH_BYTES {
+            read.withheld_bytes = self.cut_batch_bytes(&segment, found, length).unwrap_or(0);
+            length -= read.withheld_bytes;
+        }
         if isolation == Isolation::Committed && self.may_have_aborted.load(Ordering::Acquire) {
             let to = self.offset_behind(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
             read.aborted = self.aborted_transactions_at_most(found.base_offset, to, MAX_ABORTED)?;
@@ -178,6 +185,16 @@ impl Log {
         }
         read.range = Some(FileRange { file, position: found.position, length });
         Ok(read)
+    }
+
+    /// How many of `length` bytes from `first` on lie behind the last beginning of a batch that the index knows.
+    /// What it says needs no check: behind its first batch a range may end anywhere.
+    fn cut_batch_bytes(&self, segment: &Segment, first: Located, length: u32) -> Option<u32> {
+        let end = first.position + u64::from(length);
+        let entry = segment.offset_index.last_at(self.place(segment.base_offset), end).ok().flatten()?;
+        let start =
+            Some(u64::from(entry.position)).filter(|start| *start >= first.position + first.size_bytes)?;
+        u32::try_from(end.checked_sub(start)?).ok()
     }
 
     /// An offset that no batch before `position` reaches, as near as the index tells. What it says is checked.

@@ -77,8 +77,21 @@ impl OffsetIndex {
 
     /// The last entry whose offset is at most `target`.
     pub(crate) fn lookup(&self, place: Place<'_>, target: i64) -> io::Result<Option<OffsetPosition>> {
+        self.last_where(place, |entry| entry.offset <= target)
+    }
+
+    /// The last entry that lies at or before `position`.
+    pub(crate) fn last_at(&self, place: Place<'_>, position: u64) -> io::Result<Option<OffsetPosition>> {
+        self.last_where(place, |entry| u64::from(entry.position) <= position)
+    }
+
+    fn last_where(
+        &self,
+        place: Place<'_>,
+        at_most: impl Fn(OffsetPosition) -> bool,
+    ) -> io::Result<Option<OffsetPosition>> {
         let base = place.base_offset;
-        let found = self.0.last_where(place, |bytes| OffsetPosition::decode(bytes, base).offset <= target)?;
+        let found = self.0.last_where(place, |bytes| at_most(OffsetPosition::decode(bytes, base)))?;
         Ok(found.map(|(_, bytes)| OffsetPosition::decode(&bytes, base)))
     }
 

@@ -390,6 +390,9 @@ fn diverging(wanted: &Wanted, partition: &Partition) -> Result<Option<(i32, i64)
 struct Plan {
     answers: Vec<Answer>,
     record_bytes: u64,
+    /// Beginnings of batches that are not sent. They count for the client's minimum and maximum as if they were, or a
+    /// minimum near the maximum would be waited for though the log has it.
+    withheld_bytes: u64,
     /// Something that the client should hear of at once: an error, or that nothing is asked for.
     is_urgent: bool,
 }
@@ -401,7 +404,8 @@ impl Plan {
         let most = if incremental { session.len().min(MAX_INCREMENTAL_ANSWERS) } else { session.len() };
         let first = if incremental { most.min(FEW_ANSWERS) } else { most };
         let is_urgent = session.len() == 0;
-        let mut plan = Plan { answers: Vec::with_capacity(first), record_bytes: 0, is_urgent };
+        let mut plan =
+            Plan { answers: Vec::with_capacity(first), record_bytes: 0, withheld_bytes: 0, is_urgent };
         let (mut last, mut last_told) = (None, 0);
         for (position, cached) in session.visit() {
             if plan.answers.len() >= most {
@@ -436,7 +440,7 @@ impl Plan {
         plan
     }
 
-    fn ask(&self, broker: &Broker, cached: &Cached, terms: &Terms) -> Answer {
+    fn ask(&mut self, broker: &Broker, cached: &Cached, terms: &Terms) -> Answer {
         let wanted = &cached.wanted;
         let partition = match find(broker, wanted) {
             Ok(partition) => partition,
@@ -454,7 +458,7 @@ impl Plan {
             Ok(diverging) => return Answer { diverging, ..Answer::of(wanted, &partition) },
             Err(code) => return Answer::error(wanted, code),
         }
-        let left = terms.max_bytes.saturating_sub(self.record_bytes);
+        let left = terms.max_bytes.saturating_sub(self.record_bytes + self.withheld_bytes);
         let first = self.record_bytes == 0;
         if left == 0 && !first {
             return Answer::of(wanted, &partition);
@@ -471,6 +475,7 @@ impl Plan {
                         None => return Answer::of(wanted, &partition),
                     },
                 };
+                self.withheld_bytes += u64::from(read.withheld_bytes);
                 Answer {
                     high_watermark: read.high_watermark.get(),
                     last_stable_offset: read.last_stable_offset.get(),
@@ -501,7 +506,7 @@ impl Plan {
     }
 
     fn is_due(&self, terms: &Terms) -> bool {
-        self.is_urgent || self.record_bytes >= terms.min_bytes
+        self.is_urgent || self.record_bytes + self.withheld_bytes >= terms.min_bytes
     }
 
     /// Encodes the heads, notes what the session was told, and joins the file ranges.

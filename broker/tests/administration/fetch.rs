@@ -1,9 +1,9 @@
 //! What a fetch waits for, and what it does not: a broken one would wait for longer than a test has.
 
 use weir_protocol::messages::*;
-use weir_protocol::records::Codec;
+use weir_protocol::records::{BatchBuilder, Codec};
 
-use crate::support::Running;
+use crate::support::{Running, produce_request};
 
 fn fetch(partitions: std::ops::Range<i32>) -> FetchRequest {
     let partition =
@@ -43,6 +43,21 @@ fn nothing_is_waited_for_where_nothing_is_asked_for_or_more_than_a_reply_may_hol
     assert_eq!(client.call(&closes, 12).error_code, ErrorCode::NONE);
     let greedy = FetchRequest { min_bytes: 1 << 30, max_bytes: 500, ..fetch(0..1) };
     assert!(records(&client.call(&greedy, 12)) > 0);
+}
+
+#[test]
+fn the_beginning_of_a_large_batch_is_not_sent_but_counts_for_the_minimum() {
+    let running = Running::start("log.retention.ms=-1");
+    let mut client = running.client();
+    client.create(&[("t", 1, &[])]);
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.append(1, None, Some(&vec![7; 600_000]), &[]).unwrap();
+    let batch = builder.build().unwrap();
+    for _ in 0..2 {
+        client.call(&produce_request("t", 0, batch.clone()), 9);
+    }
+    let full = FetchRequest { min_bytes: 1 << 20, ..fetch(0..1) };
+    assert_eq!(records(&client.call(&full, 12)), batch.len());
 }
 
 #[test]

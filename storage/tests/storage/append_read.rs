@@ -74,13 +74,55 @@ fn a_read_is_bounded_by_bytes_but_for_the_first_batch_on_demand() {
     let read = log.read(0, 3 * one, false, Isolation::LogEnd).unwrap();
     assert_eq!(read.range.unwrap().length, 3 * one);
     let read = log.read(0, one - 1, false, Isolation::LogEnd).unwrap();
-    assert!(read.range.is_none() && read.first_batch_bytes == one);
+    assert!(read.range.is_none());
     assert_eq!(log.read(0, 0, true, Isolation::LogEnd).unwrap().range.unwrap().length, one);
     assert_eq!(log.read(3, u32::MAX, false, Isolation::LogEnd).unwrap().range.unwrap().length, 7 * one);
     assert!(log.read(10, u32::MAX, true, Isolation::LogEnd).unwrap().range.is_none());
     for offset in [-1, 11] {
         let error = log.read(offset, 1, true, Isolation::LogEnd).unwrap_err();
         assert!(matches!(error, StorageError::OffsetOutOfRange { start: 0, end: 10, .. }), "{error}");
+    }
+}
+
+#[test]
+fn a_read_does_not_end_in_the_middle_of_a_large_batch() {
+    let home = Home::default();
+    let log = home.open(false);
+    let batch = Batch::new(1, 40_000, NOW);
+    // Some entries of the index are in its file then, and some in memory.
+    for _ in 0..24 {
+        batch.append(&log).unwrap();
+    }
+    let one = batch.stored(0, 0).len() as u32;
+    for offset in 0..20 {
+        for max_bytes in [one, one + 1, 2 * one - 1, 2 * one, 4 * one + one / 2] {
+            let read = log.read(offset, max_bytes, false, Isolation::Committed).unwrap();
+            assert_eq!(
+                (read.range.unwrap().length, read.withheld_bytes),
+                (max_bytes / one * one, max_bytes % one)
+            );
+        }
+    }
+    let to_the_end = log.read(21, 5 * one, false, Isolation::Committed).unwrap();
+    assert_eq!((to_the_end.range.unwrap().length, to_the_end.withheld_bytes), (3 * one, 0));
+}
+
+#[test]
+fn a_read_has_its_first_batch_wherever_the_index_says_that_the_second_begins() {
+    let home = Home::default();
+    let log = home.open(false);
+    let batch = Batch::new(1, 40_000, NOW);
+    for _ in 0..24 {
+        batch.append(&log).unwrap();
+    }
+    let one = batch.stored(0, 0).len() as u32;
+    let mut index = std::fs::read(home.file(0, ".index")).unwrap();
+    assert_eq!(index[4..8], one.to_be_bytes());
+    for position in [0, 1, one - 1, one + 1, u32::MAX] {
+        index[4..8].copy_from_slice(&position.to_be_bytes());
+        std::fs::write(home.file(0, ".index"), &index).unwrap();
+        let length = log.read(0, one + 100, false, Isolation::LogEnd).unwrap().range.unwrap().length;
+        assert!((one..=one + 100).contains(&length), "{length} with an entry at {position}");
     }
 }
 
