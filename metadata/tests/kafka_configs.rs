@@ -118,9 +118,12 @@ fn a_broker_is_described_as_kafka_describes_it() {
         let synonyms = &mut ours.get_mut(name).unwrap().2;
         *synonyms = format!("{}}}", synonyms.split(", DEFAULT_CONFIG:").next().unwrap());
     }
-    // With a fixed window of 100 KiB a produced byte costs the broker a third more.
-    let window = ours.remove("socket.receive.buffer.bytes").unwrap();
-    assert!(window.2.contains("-1"), "{window:?}");
+    // Left to the system: Kafka's fixed 100 KiB cost CPU and throughput.
+    let buffers = ["socket.receive.buffer.bytes", "socket.send.buffer.bytes"];
+    for name in buffers {
+        let row = ours.remove(name).unwrap();
+        assert!(row.2.contains("-1"), "{row:?}");
+    }
     let mut differing = Vec::new();
     for (name, row) in &ours {
         match kafkas.get(name) {
@@ -134,7 +137,7 @@ fn a_broker_is_described_as_kafka_describes_it() {
     }
     assert!(differing.is_empty(), "{differing:#?}");
     let missing: Vec<_> = kafkas.keys().filter(|name| !ours.contains_key(*name)).collect();
-    assert_eq!(missing, ["socket.receive.buffer.bytes"]);
+    assert_eq!(missing, buffers);
 }
 
 #[test]

@@ -14,6 +14,9 @@ use crate::connection;
 
 /// How long to rest after the system refused to accept, for example because descriptors ran out.
 const REST: Duration = Duration::from_millis(100);
+/// Most bytes that wait to be sent in a buffer which the system sizes (`TCP_NOTSENT_LOWAT`): it grows with what is on
+/// its way to a fast peer, and not with what a slow one leaves unread.
+const UNSENT_BYTES: u32 = 128 * 1024;
 
 /// Socket options that apply to each connection.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +27,18 @@ pub(crate) struct SocketOptions {
     pub(crate) send_buffer_bytes: i32,
     /// `socket.receive.buffer.bytes`; -1 leaves it to the system.
     pub(crate) receive_buffer_bytes: i32,
+}
+
+impl SocketOptions {
+    /// Sets those that an accepted socket does not inherit. What the system does not grant costs speed, not correctness.
+    fn apply(self, stream: &TcpStream) {
+        let socket = SockRef::from(stream);
+        let _ = socket.set_tcp_nodelay(true);
+        let _ = match self.send_buffer_bytes {
+            bytes @ 1.. => socket.set_send_buffer_size(bytes as usize),
+            _ => socket.set_tcp_notsent_lowat(UNSENT_BYTES),
+        };
+    }
 }
 
 /// Binds `host`, an address or name; empty for all interfaces, those of both families where the machine has both.
@@ -114,13 +129,30 @@ fn accept(broker: &Arc<Broker>, stream: TcpStream, peer: SocketAddr, index: usiz
             return;
         }
     };
-    // Options that the system does not grant cost speed, not correctness.
-    let _ = stream.set_nodelay(true);
-    if options.send_buffer_bytes > 0 {
-        let _ = SockRef::from(&stream).set_send_buffer_size(options.send_buffer_bytes as usize);
-    }
+    options.apply(&stream);
     broker.metrics.accepted_connection();
     let id = registered.state.id;
     let task = broker.executor.spawn(connection::serve(Arc::clone(broker), registered, stream));
     broker.registry.runs(id, task);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::send::try_send;
+
+    #[tokio::test]
+    async fn the_system_holds_little_for_a_peer_that_reads_nothing() {
+        let options = SocketOptions { backlog: 1, send_buffer_bytes: -1, receive_buffer_bytes: -1 };
+        let listener = bind("127.0.0.1", 0, options).await.unwrap();
+        let peer = tokio::net::TcpSocket::new_v4().unwrap();
+        peer.set_recv_buffer_size(4096).unwrap();
+        let _peer = peer.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        options.apply(&stream);
+        stream.writable().await.unwrap();
+        let sends = std::iter::repeat_with(|| try_send(&stream, &[0; 16 * 1024]).unwrap());
+        let taken: usize = sends.take_while(|count| *count > 0).sum();
+        assert!((1..=256 * 1024).contains(&taken), "{taken}");
+    }
 }

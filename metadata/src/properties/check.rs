@@ -13,7 +13,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     consistency(config, errors);
     directories(config, errors, notes);
     replication(config, notes);
-    receive_window(config, notes);
+    socket_buffers(config, notes);
     for listener in &config.listeners().controller {
         notes.push(note(
             NoteLevel::Info,
@@ -256,19 +256,20 @@ fn replication(config: &BrokerConfig, notes: &mut Vec<Note>) {
     }
 }
 
-/// A window that is fixed below what one batch of the usual largest size takes.
-fn receive_window(config: &BrokerConfig, notes: &mut Vec<Note>) {
-    const NAME: &str = keys::SOCKET_RECEIVE_BUFFER_BYTES.name;
-    let bytes = config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES);
-    if (1..1 << 20).contains(&bytes) && config.written().get(NAME).is_some() {
-        notes.push(note(
-            NoteLevel::Info,
-            NAME,
-            format!(
-                "{bytes} fixes the receive window of every connection; without it the system grows the window under \
-                 load, and large batches take less CPU"
-            ),
-        ));
+/// Socket buffers that are fixed below what one batch of the usual largest size takes.
+fn socket_buffers(config: &BrokerConfig, notes: &mut Vec<Note>) {
+    for key in [keys::SOCKET_RECEIVE_BUFFER_BYTES, keys::SOCKET_SEND_BUFFER_BYTES] {
+        let bytes = config.get(key);
+        if (1..1 << 20).contains(&bytes) {
+            notes.push(note(
+                NoteLevel::Info,
+                key.name,
+                format!(
+                    "{bytes} fixes this buffer of every connection; without it the system grows the buffer under \
+                     load, and large batches take less CPU"
+                ),
+            ));
+        }
     }
 }
 
@@ -361,15 +362,16 @@ mod tests {
     }
 
     #[test]
-    fn a_receive_window_that_is_fixed_small_is_noted() {
-        let noted = |value: &str| {
-            let text = format!("socket.receive.buffer.bytes={value}");
-            let set = PropertySet::parse(text.as_bytes()).unwrap();
-            let notes = BrokerConfig::from_properties(&set).unwrap().notes;
-            notes.iter().any(|note| note.property == "socket.receive.buffer.bytes")
-        };
-        assert!(noted("102400"));
-        assert!(!noted("-1"));
-        assert!(!noted("4194304"));
+    fn a_socket_buffer_that_is_fixed_small_is_noted() {
+        for name in ["socket.receive.buffer.bytes", "socket.send.buffer.bytes"] {
+            let noted = |value: &str| {
+                let set = PropertySet::parse(format!("{name}={value}").as_bytes()).unwrap();
+                let notes = BrokerConfig::from_properties(&set).unwrap().notes;
+                notes.iter().any(|note| note.property == name)
+            };
+            assert!(noted("102400"));
+            assert!(!noted("-1"));
+            assert!(!noted("4194304"));
+        }
     }
 }
