@@ -84,16 +84,20 @@ fn a_read_is_bounded_by_bytes_but_for_the_first_batch_on_demand() {
     }
 }
 
+/// Appends 24, so that some entries of the index are in its file and some in memory. Returns the size of one.
+fn append_large_batches(log: &Log) -> u32 {
+    let batch = Batch::new(1, 40_000, NOW);
+    for _ in 0..24 {
+        batch.append(log).unwrap();
+    }
+    batch.stored(0, 0).len() as u32
+}
+
 #[test]
 fn a_read_does_not_end_in_the_middle_of_a_large_batch() {
     let home = Home::default();
     let log = home.open(false);
-    let batch = Batch::new(1, 40_000, NOW);
-    // Some entries of the index are in its file then, and some in memory.
-    for _ in 0..24 {
-        batch.append(&log).unwrap();
-    }
-    let one = batch.stored(0, 0).len() as u32;
+    let one = append_large_batches(&log);
     for offset in 0..20 {
         for max_bytes in [one, one + 1, 2 * one - 1, 2 * one, 4 * one + one / 2] {
             let read = log.read(offset, max_bytes, false, Isolation::Committed).unwrap();
@@ -111,11 +115,7 @@ fn a_read_does_not_end_in_the_middle_of_a_large_batch() {
 fn a_read_has_its_first_batch_wherever_the_index_says_that_the_second_begins() {
     let home = Home::default();
     let log = home.open(false);
-    let batch = Batch::new(1, 40_000, NOW);
-    for _ in 0..24 {
-        batch.append(&log).unwrap();
-    }
-    let one = batch.stored(0, 0).len() as u32;
+    let one = append_large_batches(&log);
     let mut index = std::fs::read(home.file(0, ".index")).unwrap();
     assert_eq!(index[4..8], one.to_be_bytes());
     for position in [0, 1, one - 1, one + 1, u32::MAX] {
