@@ -119,7 +119,7 @@ class Contender:
         broker, topic = self.broker, f"read-{time.time_ns()}"
         self.make_topic(topic)
         program("rdload", "produce", "--bootstrap", broker.bootstrap, "--topic", topic, "--seconds", 4, "--producers", 4)
-        time.sleep(1)
+        subprocess.run(["sync"], check=True)
         for _ in range(pieces):
             before = cpu_seconds(broker.pid)
             with Peak(broker.pid) as peak:
