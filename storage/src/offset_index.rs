@@ -77,37 +77,32 @@ impl OffsetIndex {
 
     /// The last entry whose offset is at most `target`.
     pub(crate) fn lookup(&self, place: Place<'_>, target: i64) -> io::Result<Option<OffsetPosition>> {
-        self.last_where(place, |entry| entry.offset <= target)
+        let base = place.base_offset;
+        let found = self.0.last_where(place, |bytes| OffsetPosition::decode(bytes, base).offset <= target)?;
+        Ok(found.map(|(_, bytes)| OffsetPosition::decode(&bytes, base)))
     }
 
     /// The last entry that lies at or before `position`.
     pub(crate) fn last_at(&self, place: Place<'_>, position: u64) -> io::Result<Option<OffsetPosition>> {
-        self.last_where(place, |entry| u64::from(entry.position) <= position)
-    }
-
-    fn last_where(
-        &self,
-        place: Place<'_>,
-        at_most: impl Fn(OffsetPosition) -> bool,
-    ) -> io::Result<Option<OffsetPosition>> {
-        let base = place.base_offset;
-        let found = self.0.last_where(place, |bytes| at_most(OffsetPosition::decode(bytes, base)))?;
-        Ok(found.map(|(_, bytes)| OffsetPosition::decode(&bytes, base)))
+        Ok(self.last_below(place, position + 1)?.map(|(_, entry)| entry))
     }
 
     /// The first entry that lies at or behind `position`.
     pub(crate) fn first_at(&self, place: Place<'_>, position: u64) -> io::Result<Option<OffsetPosition>> {
-        let base = place.base_offset;
-        let below = |bytes: &[u8; 8]| u64::from(OffsetPosition::decode(bytes, base).position) < position;
-        let slot = self.0.last_where(place, below)?.map_or(0, |(slot, _)| slot + 1);
-        Ok(self.0.entry(place, slot)?.map(|bytes| OffsetPosition::decode(&bytes, base)))
+        let slot = self.last_below(place, position)?.map_or(0, |(slot, _)| slot + 1);
+        Ok(self.0.entry(place, slot)?.map(|bytes| OffsetPosition::decode(&bytes, place.base_offset)))
     }
 
     /// Keeps the entries that lie below `position`.
     pub(crate) fn truncate_to_position(&self, place: Place<'_>, position: u64) -> io::Result<()> {
-        let base = place.base_offset;
-        let below = |bytes: &[u8; 8]| u64::from(OffsetPosition::decode(bytes, base).position) < position;
-        let keep = self.0.last_where(place, below)?.map_or(0, |(slot, _)| slot + 1);
+        let keep = self.last_below(place, position)?.map_or(0, |(slot, _)| slot + 1);
         self.0.truncate(place, keep)
+    }
+
+    /// The last entry that lies below `position`, with its slot.
+    fn last_below(&self, place: Place<'_>, position: u64) -> io::Result<Option<(u32, OffsetPosition)>> {
+        let decode = |bytes: &[u8; OFFSET_ENTRY_BYTES]| OffsetPosition::decode(bytes, place.base_offset);
+        let found = self.0.last_where(place, |bytes| u64::from(decode(bytes).position) < position)?;
+        Ok(found.map(|(slot, bytes)| (slot, decode(&bytes))))
     }
 }
