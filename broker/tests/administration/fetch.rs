@@ -3,7 +3,7 @@
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchBuilder, Codec};
 
-use crate::support::{Running, produce_request};
+use crate::support::Running;
 
 fn fetch(partitions: std::ops::Range<i32>) -> FetchRequest {
     let partition =
@@ -54,7 +54,7 @@ fn the_beginning_of_a_large_batch_is_not_sent_but_counts_for_the_minimum() {
     builder.append(1, None, Some(&vec![7; 600_000]), &[]).unwrap();
     let batch = builder.build().unwrap();
     for _ in 0..2 {
-        client.call(&produce_request("t", 0, batch.clone()), 9);
+        client.produce_batch("t", 0, batch.clone());
     }
     let full = FetchRequest { min_bytes: 1 << 20, ..fetch(0..1) };
     assert_eq!(records(&client.call(&full, 12)), batch.len());
