@@ -1,0 +1,1 @@
+//! Tiered storage (KIP-405): remote stores, object layout and the disk cache.
