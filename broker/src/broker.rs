@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weir_budget::ChunkPool;
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, keys};
+use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_net::SocketBuffers;
 use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
@@ -39,6 +39,8 @@ pub(crate) struct AdvertisedListener {
     pub(crate) host: String,
     /// The port that clients are told.
     pub(crate) port: u16,
+    /// Whether its connections use TLS and SASL.
+    pub(crate) protocol: SecurityProtocol,
 }
 
 /// The shared state of a running server.
@@ -104,6 +106,11 @@ impl Broker {
     /// The name of the listener with this index, for the log.
     pub(crate) fn listener_name(&self, index: usize) -> &str {
         self.listeners.get(index).map_or("", |listener| listener.name.as_str())
+    }
+
+    /// The protocol of the listener with this index, such as `ConnectionState::listener`.
+    pub(crate) fn listener_protocol(&self, index: usize) -> SecurityProtocol {
+        self.listeners[index].protocol
     }
 
     /// Host and port that a client of the listener with this index is told.

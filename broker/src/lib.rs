@@ -1,7 +1,7 @@
 //! The broker: listeners, request handlers and the wiring between the crates below.
 //!
 //! The top-level modules are layers, and each uses only those after it (`tests/layers.rs`): `server`, `http`, `api`,
-//! `broker`, `cluster`, `coordinators`, `replica`, `net`, `telemetry`, `runtime`, `plan`.
+//! `broker`, `security`, `cluster`, `coordinators`, `replica`, `net`, `telemetry`, `runtime`, `plan`.
 
 mod api;
 mod broker;
@@ -13,6 +13,7 @@ mod net;
 pub mod plan;
 mod replica;
 mod runtime;
+mod security;
 mod server;
 mod telemetry;
 

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 /// From the top: a module may use only those after it.
-const LAYERS: [&str; 13] = [
+const LAYERS: [&str; 14] = [
     "lib",
     "fuzz",
     "server",
     "http",
     "api",
     "broker",
+    "security",
     "cluster",
     "coordinators",
     "replica",

@@ -19,7 +19,7 @@ pub use admin::{
     ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,
     PartitionDescription, TopicDescription,
 };
-pub use config::ClientConfig;
+pub use config::{ClientConfig, SecurityProtocol};
 pub use consumer::{
     Consumer, ConsumerConfig, ConsumerHandle, HeldPolicy, MemoryPool, OffsetReset, PoolMetrics,
     RebalanceListener, Record,

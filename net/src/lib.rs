@@ -8,6 +8,7 @@
 mod arrival;
 mod buffers;
 mod frame;
+mod principal;
 mod progress;
 mod receive;
 mod sniff;
@@ -16,6 +17,7 @@ mod transport;
 
 pub use buffers::SocketBuffers;
 pub use frame::{Frame, FrameError};
+pub use principal::Principal;
 pub use progress::{ConnectionState, HoldGuard, MemoryWait};
 pub use receive::{ReceiveError, Receiver, SMALL_BYTES, WINDOW_BYTES};
 pub use sniff::foreign_protocol;

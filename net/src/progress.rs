@@ -4,12 +4,15 @@
 //! are still read, so a complete request gets its response.
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use weir_budget::CHUNK_BYTES;
 
+use crate::principal::Principal;
 use crate::transport::Transport;
 
 /// What the reaper looks at; one per connection, shared with its task.
@@ -34,6 +37,8 @@ pub struct ConnectionState {
     awaited: AtomicU32,
     /// Nothing more is read than what has come.
     given_up: AtomicBool,
+    /// Behind `AssertUnwindSafe` because it is only ever replaced whole.
+    principal: AssertUnwindSafe<Mutex<Principal>>,
 }
 
 impl ConnectionState {
@@ -51,7 +56,18 @@ impl ConnectionState {
             socket: OnceLock::new(),
             awaited: AtomicU32::new(0),
             given_up: AtomicBool::new(false),
+            principal: AssertUnwindSafe(Mutex::new(Principal::ANONYMOUS)),
         }
+    }
+
+    /// Who the peer is; `User:ANONYMOUS` until it has authenticated.
+    pub fn principal(&self) -> Principal {
+        self.principal.lock().clone()
+    }
+
+    /// Notes who the peer is. The caller leases [`Principal::heap_bytes`].
+    pub fn set_principal(&self, principal: Principal) {
+        *self.principal.lock() = principal;
     }
 
     /// Milliseconds since the connection opened.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use weir_budget::{Budget, Holder, Lease};
-use weir_net::ConnectionState;
+use weir_net::{ConnectionState, Principal};
 
 use super::Holding;
 use crate::plan::CONNECTION_BYTES;
@@ -69,11 +69,13 @@ struct Allowance {
 struct Entry {
     state: Arc<ConnectionState>,
     task: Option<Task>,
+    /// The charge for its principal.
+    principal_bytes: u64,
 }
 
 #[derive(Debug)]
 struct Open {
-    /// [`CONNECTION_BYTES`] for each entry.
+    /// [`CONNECTION_BYTES`] for each entry, and its principal.
     lease: Lease,
     entries: HashMap<u64, Entry>,
     per_address: HashMap<IpAddr, u32>,
@@ -161,8 +163,20 @@ impl Registry {
         *open.per_address.entry(address).or_insert(0) += 1;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let state = Arc::new(ConnectionState::new(id, peer, listener));
-        open.entries.insert(id, Entry { state: Arc::clone(&state), task: None });
+        open.entries.insert(id, Entry { state: Arc::clone(&state), task: None, principal_bytes: 0 });
         Ok(Registered { registry: Arc::clone(self), state })
+    }
+
+    /// Sets a connection's principal, and charges the connection for the name.
+    pub(crate) fn authenticate(&self, state: &ConnectionState, principal: Principal) -> Result<(), Refused> {
+        let open = &mut *self.open.lock();
+        if let Some(entry) = open.entries.get_mut(&state.id) {
+            let more = principal.heap_bytes().saturating_sub(entry.principal_bytes);
+            open.lease.try_grow(more).map_err(|_| Refused::Memory)?;
+            entry.principal_bytes += more;
+        }
+        state.set_principal(principal);
+        Ok(())
     }
 
     /// Hands the registry the task to end when the connection is cut off.
@@ -297,7 +311,7 @@ impl Drop for Registered {
                 open.per_address.remove(&address);
             }
         }
-        let charge = open.lease.split(CONNECTION_BYTES);
+        let charge = open.lease.split(CONNECTION_BYTES + entry.as_ref().map_or(0, |it| it.principal_bytes));
         drop(open);
         drop((entry, charge));
     }
@@ -319,6 +333,21 @@ mod tests {
         assert_eq!(registry.register(peer(1), 0).unwrap_err(), Refused::Memory);
         open.pop();
         registry.register(peer(1), 0).unwrap();
+    }
+
+    #[test]
+    fn a_principal_is_charged_until_its_connection_ends() {
+        let registry =
+            registry_with(ConnectionLimits { in_all: 9, per_address: 9, ..ConnectionLimits::default() });
+        let open = registry.register(peer(1), 0).unwrap();
+        let long = Principal::user(&"x".repeat(4 * CONNECTION_BYTES as usize));
+        assert_eq!(registry.authenticate(&open.state, long), Err(Refused::Memory));
+        assert!(open.state.principal().is_anonymous());
+        registry.authenticate(&open.state, Principal::user("alice")).unwrap();
+        assert_eq!(open.state.principal().name(), "alice");
+        assert!(registry.open.lock().lease.bytes() > CONNECTION_BYTES);
+        drop(open);
+        assert_eq!(registry.open.lock().lease.bytes(), 0);
     }
 
     fn peer(last: u8) -> SocketAddr {

@@ -186,7 +186,12 @@ impl Server {
             rack: config.get(keys::BROKER_RACK),
             listeners: listeners
                 .iter()
-                .map(|l| AdvertisedListener { name: l.name.clone(), host: l.host.clone(), port: l.port })
+                .map(|l| AdvertisedListener {
+                    name: l.name.clone(),
+                    host: l.host.clone(),
+                    port: l.port,
+                    protocol: l.security_protocol,
+                })
                 .collect(),
             config: ArcSwap::from_pointee(config.clone()),
             layout,

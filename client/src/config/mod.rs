@@ -1,9 +1,11 @@
 //! Configuration: one table per client yields its typed builder and its Kafka property names.
 
+mod security;
 mod value;
 
 use std::time::Duration;
 
+pub use self::security::SecurityProtocol;
 pub(crate) use self::value::{Value, one_of};
 use crate::{Error, Result};
 
@@ -72,7 +74,7 @@ macro_rules! options {
     (@argument $type:ty, $argument:ty) => { impl Into<$argument> };
     (@convert $value:ident) => { $value };
     (@convert $value:ident, $argument:ty) => { From::<$argument>::from($value.into()) };
-    (@fallback $self:ident $name:ident $value:ident) => { $crate::config::set_fixed($name, $value) };
+    (@fallback $self:ident $name:ident $value:ident) => { $crate::config::unknown($name) };
     (@fallback $self:ident $name:ident $value:ident $common:ident) => { $self.client.set($name, $value).map(drop) };
 }
 pub(crate) use options;
@@ -103,6 +105,8 @@ options! {
         "receive.buffer.bytes" receive_buffer_bytes: Option<usize> [usize] = None,
         /// The kernel's send buffer per connection, in bytes, outside `buffer.memory`. Default: sized by the kernel.
         "send.buffer.bytes" send_buffer_bytes: Option<usize> [usize] = None,
+        /// Whether connections use TLS, SASL or both. Default: neither.
+        "security.protocol" security_protocol: SecurityProtocol = SecurityProtocol::Plaintext,
     }
 }
 
@@ -115,10 +119,16 @@ impl ClientConfig {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
+        if self.security_protocol.uses_tls() {
+            return Err(Error::config("security.protocol", "TLS is not supported; use PLAINTEXT"));
+        }
         if self.client_id.len() > weir_protocol::wire::MAX_STRING_BYTES {
             return Err(Error::config("client.id", "it is longer than 32767 bytes"));
         }
         at_least("control.memory", self.control_memory, MIN_CONTROL_MEMORY_BYTES)?;
+        if self.security_protocol.uses_sasl() {
+            return Err(Error::config("security.protocol", "SASL is not supported; use PLAINTEXT"));
+        }
         at_least("request.timeout.ms", self.request_timeout.as_millis(), 1)
     }
 }
@@ -132,15 +142,8 @@ pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
     T::parse(text).map_err(|expected| Error::config(name, format!("{text:?} is not {expected}")))
 }
 
-/// Accepts a property that has only one supported value.
-pub(crate) fn set_fixed(name: &str, value: &str) -> Result<()> {
-    match name {
-        "security.protocol" if value.trim().eq_ignore_ascii_case("PLAINTEXT") => Ok(()),
-        "security.protocol" => {
-            Err(Error::config("security.protocol", format!("{value:?} is not supported; only PLAINTEXT is")))
-        }
-        _ => Err(Error::UnknownProperty(name.to_owned())),
-    }
+pub(crate) fn unknown(name: &str) -> Result<()> {
+    Err(Error::UnknownProperty(name.to_owned()))
 }
 
 pub(crate) fn at_least<T: PartialOrd + std::fmt::Display>(

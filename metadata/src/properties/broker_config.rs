@@ -10,6 +10,7 @@ use super::check;
 use super::file::PropertySet;
 use super::keys::{self, Key};
 use super::listeners::{ListenerProperties, Listeners, split_host_port};
+use super::per_listener::is_per_listener;
 use super::suggest::nearest;
 use super::table::{Handling, Property, Scope, index_of, lookup, properties};
 use super::value::{FromValue, Value};
@@ -152,6 +153,7 @@ impl BrokerConfig {
                     Err(error) if given.get(name).is_none() => copied_errors.push(error),
                     Err(error) => errors.push(error),
                 },
+                None if is_listener_override(name) => {}
                 None => notes.push(unknown(name)),
             }
         }
@@ -417,6 +419,18 @@ pub(super) fn note(level: NoteLevel, property: &str, text: String) -> Note {
     Note { level, property: property.to_owned(), text }
 }
 
+/// The row that `base` names in `listener.name.<name>.<base>`, where a SASL mechanism may come before the property.
+fn overridden(base: &str) -> Option<&'static Property> {
+    lookup(Scope::Broker, base)
+        .or_else(|| base.split_once('.').and_then(|(_, base)| lookup(Scope::Broker, base)))
+}
+
+/// Whether `name` sets a property for one listener, with effect.
+fn is_listener_override(name: &str) -> bool {
+    let row = name.strip_prefix("listener.name.").and_then(|rest| overridden(rest.split_once('.')?.1));
+    row.is_some_and(|row| row.handling == Handling::Served && is_per_listener(row.name))
+}
+
 /// What to say about a name that the table does not have.
 fn unknown(name: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
@@ -425,10 +439,7 @@ fn unknown(name: &str) -> Note {
     if let Some(base) =
         name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(_, base)| base)
     {
-        // `listener.name.<name>.<property>`, with the SASL mechanism between them for some properties.
-        let known = lookup(Scope::Broker, base)
-            .or_else(|| base.split_once('.').and_then(|(_, base)| lookup(Scope::Broker, base)));
-        return match known {
+        return match overridden(base) {
             Some(row) if row.handling == Handling::Served => note(
                 NoteLevel::Warning,
                 name,

@@ -40,6 +40,16 @@ impl SecurityProtocol {
         }
     }
 
+    /// Whether connections are encrypted.
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether connections authenticate with SASL.
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     fn parse(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
             .into_iter()
@@ -153,18 +163,25 @@ impl Listeners {
                     .to_owned(),
             ));
         }
-        for listener in &bind {
-            if listener.security_protocol != SecurityProtocol::Plaintext {
-                errors.push(MetadataError::NotServed {
-                    name: "listeners".to_owned(),
-                    what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
-                    remedy: "only PLAINTEXT listeners are served yet; remove the listener or map it to PLAINTEXT in \
-                             listener.security.protocol.map"
-                        .to_owned(),
-                });
-            }
+        // TLS is not supported.
+        for listener in bind.iter().filter(|listener| listener.security_protocol.uses_tls()) {
+            errors.push(MetadataError::NotServed {
+                name: "listeners".to_owned(),
+                what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
+                remedy: "TLS is not supported; map it to PLAINTEXT in listener.security.protocol.map"
+                    .to_owned(),
+            });
         }
         let explicit = advertised.is_some();
+        // SASL is not supported.
+        for listener in bind.iter().filter(|listener| listener.security_protocol.uses_sasl()) {
+            errors.push(MetadataError::NotServed {
+                name: "listeners".to_owned(),
+                what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
+                remedy: "SASL is not supported; map it to PLAINTEXT in listener.security.protocol.map"
+                    .to_owned(),
+            });
+        }
         let advertised: Vec<Listener> = advertised
             .unwrap_or_else(|| bind.clone())
             .into_iter()

@@ -13,6 +13,7 @@ mod group_config;
 pub mod keys;
 mod listeners;
 mod markdown;
+mod per_listener;
 mod suggest;
 mod table;
 mod topic_config;
@@ -32,6 +33,7 @@ pub use group_config::GroupConfig;
 pub use keys::Key;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use markdown::to_markdown;
+pub use per_listener::ListenerSetting;
 pub use suggest::nearest;
 pub use table::{Change, Handling, Importance, Property, Scope, lookup, properties};
 pub use topic_config::{

@@ -1,0 +1,42 @@
+//! `security.protocol`: whether connections use TLS, SASL or both.
+
+use super::{Value, one_of};
+
+/// How connections to brokers are secured.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SecurityProtocol {
+    /// Neither encryption nor authentication.
+    #[default]
+    Plaintext,
+    /// TLS.
+    Ssl,
+    /// SASL without encryption.
+    SaslPlaintext,
+    /// SASL over TLS.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    /// Whether connections are encrypted.
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether connections authenticate with SASL.
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl Value for SecurityProtocol {
+    fn parse(text: &str) -> Result<Self, String> {
+        let choices = [
+            ("PLAINTEXT", Self::Plaintext),
+            ("SSL", Self::Ssl),
+            ("SASL_PLAINTEXT", Self::SaslPlaintext),
+            ("SASL_SSL", Self::SaslSsl),
+        ];
+        one_of(text, &choices)
+    }
+}

@@ -1,0 +1,81 @@
+//! Properties that a listener can override: `listener.name.<listener>.[<mechanism>.]<property>`.
+
+use std::fmt;
+
+use super::BrokerConfig;
+use super::table::{Scope, lookup};
+
+/// The value of a property on one listener.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListenerSetting {
+    /// The name under which it is set, with its prefix: the one to put into an error.
+    pub name: String,
+    /// The text, trimmed. It may be a secret.
+    pub value: String,
+    /// Whether it is the table's default, which nobody set.
+    pub is_default: bool,
+}
+
+impl fmt::Debug for ListenerSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ListenerSetting").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Whether a listener's prefix before this property has an effect.
+pub(super) fn is_per_listener(property: &str) -> bool {
+    property.starts_with("ssl.") || property.starts_with("sasl.") || property == "connections.max.reauth.ms"
+}
+
+impl BrokerConfig {
+    /// The value of `property` on a listener: with the prefix of listener and SASL mechanism, else with that of the listener,
+    /// else without a prefix, else the default. For each of these names a dynamic value wins over the file's.
+    pub fn listener_setting(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+        property: &str,
+    ) -> Option<ListenerSetting> {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
+        let names = [
+            mechanism.map(|mechanism| format!("{prefix}{}.{property}", mechanism.to_lowercase())),
+            Some(format!("{prefix}{property}")),
+            Some(property.to_owned()),
+        ];
+        let set = names.into_iter().flatten().find_map(|name| {
+            let dynamic = self.dynamic().get(&name).or_else(|| self.dynamic_default().get(&name));
+            let value = dynamic.or_else(|| self.written().get(&name).map(|setting| &setting.value))?;
+            Some(ListenerSetting { value: value.trim().to_owned(), name, is_default: false })
+        });
+        set.or_else(|| {
+            let value = lookup(Scope::Broker, property)?.default_value()?.to_string();
+            Some(ListenerSetting { name: property.to_owned(), value, is_default: true })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::properties::{ConfigMap, PropertySet};
+
+    #[test]
+    fn the_most_specific_name_wins() {
+        let text = "sasl.jaas.config=all\nlistener.name.a.sasl.jaas.config=a\n\
+                    listener.name.a.scram-sha-256.sasl.jaas.config=scram\n";
+        let set = PropertySet::parse(text.as_bytes()).unwrap();
+        let config = BrokerConfig::from_properties(&set).unwrap().config;
+        let dynamic = ConfigMap::unit("listener.name.c.sasl.jaas.config".to_owned(), "changed".to_owned());
+        let config = config.with_dynamic(&ConfigMap::new(), &dynamic).0;
+        let jaas = |listener, mechanism| config.listener_setting(listener, mechanism, "sasl.jaas.config");
+        assert_eq!(jaas("A", Some("SCRAM-SHA-256")).unwrap().value, "scram");
+        assert_eq!(jaas("A", Some("PLAIN")).unwrap().name, "listener.name.a.sasl.jaas.config");
+        assert_eq!(jaas("B", None).unwrap().value, "all");
+        assert_eq!(jaas("C", None).unwrap().value, "changed");
+        assert!(!format!("{:?}", jaas("C", None)).contains("changed"));
+        let protocols = config.listener_setting("A", None, "ssl.enabled.protocols").unwrap();
+        assert_eq!((protocols.value.as_str(), protocols.is_default), ("TLSv1.2,TLSv1.3", true));
+        assert_eq!(config.listener_setting("A", None, "ssl.key.password"), None);
+    }
+}

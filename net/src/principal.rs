@@ -1,0 +1,90 @@
+//! Who is at the other end of a connection, as Kafka's `KafkaPrincipal` names it.
+
+use std::fmt;
+use std::sync::Arc;
+
+const USER: &str = "User";
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+/// A type and a name, such as `User:alice`. Cheap to clone. The default is `User:ANONYMOUS`, which owns no memory.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct Principal(Option<Arc<Named>>);
+
+#[derive(PartialEq, Eq, Hash)]
+struct Named {
+    /// `<type>:<name>`
+    text: Box<str>,
+    colon: usize,
+}
+
+impl Principal {
+    /// `User:ANONYMOUS`.
+    pub const ANONYMOUS: Principal = Principal(None);
+
+    /// `<principal_type>:<name>`.
+    pub fn new(principal_type: &str, name: &str) -> Self {
+        let text = [principal_type, name].join(":").into_boxed_str();
+        Principal((&*text != ANONYMOUS).then(|| Arc::new(Named { text, colon: principal_type.len() })))
+    }
+
+    /// `User:<name>`.
+    pub fn user(name: &str) -> Self {
+        Self::new(USER, name)
+    }
+
+    /// The part before the first colon; `User` for every principal that weir authenticates.
+    pub fn principal_type(&self) -> &str {
+        &self.as_str()[..self.colon()]
+    }
+
+    /// The part after the type.
+    pub fn name(&self) -> &str {
+        &self.as_str()[self.colon() + 1..]
+    }
+
+    /// `<type>:<name>`, as ACLs and `super.users` spell it. The name is a peer's text: escape it in logs.
+    pub fn as_str(&self) -> &str {
+        self.0.as_ref().map_or(ANONYMOUS, |named| &named.text)
+    }
+
+    /// Whether it is `User:ANONYMOUS`.
+    pub fn is_anonymous(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The memory that all its clones share, in bytes, with the allocator's rounding.
+    pub fn heap_bytes(&self) -> u64 {
+        self.0.as_ref().map_or(0, |named| (64 + named.text.len() * 5 / 4) as u64)
+    }
+
+    fn colon(&self) -> usize {
+        self.0.as_ref().map_or(USER.len(), |named| named.colon)
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl fmt::Debug for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_is_spelled_as_in_kafka() {
+        let alice = Principal::user("CN=alice:1");
+        assert_eq!((alice.principal_type(), alice.name()), ("User", "CN=alice:1"));
+        assert_eq!(alice.to_string(), "User:CN=alice:1");
+        let anonymous = Principal::default();
+        assert_eq!((anonymous.principal_type(), anonymous.name()), ("User", "ANONYMOUS"));
+        assert_eq!((Principal::user("ANONYMOUS"), anonymous.heap_bytes()), (anonymous, 0));
+    }
+}
