@@ -1,1 +1,4 @@
 //! Tiered storage (KIP-405): remote stores, object layout and the disk cache.
+
+pub mod cache;
+pub mod store;

@@ -27,6 +27,11 @@ pub struct FileHandle {
 }
 
 impl FileHandle {
+    /// A handle for reading a file that belongs to no log, such as a part of a remote segment.
+    pub fn adopt(file: File, path: PathBuf) -> Self {
+        Self { file, path, writable: false, open: Arc::new(AtomicUsize::new(1)) }
+    }
+
     /// The file, for positioned reads and `sendfile`.
     pub fn file(&self) -> &File {
         &self.file

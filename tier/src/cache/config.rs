@@ -1,0 +1,64 @@
+//! The cache's size, and how it is divided.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::lane::Shape;
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+/// The unit in which batch headers are downloaded.
+pub(super) const BLOCK_BYTES: u64 = 16 * KIB;
+/// An entry and a claim in their tables, with a key of the longest topic name.
+const ENTRY_BYTES: u64 = 1536;
+
+/// Where the cache lives and how large it may grow.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CacheConfig {
+    /// A directory on the disk to use. The files in it have no names.
+    pub dir: PathBuf,
+    /// The most bytes on disk. Values below [`CacheConfig::MIN_CAPACITY_BYTES`] count as that.
+    pub capacity_bytes: u64,
+    /// The most files. Each holds a descriptor. Lower it if descriptors are scarce; values below 32 count as 32.
+    pub max_entries: usize,
+    /// How long a finished download is kept for a reader that has not come for it, while others need the space.
+    pub grace: Duration,
+}
+
+impl CacheConfig {
+    /// The smallest cache.
+    pub const MIN_CAPACITY_BYTES: u64 = 4 * MIB;
+
+    /// A cache of `capacity_bytes` in `dir`, with 1,024 files up to 2 GiB and at most 8,192.
+    pub fn new(dir: impl Into<PathBuf>, capacity_bytes: u64) -> Self {
+        let max_entries = (capacity_bytes / (2 * MIB)).clamp(1024, 8192) as usize;
+        CacheConfig { dir: dir.into(), capacity_bytes, max_entries, grace: Duration::from_secs(10) }
+    }
+
+    /// The most memory that the cache's tables take.
+    pub fn memory_bytes(&self) -> u64 {
+        self.max_entries.max(32) as u64 * ENTRY_BYTES
+    }
+
+    /// The shares of batch headers, whole objects and records.
+    pub(super) fn shapes(&self) -> [Shape; 3] {
+        let capacity = self.capacity_bytes.max(Self::MIN_CAPACITY_BYTES);
+        let quarter = self.max_entries.max(32) / 4;
+        let shape = |capacity_bytes, max_entries, unit_bytes| Shape {
+            capacity_bytes,
+            max_entries,
+            unit_bytes,
+            grace: self.grace,
+        };
+        let blocks = (capacity / 32).min(quarter as u64 * BLOCK_BYTES);
+        let records = capacity - capacity / 8 - blocks;
+        // Small enough that many readers fit, large enough for a request's latency, and few enough for the descriptors.
+        let chunk = (capacity / 64).clamp(256 * KIB, 4 * MIB).max(records / (2 * quarter as u64));
+        [
+            shape(blocks, quarter, BLOCK_BYTES),
+            shape(capacity / 8, quarter, u64::from(u32::MAX)),
+            shape(records, 2 * quarter, chunk.min(64 * MIB).next_multiple_of(64 * KIB)),
+        ]
+    }
+}

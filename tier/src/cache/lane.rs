@@ -1,0 +1,593 @@
+//! One share of the cache: its entries, and the claims of readers on them. It does no I/O, and time is an argument.
+//!
+//! An object is cut into units, and an entry is one unit. A claim is queued, then holds a run of units, which cannot be
+//! evicted meanwhile. These rules make every reader progress:
+//!
+//! - Claims are admitted in arrival order, and get all the units that they need at once.
+//! - A reader that needs units beyond its claim gives the claim up before it queues: nobody holds and waits.
+//! - Claims grow (read-ahead) only while the queue is empty, and each one expires a grace time after its last download.
+//! - If nothing else is admitted, the first claim may exceed the capacity, so a batch of any size can be read.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+use weir_storage::{FileHandle, FileRange};
+
+use super::{Lookup, Wait};
+use crate::store::StoreError;
+
+const MAX_READ_AHEAD_BYTES: u64 = 64 << 20;
+/// A failure is reported for this long before the download is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A place in the queue, or a failure, that nobody asks about for this long is dropped.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+/// How long the lane stays smaller after its disk was full.
+const SQUEEZE_LASTS: Duration = Duration::from_secs(10);
+
+/// The limits of a lane.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    pub(super) capacity_bytes: u64,
+    /// Of entries, and of claims.
+    pub(super) max_entries: usize,
+    pub(super) unit_bytes: u64,
+    pub(super) grace: Duration,
+}
+
+/// An object's key with the number of a unit, or with the owner of a claim.
+type Id = (Arc<str>, u64);
+
+pub(super) struct Lane {
+    shape: Shape,
+    entries: HashMap<Id, Entry>,
+    claims: HashMap<Id, Claim>,
+    /// Invalidated files, counted until their responses end.
+    retired: Vec<FileRange>,
+    /// Files to close, which the driver does outside the lock.
+    pub(super) garbage: Vec<FileRange>,
+    /// Woken when the table of claims is no longer full.
+    vacancy: Arc<Notify>,
+    squeeze: Option<(u64, Instant)>,
+    sequence: u64,
+    pub(super) used_bytes: u64,
+    /// The first claim in the queue lacks space.
+    pub(super) is_blocked: bool,
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+    pub(super) evictions: u64,
+}
+
+struct Entry {
+    content: Content,
+    bytes: u64,
+    holders: u32,
+    used_at: Instant,
+}
+
+enum Content {
+    Reserved,
+    /// With the number of its download.
+    Loading(u64),
+    Ready(FileRange),
+}
+
+struct Claim {
+    state: State,
+    /// Its place in the queue.
+    order: u64,
+    size_bytes: Option<u64>,
+    /// The units without which the reader cannot be served.
+    need: Range<u64>,
+    /// The unit up to which it would like to hold.
+    want_end: u64,
+    held: Range<u64>,
+    /// Whether the reader's last call found its bytes missing.
+    is_waiting: bool,
+    served_bytes: u64,
+    asked_at: Instant,
+    changed: Arc<Notify>,
+}
+
+enum State {
+    Queued { since: Instant },
+    Admitted { loaded_at: Option<Instant> },
+    Failed { error: StoreError, at: Instant, is_reported: bool },
+}
+
+/// What a reader asks for.
+pub(super) struct Ask {
+    pub(super) key: Arc<str>,
+    pub(super) owner: u64,
+    /// Unknown for a whole object.
+    pub(super) size_bytes: Option<u64>,
+    /// Not empty, and within the object.
+    pub(super) need: Range<u64>,
+    pub(super) want_end: u64,
+    /// The reader goes on in this object, so its claim stays and reads ahead.
+    pub(super) is_sequential: bool,
+}
+
+/// A download that the lane has started. Without a size, it finds that out only.
+#[derive(Debug)]
+pub(super) struct Download {
+    pub(super) key: Arc<str>,
+    pub(super) range: Range<u64>,
+    pub(super) size_bytes: Option<u64>,
+    unit: u64,
+    number: u64,
+}
+
+pub(super) enum Outcome {
+    Size(u64),
+    Loaded(Arc<FileHandle>, u64),
+    Failed(StoreError),
+}
+
+fn is_pinned(range: &FileRange) -> bool {
+    Arc::strong_count(&range.file) > 1
+}
+
+fn wait_for(notify: &Arc<Notify>) -> Wait {
+    Wait(Box::pin(Arc::clone(notify).notified_owned()))
+}
+
+impl Lane {
+    pub(super) fn new(shape: Shape) -> Self {
+        Lane {
+            shape,
+            entries: HashMap::new(),
+            claims: HashMap::new(),
+            retired: Vec::new(),
+            garbage: Vec::new(),
+            vacancy: Arc::default(),
+            squeeze: None,
+            sequence: 0,
+            used_bytes: 0,
+            is_blocked: false,
+            hits: 0,
+            misses: 0,
+            evictions: 0,
+        }
+    }
+
+    pub(super) fn entry_count(&self) -> usize {
+        self.entries.len() + self.retired.len()
+    }
+
+    pub(super) fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
+    pub(super) fn waiting_reads(&self) -> usize {
+        let waits = |claim: &Claim| claim.is_waiting && !matches!(claim.state, State::Failed { .. });
+        self.claims.iter().filter(|(id, claim)| waits(claim) && !self.has_all(&id.0, &claim.need)).count()
+    }
+
+    /// Serves a reader, or records what it waits for.
+    pub(super) fn ask(&mut self, ask: &Ask, now: Instant) -> Lookup<Vec<FileRange>> {
+        let id = (Arc::clone(&ask.key), ask.owner);
+        // One response must not pin so much that others cannot read.
+        let end = ask.want_end.min(ask.need.start + self.shape.capacity_bytes / 4).max(ask.need.end);
+        let end = if ask.size_bytes.is_some() { end } else { ask.want_end };
+        match self.cached(&ask.key, &ask.need, end, now) {
+            Some(ranges) => {
+                self.served(id, ask, ranges.iter().map(|range| u64::from(range.length)).sum(), now);
+                Lookup::Ready(ranges)
+            }
+            None => self.missed(id, ask, now),
+        }
+    }
+
+    /// The cached bytes from the start of `need` up to `end`, if they include all of `need`.
+    pub(super) fn cached(
+        &mut self,
+        key: &Arc<str>,
+        need: &Range<u64>,
+        end: u64,
+        now: Instant,
+    ) -> Option<Vec<FileRange>> {
+        if !self.has_all(key, &self.units(need)) {
+            return None;
+        }
+        let (mut ranges, unit_bytes) = (Vec::new(), self.shape.unit_bytes);
+        for unit in self.units(&(need.start..end)) {
+            let Some(Entry { content: Content::Ready(whole), used_at, .. }) =
+                self.entries.get_mut(&(Arc::clone(key), unit))
+            else {
+                break;
+            };
+            *used_at = now;
+            let stop = (end - unit * unit_bytes).min(u64::from(whole.length));
+            let skip = need.start.saturating_sub(unit * unit_bytes).min(stop);
+            let file = Arc::clone(&whole.file);
+            ranges.push(FileRange { file, position: whole.position + skip, length: (stop - skip) as u32 });
+        }
+        Some(ranges)
+    }
+
+    fn served(&mut self, id: Id, ask: &Ask, bytes: u64, now: Instant) {
+        let claim = self.claims.remove(&id);
+        self.hits += u64::from(!claim.as_ref().is_some_and(|claim| claim.is_waiting));
+        let (end, need) = (ask.need.start + bytes, self.units(&ask.need));
+        let goes_on =
+            ask.is_sequential && Some(end) != ask.size_bytes && self.claims.len() < self.shape.max_entries;
+        let mut claim = claim.unwrap_or_else(|| self.new_claim(ask, now));
+        let is_within = claim.held.contains(&need.start);
+        if !goes_on || (!is_within && self.first_queued().is_some()) {
+            return self.close(&id.0, claim);
+        }
+        let held = need.start..if is_within { claim.held.end } else { need.end };
+        self.hold(&id.0, &mut claim, held, now);
+        if !is_within {
+            claim.state = State::Admitted { loaded_at: None };
+        }
+        claim.served_bytes += bytes;
+        let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).max(4);
+        claim.want_end = self.read_ahead_end(&claim, ask, end, share);
+        (claim.need, claim.is_waiting, claim.asked_at) = (need, false, now);
+        self.claims.insert(id, claim);
+    }
+
+    fn missed(&mut self, id: Id, ask: &Ask, now: Instant) -> Lookup<Vec<FileRange>> {
+        if !self.claims.contains_key(&id) && !self.make_vacancy() {
+            return Lookup::Pending(wait_for(&self.vacancy));
+        }
+        let mut claim = self.claims.remove(&id).unwrap_or_else(|| self.new_claim(ask, now));
+        let need = self.units(&ask.need);
+        match &mut claim.state {
+            State::Failed { error, at, is_reported }
+                if claim.need == need && (!*is_reported || now < *at + RETRY_AFTER) =>
+            {
+                *is_reported = true;
+                let error = error.clone();
+                self.claims.insert(id, claim);
+                return Lookup::Failed(error);
+            }
+            State::Queued { .. } => {}
+            State::Admitted { .. } if claim.held.start <= need.start && need.end <= claim.held.end => {
+                let held = need.start..claim.held.end;
+                self.hold(&id.0, &mut claim, held, now);
+            }
+            _ => {
+                self.hold(&id.0, &mut claim, 0..0, now);
+                (claim.state, claim.order) = (State::Queued { since: now }, self.next_number());
+            }
+        }
+        self.misses += u64::from(!claim.is_waiting);
+        // Under contention a reader gets enough at once that the unit it shares with its next turn costs little.
+        let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).clamp(4, 16);
+        claim.want_end = self.read_ahead_end(&claim, ask, ask.need.start, share).max(need.end);
+        (claim.need, claim.is_waiting, claim.asked_at) = (need, true, now);
+        let wait = wait_for(&claim.changed);
+        self.claims.insert(id, claim);
+        Lookup::Pending(wait)
+    }
+
+    /// The unit up to which to download. The distance grows with what the reader has read, up to its `share`.
+    fn read_ahead_end(&self, claim: &Claim, ask: &Ask, from: u64, share: u64) -> u64 {
+        let (Some(size_bytes), true) = (ask.size_bytes, ask.is_sequential) else { return 0 };
+        let distance = (ask.want_end - ask.need.start).max(claim.served_bytes.saturating_mul(4));
+        (from + distance.min(share).min(MAX_READ_AHEAD_BYTES)).min(size_bytes).div_ceil(self.shape.unit_bytes)
+    }
+
+    fn new_claim(&mut self, ask: &Ask, now: Instant) -> Claim {
+        Claim {
+            state: State::Queued { since: now },
+            order: self.next_number(),
+            size_bytes: ask.size_bytes,
+            need: 0..0,
+            want_end: 0,
+            held: 0..0,
+            is_waiting: false,
+            served_bytes: 0,
+            asked_at: now,
+            changed: Arc::default(),
+        }
+    }
+
+    /// Whether there is room for another claim, after dropping one that nobody waits on.
+    fn make_vacancy(&mut self) -> bool {
+        if self.claims.len() < self.shape.max_entries {
+            return true;
+        }
+        let is_spare = |claim: &Claim| {
+            !claim.is_waiting || matches!(claim.state, State::Failed { is_reported: true, .. })
+        };
+        let spare =
+            self.claims.iter().filter(|(_, claim)| is_spare(claim)).min_by_key(|(_, claim)| claim.asked_at);
+        spare.map(|(id, _)| id.clone()).inspect(|id| self.remove_claim(id)).is_some()
+    }
+
+    fn remove_claim(&mut self, id: &Id) {
+        if let Some(claim) = self.claims.remove(id) {
+            self.close(&id.0, claim);
+        }
+    }
+
+    fn close(&mut self, key: &Arc<str>, claim: Claim) {
+        self.release(key, claim.held);
+        claim.changed.notify_waiters();
+    }
+
+    /// Makes the claim hold exactly `units`, and reserves those that have no entry.
+    fn hold(&mut self, key: &Arc<str>, claim: &mut Claim, units: Range<u64>, now: Instant) {
+        for unit in units.clone() {
+            let bytes = self.unit_size(claim.size_bytes, unit);
+            let entry = self.entries.entry((Arc::clone(key), unit)).or_insert_with(|| {
+                self.used_bytes += bytes;
+                Entry { content: Content::Reserved, bytes, holders: 0, used_at: now }
+            });
+            entry.holders += 1;
+        }
+        self.release(key, std::mem::replace(&mut claim.held, units));
+    }
+
+    fn release(&mut self, key: &Arc<str>, units: Range<u64>) {
+        for id in units.map(|unit| (Arc::clone(key), unit)) {
+            let entry = self.entries.get_mut(&id).expect("a held unit has an entry");
+            entry.holders -= 1;
+            if entry.holders == 0 && matches!(entry.content, Content::Reserved) {
+                self.remove_entry(&id);
+            }
+        }
+    }
+
+    fn remove_entry(&mut self, id: &Id) {
+        let Some(entry) = self.entries.remove(id) else { return };
+        self.used_bytes -= entry.bytes;
+        if let Content::Ready(range) = entry.content {
+            self.garbage.push(range);
+        }
+    }
+
+    /// Expires claims, evicts, admits and reads ahead. No more is admitted while `backlog` downloads have not started.
+    pub(super) fn schedule(&mut self, backlog: usize, now: Instant) {
+        for range in self.retired.extract_if(.., |range| !is_pinned(range)) {
+            self.used_bytes -= u64::from(range.length);
+            self.garbage.push(range);
+        }
+        self.squeeze = self.squeeze.filter(|(_, until)| now < *until);
+        self.expire(now);
+        if self.claims.len() < self.shape.max_entries {
+            self.vacancy.notify_waiters();
+        }
+        self.is_blocked = false;
+        while let Some(id) = self.first_queued() {
+            if self.entries.values().filter(|entry| matches!(entry.content, Content::Reserved)).count()
+                >= backlog
+            {
+                return;
+            }
+            if !self.admit(id, now) {
+                self.is_blocked = true;
+                return;
+            }
+        }
+        self.make_room(&Arc::default(), None, 0..0);
+        let growing =
+            |claim: &Claim| matches!(claim.state, State::Admitted { .. }) && claim.want_end > claim.held.end;
+        let ids: Vec<Id> =
+            self.claims.iter().filter(|(_, claim)| growing(claim)).map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            let Some(mut claim) = self.claims.remove(&id) else { continue };
+            let units = claim.held.start..claim.want_end;
+            if self.make_room(&id.0, claim.size_bytes, units.clone()) {
+                self.hold(&id.0, &mut claim, units, now);
+                claim.state = State::Admitted { loaded_at: None };
+            }
+            claim.want_end = claim.held.end;
+            self.claims.insert(id, claim);
+        }
+    }
+
+    fn expire(&mut self, now: Instant) {
+        let (entries, grace) = (&self.entries, self.shape.grace);
+        let mut expired = Vec::new();
+        for (id, claim) in &mut self.claims {
+            let file = |unit| ready(entries, &id.0, unit);
+            let idle = now.saturating_duration_since(claim.asked_at);
+            let is_expired = match &mut claim.state {
+                State::Queued { .. } => Arc::strong_count(&claim.changed) == 1 && idle > ABANDONED_AFTER,
+                State::Failed { at, is_reported, .. } => {
+                    now > *at + if *is_reported { RETRY_AFTER } else { ABANDONED_AFTER }
+                }
+                State::Admitted { loaded_at } => {
+                    if loaded_at.is_none() && claim.held.clone().all(|unit| file(unit).is_some()) {
+                        *loaded_at = Some(now);
+                    }
+                    // A consumer fetches again as soon as it has its response, or it is in no hurry.
+                    let is_sending = file(claim.need.start).is_some_and(is_pinned);
+                    if is_sending {
+                        claim.asked_at = now;
+                    }
+                    loaded_at.is_some_and(|at| now > at + grace)
+                        || (!claim.is_waiting && !is_sending && idle > grace / 10)
+                }
+            };
+            if is_expired {
+                expired.push(id.clone());
+            }
+        }
+        expired.iter().for_each(|id| self.remove_claim(id));
+    }
+
+    fn first_queued(&self) -> Option<Id> {
+        let queued = self.claims.iter().filter(|(_, claim)| matches!(claim.state, State::Queued { .. }));
+        queued.min_by_key(|(_, claim)| claim.order).map(|(id, _)| id.clone())
+    }
+
+    fn admit(&mut self, id: Id, now: Instant) -> bool {
+        let mut claim = self.claims.remove(&id).expect("the claim is queued");
+        let (need, wanted) = (claim.need.clone(), claim.need.start..claim.want_end.max(claim.need.end));
+        let is_alone = !self.claims.values().any(|other| matches!(other.state, State::Admitted { .. }));
+        let units = if self.make_room(&id.0, claim.size_bytes, wanted.clone()) {
+            Some(wanted)
+        } else if is_alone {
+            // Only open responses and abandoned downloads hold space now. The excess is one batch at most.
+            let never_fits = !self.fits(self.missing(None, claim.size_bytes, need.clone()));
+            let is_overdue = matches!(claim.state, State::Queued { since } if now > since + self.shape.grace);
+            let (bytes, count) = self.missing(Some(&id.0), claim.size_bytes, need.clone());
+            let (own_bytes, own_count) = self.missing(None, claim.size_bytes, need.clone());
+            let others =
+                (self.used_bytes.saturating_sub(own_bytes - bytes), self.entry_count() - (own_count - count));
+            let may_exceed = (never_fits || is_overdue) && self.fits(others);
+            (may_exceed || self.make_room(&id.0, claim.size_bytes, need.clone())).then_some(need)
+        } else {
+            None
+        };
+        let is_admitted = units.is_some();
+        if let Some(units) = units {
+            self.hold(&id.0, &mut claim, units, now);
+            claim.state = State::Admitted { loaded_at: None };
+        }
+        self.claims.insert(id, claim);
+        is_admitted
+    }
+
+    /// The bytes and the number of the units that the object `key` lacks; without a key, of all of them.
+    fn missing(&self, key: Option<&Arc<str>>, size_bytes: Option<u64>, units: Range<u64>) -> (u64, usize) {
+        let missing =
+            units.filter(|unit| key.is_none_or(|key| !self.entries.contains_key(&(Arc::clone(key), *unit))));
+        missing.fold((0, 0), |(bytes, count), unit| (bytes + self.unit_size(size_bytes, unit), count + 1))
+    }
+
+    fn fits(&self, (bytes, count): (u64, usize)) -> bool {
+        bytes <= self.squeeze.map_or(self.shape.capacity_bytes, |(bytes, _)| bytes)
+            && count <= self.shape.max_entries
+    }
+
+    /// Evicts the least recently used files until `units` fit, and tells whether they do.
+    fn make_room(&mut self, key: &Arc<str>, size_bytes: Option<u64>, units: Range<u64>) -> bool {
+        let (bytes, count) = self.missing(Some(key), size_bytes, units.clone());
+        if count == 0 && !units.is_empty() {
+            return true;
+        }
+        while !self.fits((self.used_bytes + bytes, self.entry_count() + count)) {
+            let spare = self
+                .entries
+                .iter()
+                .filter(|(id, entry)| entry.is_spare() && !(units.contains(&id.1) && id.0 == *key));
+            let Some(id) = spare.min_by_key(|(id, entry)| (entry.used_at, id.1)).map(|(id, _)| id.clone())
+            else {
+                return false;
+            };
+            self.remove_entry(&id);
+            self.evictions += 1;
+        }
+        true
+    }
+
+    /// Evicts the files that were last used before `cutoff`.
+    pub(super) fn evict_idle(&mut self, cutoff: Instant) {
+        let idle = self.entries.iter().filter(|(_, entry)| entry.used_at < cutoff && entry.is_spare());
+        idle.map(|(id, _)| id.clone()).collect::<Vec<_>>().iter().for_each(|id| self.remove_entry(id));
+    }
+
+    /// Shrinks the lane for a while to less than the disk has taken.
+    pub(super) fn squeeze(&mut self, now: Instant) {
+        let stored = self.entries.values().filter(|entry| matches!(entry.content, Content::Ready(_)));
+        let bytes = stored.map(|entry| entry.bytes).sum::<u64>() / 4 * 3;
+        self.squeeze = Some((bytes.min(self.shape.capacity_bytes), now + SQUEEZE_LASTS));
+    }
+
+    /// Starts the most urgent download: what a reader waits for, in order of arrival, then the nearest read-ahead.
+    pub(super) fn start_download(&mut self, may_read_ahead: bool) -> Option<Download> {
+        let candidates = self.claims.iter().filter_map(|((key, _), claim)| {
+            let is_reserved =
+                |unit: &u64| matches!(self.entries[&(Arc::clone(key), *unit)].content, Content::Reserved);
+            let unit = claim.held.clone().find(is_reserved)?;
+            let distance = (unit + 1).saturating_sub(claim.need.end);
+            (distance == 0 || may_read_ahead).then_some((distance, claim.order, key, unit, claim.size_bytes))
+        });
+        let (_, _, key, unit, size_bytes) = candidates.min()?;
+        let (key, number) = (Arc::clone(key), self.next_number());
+        let entry = self.entries.get_mut(&(Arc::clone(&key), unit))?;
+        entry.content = Content::Loading(number);
+        let start = unit * self.shape.unit_bytes;
+        Some(Download { key, range: start..start + entry.bytes, size_bytes, unit, number })
+    }
+
+    /// Records how a download ended, and wakes the readers that it concerns.
+    pub(super) fn finish(&mut self, download: &Download, outcome: Outcome, now: Instant) {
+        let (key, unit) = (&download.key, download.unit);
+        let id = (Arc::clone(key), unit);
+        let is_current = |entry: &&mut Entry| matches!(entry.content, Content::Loading(number) if number == download.number);
+        let Some(entry) = self.entries.get_mut(&id).filter(is_current) else {
+            // Invalidated meanwhile.
+            self.used_bytes -= download.range.end - download.range.start;
+            return;
+        };
+        if let Outcome::Loaded(file, position) = outcome {
+            entry.content = Content::Ready(FileRange { file, position, length: entry.bytes as u32 });
+            entry.used_at = now;
+            let concerned =
+                self.claims.iter().filter(|(id, claim)| claim.need.contains(&unit) && id.0 == *key);
+            let complete = concerned.filter(|(_, claim)| self.has_all(key, &claim.need));
+            return complete.for_each(|(_, claim)| claim.changed.notify_waiters());
+        }
+        let holders = self.claims.extract_if(|id, claim| claim.held.contains(&unit) && id.0 == *key);
+        for (id, mut claim) in holders.collect::<Vec<_>>() {
+            let kept = if claim.need.contains(&unit) { 0..0 } else { claim.held.start..unit };
+            self.hold(key, &mut claim, kept, now);
+            claim.want_end = claim.held.end;
+            match &outcome {
+                Outcome::Size(size_bytes) => {
+                    (claim.size_bytes, claim.state) = (Some(*size_bytes), State::Queued { since: now });
+                }
+                Outcome::Failed(error) if claim.held.is_empty() => {
+                    claim.state = State::Failed { error: error.clone(), at: now, is_reported: false };
+                    claim.changed.notify_waiters();
+                }
+                _ => {}
+            }
+            self.claims.insert(id, claim);
+        }
+        self.remove_entry(&id);
+    }
+
+    /// Forgets the objects whose key begins with `prefix`.
+    pub(super) fn invalidate(&mut self, prefix: &str) {
+        for (id, claim) in self.claims.extract_if(|id, _| id.0.starts_with(prefix)).collect::<Vec<_>>() {
+            self.close(&id.0, claim);
+        }
+        // Only files and running downloads are left, and the bytes of both are released later.
+        for (_, entry) in self.entries.extract_if(|id, _| id.0.starts_with(prefix)) {
+            if let Content::Ready(range) = entry.content {
+                self.retired.push(range);
+            }
+        }
+    }
+
+    fn has_all(&self, key: &Arc<str>, units: &Range<u64>) -> bool {
+        units.clone().all(|unit| ready(&self.entries, key, unit).is_some())
+    }
+
+    fn units(&self, bytes: &Range<u64>) -> Range<u64> {
+        bytes.start / self.shape.unit_bytes..bytes.end.div_ceil(self.shape.unit_bytes)
+    }
+
+    fn unit_size(&self, size_bytes: Option<u64>, unit: u64) -> u64 {
+        size_bytes.unwrap_or(0).saturating_sub(unit * self.shape.unit_bytes).min(self.shape.unit_bytes)
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
+    }
+}
+
+impl Entry {
+    fn is_spare(&self) -> bool {
+        self.holders == 0 && matches!(&self.content, Content::Ready(range) if !is_pinned(range))
+    }
+}
+
+fn ready<'a>(entries: &'a HashMap<Id, Entry>, key: &Arc<str>, unit: u64) -> Option<&'a FileRange> {
+    match &entries.get(&(Arc::clone(key), unit))?.content {
+        Content::Ready(range) => Some(range),
+        _ => None,
+    }
+}

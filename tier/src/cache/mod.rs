@@ -1,0 +1,177 @@
+//! The bounded disk cache through which all remote objects are read.
+//!
+//! No call blocks or does I/O. Each one returns bytes that are on the local disk now, or starts to download them and returns
+//! something to wait on. Downloads continue when nobody waits, so the next fetch finds them.
+//!
+//! | call | for | unit |
+//! |---|---|---|
+//! | [`Cache::whole`] | indexes and snapshots | the object |
+//! | [`Cache::peek`] | batch headers | 16 KiB blocks, unless a chunk has the bytes |
+//! | [`Cache::read`] | records | chunks, with read-ahead |
+//!
+//! Each call has its own share of the cache and its own queue, so a reader that repeats all three on every attempt does not
+//! lose its place. A returned [`FileRange`] pins its file in the cache until it is dropped: **hold none while you wait**.
+//! Cached files have no name, so a crash leaves nothing behind. A `file://` store's objects are not copied: a download
+//! opens the object and reads the range into the page cache.
+
+mod config;
+mod driver;
+mod lane;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::sync::futures::OwnedNotified;
+use weir_storage::FileRange;
+
+pub use config::CacheConfig;
+use driver::Shared;
+
+use crate::store::{Store, StoreError};
+
+/// The cache of one store. Clones share it.
+#[derive(Clone)]
+pub struct Cache(Arc<Shared>);
+
+/// An object whose size is known from the metadata. If the store has another size, it counts as corrupt.
+#[derive(Clone, Copy, Debug)]
+pub struct Object<'a> {
+    /// Its key in the store.
+    pub key: &'a str,
+    /// Its size in bytes.
+    pub size_bytes: u64,
+}
+
+/// The result of asking for bytes.
+#[derive(Debug)]
+#[must_use]
+pub enum Lookup<T> {
+    /// They are there.
+    Ready(T),
+    /// They are queued or being downloaded. Ask again after the wait, or at any other time.
+    Pending(Wait),
+    /// The last download failed. It is tried again when it is asked for after a short pause.
+    Failed(StoreError),
+}
+
+/// Completes when it is worth asking again. Dropping it cancels nothing.
+#[derive(Debug)]
+pub struct Wait(Pin<Box<OwnedNotified>>);
+
+impl Future for Wait {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.0.as_mut().poll(context)
+    }
+}
+
+/// Repeats `ask` until it is ready or fails: `until_ready(|| cache.whole(key)).await`. It has no timeout of its own.
+pub async fn until_ready<T>(mut ask: impl FnMut() -> Lookup<T>) -> Result<T, StoreError> {
+    loop {
+        let wait = match ask() {
+            Lookup::Ready(value) => return Ok(value),
+            Lookup::Failed(error) => return Err(error),
+            Lookup::Pending(wait) => wait,
+        };
+        wait.await;
+    }
+}
+
+/// Counters since startup, and the state at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct CacheStats {
+    /// Reads of records that did not have to wait.
+    pub hits: u64,
+    /// Reads of records that had to wait, each counted once.
+    pub misses: u64,
+    /// Bytes downloaded.
+    pub downloaded_bytes: u64,
+    /// Downloads that failed after their retries.
+    pub failed_downloads: u64,
+    /// Files evicted.
+    pub evictions: u64,
+    /// Bytes cached or reserved for downloads.
+    pub used_bytes: u64,
+    /// The configured size.
+    pub capacity_bytes: u64,
+    /// Files cached or reserved.
+    pub entries: usize,
+    /// Reads that wait for cache space or for the store: Kafka's reader queue size.
+    pub waiting_reads: usize,
+    /// Downloads that run now.
+    pub active_downloads: usize,
+    /// Downloads that can run at once.
+    pub download_slots: usize,
+    /// The share of download slots that was idle over about the last 30 s, from 0 to 1.
+    pub idle_ratio: f64,
+}
+
+impl Cache {
+    /// Opens an empty cache. The plan must charge [`CacheConfig::memory_bytes`]. Unless the store is `file://`, it creates
+    /// the directory and checks that it is writable. It deletes nothing that it did not write.
+    ///
+    /// # Errors
+    /// The directory cannot be used; the message names it.
+    pub fn open(store: Store, config: &CacheConfig) -> io::Result<Cache> {
+        Shared::open(store, config).map(Cache)
+    }
+
+    /// A whole object of less than 4 GiB, such as an index. `length` is its size; read it with [`FileRange::read_at`],
+    /// since `position` need not be 0. A missing object gives [`crate::store::ErrorKind::NotFound`].
+    pub fn whole(&self, key: &str) -> Lookup<FileRange> {
+        self.0.whole(key)
+    }
+
+    /// Fills `buffer`, of at most 16 KiB, from `position`. It reads the local file, like a read of a local segment.
+    /// A range beyond the object's end gives [`crate::store::ErrorKind::Corrupt`].
+    pub fn peek(&self, object: Object<'_>, position: u64, buffer: &mut [u8]) -> Lookup<()> {
+        self.0.peek(object, position, buffer)
+    }
+
+    /// Consecutive file ranges from `position`: at least `need_bytes` (the first batch, whole) and at most the larger of
+    /// that and `want_bytes`. They end with the object or with what is cached, so the last batch may be cut. A need beyond
+    /// the object's end gives [`crate::store::ErrorKind::Corrupt`].
+    ///
+    /// `reader` identifies the consumer across its fetches (use the connection's id). Readers are admitted to cache space in
+    /// order, and what was downloaded for one is kept until it has read past it or a grace time has passed. A need larger
+    /// than the cache is admitted alone, and exceeds the cache's size until it was served.
+    pub fn read(
+        &self,
+        reader: u64,
+        object: Object<'_>,
+        position: u64,
+        need_bytes: u64,
+        want_bytes: u64,
+    ) -> Lookup<Vec<FileRange>> {
+        self.0.read(reader, object, position, need_bytes, want_bytes)
+    }
+
+    /// Forgets all objects whose key begins with `prefix`, after they were deleted. Open responses stay valid.
+    pub fn invalidate(&self, prefix: &str) {
+        self.0.invalidate(prefix);
+    }
+
+    /// Whether a reader waits for space. A response that a stalled client does not read pins its files, so the broker should
+    /// then disconnect such clients, as it does when they hold memory.
+    pub fn is_contended(&self) -> bool {
+        self.0.is_contended()
+    }
+
+    /// Figures for metrics.
+    pub fn stats(&self) -> CacheStats {
+        self.0.stats()
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.stats().fmt(f)
+    }
+}

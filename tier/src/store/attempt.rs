@@ -1,0 +1,113 @@
+//! One attempt at a request: its slot, its lease, and the timeout that ends it when it stops making progress.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use weir_budget::{Budget, Holder, Lease};
+
+use super::error::Failure;
+
+/// A request that moves fewer bytes than this in one timeout has stalled.
+pub(super) const STEP_BYTES: u64 = 4096;
+
+/// Requests that share a number of slots.
+pub(super) struct Class {
+    what: &'static str,
+    slots: Arc<Semaphore>,
+    lease_bytes: u64,
+    /// Of all its attempts together. Waiting for a slot has no timeout while this grows.
+    progress: Arc<AtomicU64>,
+}
+
+/// Clones share the slot and the lease, so that a system call that outlives its timeout keeps them.
+#[derive(Clone)]
+pub(crate) struct Attempt(Arc<Held>);
+
+struct Held {
+    lease: Lease,
+    _slot: OwnedSemaphorePermit,
+    progress: AtomicU64,
+    class_progress: Arc<AtomicU64>,
+    is_over: AtomicBool,
+}
+
+impl Class {
+    pub(super) fn new(what: &'static str, slots: usize, lease_bytes: u64) -> Self {
+        Class { what, slots: Arc::new(Semaphore::new(slots)), lease_bytes, progress: Arc::default() }
+    }
+
+    /// Waits for a slot and its memory.
+    pub(super) async fn begin(&self, budget: &Budget, timeout: Duration) -> Result<Attempt, Failure> {
+        let wait = async {
+            let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(Failure::unavailable)?;
+            let lease = budget.lease(self.lease_bytes, Holder::new(self.what, 0)).await;
+            Ok(Attempt(Arc::new(Held {
+                lease: lease.map_err(Failure::unavailable)?,
+                _slot: slot,
+                progress: AtomicU64::new(0),
+                class_progress: Arc::clone(&self.progress),
+                is_over: AtomicBool::new(false),
+            })))
+        };
+        while_progressing(wait, &self.progress, timeout).await
+    }
+}
+
+impl Attempt {
+    /// Reports that `bytes` were moved.
+    pub(super) fn progress(&self, bytes: u64) {
+        self.0.progress.fetch_add(bytes, Relaxed);
+        self.0.class_progress.fetch_add(bytes, Relaxed);
+    }
+
+    /// Fails once nobody waits for the result. Blocking work asks between its steps.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.0.is_over.load(Relaxed) { Err(Failure::unavailable("cancelled")) } else { Ok(()) }
+    }
+
+    /// The budget of its lease.
+    #[cfg_attr(not(feature = "hdfs"), allow(dead_code))]
+    pub(super) fn budget(&self) -> &Budget {
+        self.0.lease.budget()
+    }
+
+    /// Runs `work` until it ends or makes no progress for `timeout`.
+    pub(super) async fn watch<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+        timeout: Duration,
+    ) -> Result<T, Failure> {
+        struct End<'a>(&'a AtomicBool);
+        impl Drop for End<'_> {
+            fn drop(&mut self) {
+                self.0.store(true, Relaxed);
+            }
+        }
+        let _end = End(&self.0.is_over);
+        while_progressing(work, &self.0.progress, timeout).await.inspect(|_| self.progress(STEP_BYTES))
+    }
+}
+
+async fn while_progressing<T>(
+    work: impl Future<Output = Result<T, Failure>>,
+    progress: &AtomicU64,
+    timeout: Duration,
+) -> Result<T, Failure> {
+    let mut work = pin!(work);
+    loop {
+        let before = progress.load(Relaxed);
+        match tokio::time::timeout(timeout, &mut work).await {
+            Ok(result) => return result,
+            Err(_) if progress.load(Relaxed) - before >= STEP_BYTES => {}
+            Err(_) => {
+                let timeout_ms = timeout.as_millis();
+                return Err(Failure::unavailable(format!(
+                    "the store made no progress for {timeout_ms} ms (rsm.config.request.timeout.ms)"
+                )));
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! What each kind of store implements, and the local ends of uploads and downloads.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::attempt::Attempt;
+use super::error::Failure;
+
+/// The most that an upload reads at once.
+pub(super) const WINDOW_BYTES: u64 = 64 * 1024;
+
+/// One attempt at each operation. The caller retries, times out and holds the lease; a backend reports its progress.
+#[async_trait]
+pub(crate) trait Backend: Send + Sync {
+    async fn upload(&self, key: &str, source: &Source, attempt: &Attempt) -> Result<(), Failure>;
+
+    /// Gives all of `range` or fails, also when the object does not have `size_bytes`.
+    async fn fetch(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        size_bytes: u64,
+        cache_dir: &Path,
+        attempt: &Attempt,
+    ) -> Result<Fetched, Failure>;
+
+    async fn size(&self, key: &str, attempt: &Attempt) -> Result<u64, Failure>;
+
+    async fn delete(&self, key: &str, attempt: &Attempt) -> Result<(), Failure>;
+
+    async fn delete_prefix(&self, prefix: &str, attempt: &Attempt) -> Result<(), Failure>;
+}
+
+/// A file that has a range of an object at `position`.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    pub(crate) file: File,
+    pub(crate) position: u64,
+}
+
+/// The bytes of an upload. A file is read in windows, and read again for a retry.
+#[derive(Clone)]
+pub struct Source {
+    content: Content,
+    length: u64,
+}
+
+#[derive(Clone)]
+enum Content {
+    File(Arc<dyn AsFd + Send + Sync>, u64),
+    Bytes(Bytes),
+}
+
+impl Source {
+    /// `length` bytes of an open file, from `position`.
+    pub fn file(file: Arc<impl AsFd + Send + Sync + 'static>, position: u64, length: u64) -> Self {
+        Source { content: Content::File(file, position), length }
+    }
+
+    /// A small object in memory, which the caller's lease covers.
+    pub fn bytes(bytes: impl Into<Bytes>) -> Self {
+        let bytes = bytes.into();
+        Source { length: bytes.len() as u64, content: Content::Bytes(bytes) }
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        self.length
+    }
+
+    pub(super) fn as_file(&self) -> Option<(BorrowedFd<'_>, u64)> {
+        match &self.content {
+            Content::File(file, position) => Some((file.as_fd(), *position)),
+            Content::Bytes(_) => None,
+        }
+    }
+
+    /// The next bytes after `skip`, which is below the length: at least one, at most a window.
+    pub(super) fn window(&self, skip: u64) -> Result<Bytes, Failure> {
+        let length = (self.length - skip).min(WINDOW_BYTES) as usize;
+        let (file, position) = match &self.content {
+            Content::Bytes(bytes) => return Ok(bytes.slice(skip as usize..skip as usize + length)),
+            Content::File(file, position) => (file, position + skip),
+        };
+        let mut buffer = vec![0; length];
+        match rustix::io::retry_on_intr(|| rustix::io::pread(file.as_fd(), &mut buffer[..], position)) {
+            Ok(0) => Err(Failure::local(format!("its source ends after {skip} of {} bytes", self.length))),
+            Ok(read) => Ok(Bytes::from(buffer).slice(..read)),
+            Err(error) => Err(Failure::local(format!("cannot read its source: {error}"))),
+        }
+    }
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Source({} bytes)", self.length)
+    }
+}
+
+/// A nameless file that takes exactly the bytes of one download.
+pub(crate) struct CacheFile<'a> {
+    file: File,
+    dir: &'a Path,
+    missing_bytes: u64,
+}
+
+#[cfg_attr(not(any(feature = "cloud", feature = "hdfs")), allow(dead_code))]
+impl<'a> CacheFile<'a> {
+    /// Creates `dir` if it is missing, and a file in it.
+    pub(crate) fn create_in(dir: &Path) -> io::Result<File> {
+        tempfile::tempfile_in(dir).or_else(|_| {
+            std::fs::create_dir_all(dir)?;
+            tempfile::tempfile_in(dir)
+        })
+    }
+
+    pub(super) fn new(dir: &'a Path, range: &Range<u64>) -> Result<Self, Failure> {
+        let file = Self::create_in(dir).map_err(|error| Self::failure(dir, &error))?;
+        Ok(CacheFile { file, dir, missing_bytes: range.end - range.start })
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8], attempt: &Attempt) -> Result<(), Failure> {
+        self.missing_bytes = (self.missing_bytes.checked_sub(bytes.len() as u64))
+            .ok_or_else(|| Failure::unavailable("the store sent more bytes than were asked for"))?;
+        attempt.progress(bytes.len() as u64);
+        self.file.write_all(bytes).map_err(|error| Self::failure(self.dir, &error))
+    }
+
+    pub(super) fn finish(self) -> Result<Fetched, Failure> {
+        match self.missing_bytes {
+            0 => Ok(Fetched { file: self.file, position: 0 }),
+            missing => Err(Failure::unavailable(format!("the response ended {missing} bytes early"))),
+        }
+    }
+
+    fn failure(dir: &Path, error: &io::Error) -> Failure {
+        Failure::local(format!("cannot write to the cache in {}: {error}", dir.display()))
+    }
+}

@@ -1,0 +1,204 @@
+//! The HTTP client under `object_store`: small buffers, no proxy, no redirects, and uploads streamed from files.
+
+use std::error::Error;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, HeaderValue, USER_AGENT};
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt, Either, Limited};
+use hyper::body::{Body, Frame, SizeHint};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{Client, connect};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use object_store::{ClientOptions, PutPayload};
+use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::store::attempt::Attempt;
+use crate::store::backend::Source;
+use crate::store::config::StoreConfig;
+use crate::store::error::Failure;
+
+/// Of a connection's read buffer, and of what it queues for writing.
+const BUFFER_BYTES: usize = 64 * 1024;
+/// Of the bodies that the library reads whole: a page of a listing, and any other.
+const MAX_LISTING_BYTES: usize = 192 * 1024;
+const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
+/// Below the 20 s after which S3 closes an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Never read: it only gives a placeholder its length.
+static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+
+/// One pool of connections, for the store and its token service.
+#[derive(Clone, Debug)]
+pub(super) struct Http(Client<HttpsConnector<connect::HttpConnector>, Either<HttpRequestBody, UploadBody>>);
+
+impl Http {
+    pub(super) fn new(config: &StoreConfig, needs_tls: bool) -> Result<Http, String> {
+        let mut roots = RootCertStore::empty();
+        if let Some(path) = config.get("ssl.ca.location") {
+            let refuse = |why: &dyn fmt::Display| format!("rsm.config.ssl.ca.location={path}: {why}");
+            for certificate in CertificateDer::pem_file_iter(path).map_err(|error| refuse(&error))? {
+                roots.add(certificate.map_err(|error| refuse(&error))?).map_err(|error| refuse(&error))?;
+            }
+        } else {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        if needs_tls && roots.is_empty() {
+            return Err(
+                "no CA certificate was found: set rsm.config.ssl.ca.location to a PEM file of them".into()
+            );
+        }
+        #[allow(
+            deprecated,
+            reason = "ring is the workspace's provider, although it has no post-quantum key exchange"
+        )]
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = connect::HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.http1_max_buf_size(BUFFER_BYTES).pool_max_idle_per_host(config.kind().limits().downloads);
+        Ok(Http(builder.pool_idle_timeout(IDLE_TIMEOUT).pool_timer(TokioTimer::new()).build(connector)))
+    }
+}
+
+impl HttpConnector for Http {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Http {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (mut head, body) = request.into_parts();
+        head.headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("weir"));
+        if head.method == Method::POST {
+            head.headers.entry(CONTENT_LENGTH).or_insert(body.content_length().into());
+        }
+        // A token request may carry the extensions of the request that it is made for.
+        let body = match head.extensions.remove::<Arc<Upload>>().filter(|_| head.method == Method::PUT) {
+            Some(upload) => Either::Right(UploadBody { upload, sent_bytes: 0 }),
+            None => Either::Left(body),
+        };
+        let is_listing = head.uri.query().is_some_and(|query| query.contains("prefix="));
+        let response = self
+            .0
+            .request(http::Request::from_parts(head, body))
+            .await
+            .map_err(|error| http_error(&error))?;
+        let limit = match response.status() {
+            StatusCode::PARTIAL_CONTENT => usize::MAX,
+            StatusCode::OK if is_listing => MAX_LISTING_BYTES,
+            _ => MAX_DOCUMENT_BYTES,
+        };
+        Ok(response.map(|body| {
+            HttpResponseBody::new(Limited::new(body, limit).map_err(|error| http_error(&*error)))
+        }))
+    }
+}
+
+/// With the whole chain of causes in its message.
+fn http_error(error: &(dyn Error + 'static)) -> HttpError {
+    let causes = std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string);
+    HttpError::new_boxed(HttpErrorKind::Unknown, causes.collect::<Vec<_>>().join(": ").into())
+}
+
+/// The real body of a PUT. `object_store` takes only bodies in memory, so it signs a placeholder of the same length (no
+/// signature covers the content), and this travels in the request's extensions to replace it.
+pub(super) struct Upload {
+    source: Source,
+    attempt: Attempt,
+    sent_bytes: AtomicU64,
+    failure: Mutex<Option<Failure>>,
+}
+
+impl Upload {
+    pub(super) fn new(source: &Source, attempt: &Attempt) -> Arc<Upload> {
+        let (source, attempt) = (source.clone(), attempt.clone());
+        Arc::new(Upload { source, attempt, sent_bytes: AtomicU64::new(0), failure: Mutex::new(None) })
+    }
+
+    pub(super) fn placeholder(&self) -> PutPayload {
+        let (length, step) = (self.source.length(), ZEROS.len());
+        (0..length)
+            .step_by(step)
+            .map(|at| Bytes::from_static(&ZEROS[..(length - at).min(step as u64) as usize]))
+            .collect()
+    }
+
+    /// The request's result, unless the source failed or was not what was sent.
+    pub(super) fn check(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+        self.failure.lock().take().map_or(result, Err)?;
+        match self.sent_bytes.load(Relaxed) {
+            sent if sent == self.source.length() => Ok(()),
+            sent => Err(Failure::unavailable(format!("the store acknowledged it after only {sent} bytes"))),
+        }
+    }
+}
+
+struct UploadBody {
+    upload: Arc<Upload>,
+    sent_bytes: u64,
+}
+
+impl Body for UploadBody {
+    type Data = Bytes;
+    type Error = &'static str;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if self.is_end_stream() {
+            return Poll::Ready(None);
+        }
+        let UploadBody { upload, sent_bytes } = &mut *self;
+        Poll::Ready(Some(match upload.attempt.check().and_then(|()| upload.source.window(*sent_bytes)) {
+            Ok(window) => {
+                *sent_bytes += window.len() as u64;
+                upload.sent_bytes.store(*sent_bytes, Relaxed);
+                upload.attempt.progress(window.len() as u64);
+                Ok(Frame::data(window))
+            }
+            Err(failure) => {
+                *upload.failure.lock() = Some(failure);
+                Err("the upload's source failed")
+            }
+        }))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.sent_bytes == self.upload.source.length()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.upload.source.length() - self.sent_bytes)
+    }
+}

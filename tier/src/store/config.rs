@@ -1,0 +1,212 @@
+//! A store's URL and options, checked, and the removal of their secrets from messages.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use url::Url;
+
+use super::error::ConfigError;
+use super::kind::StoreKind;
+use super::options::{HADOOP_PREFIX, OPTIONS, StoreOption, Value, advice};
+
+const HIDDEN: &str = "[hidden]";
+
+/// Where a store is and how to reach it. `Display` and `Debug` show its URL only.
+#[derive(Clone)]
+pub struct StoreConfig {
+    kind: StoreKind,
+    /// The bucket, the container or the NameNode with its port.
+    pub(super) authority: String,
+    /// Absolute and decoded.
+    pub(super) path: PathBuf,
+    options: BTreeMap<String, String>,
+    pub(super) timeout: Duration,
+    pub(super) retries: u32,
+}
+
+impl StoreConfig {
+    /// Checks a URL and the options under `rsm.config.`, given without that prefix. Options that are not set are looked up
+    /// in `env`, normally `&|name| std::env::var(name).ok()`. It does no I/O. Takes text from outside.
+    ///
+    /// # Errors
+    /// The URL is malformed or has credentials in it, or an option is unknown, meant for another store, or has a bad value.
+    pub fn parse(
+        url: &str,
+        options: &BTreeMap<String, String>,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<StoreConfig, ConfigError> {
+        let kind = StoreKind::of_url(url)?;
+        let (authority, path) = split_url(kind, url.trim())
+            .map_err(|why| ConfigError(format!("remote store URL {:?} {why}", redact_url(url))))?;
+        let mut config = StoreConfig { kind, authority, ..StoreConfig::directory(&path) };
+        for (name, value) in options {
+            config.set(name, value.trim()).map_err(|why| ConfigError(format!("rsm.config.{name} {why}")))?;
+        }
+        // Half of one set of credentials must not be completed from another.
+        let has_credentials = OPTIONS.iter().any(|it| it.is_credential() && config.get(it.name).is_some());
+        for option in
+            OPTIONS.iter().filter(|it| it.kinds.contains(&kind) && !(has_credentials && it.is_credential()))
+        {
+            let set =
+                |name: &&'static str| Some((*name, env(name).filter(|value| !value.trim().is_empty())?));
+            if let (None, Some((variable, value))) =
+                (config.get(option.name), option.variables.iter().find_map(set))
+            {
+                let refuse = |why| ConfigError(format!("environment variable {variable} {why}"));
+                config.set(option.name, value.trim()).map_err(refuse)?;
+            }
+        }
+        if let Some(timeout_ms) = config.get("request.timeout.ms").and_then(|value| value.parse().ok()) {
+            config.timeout = Duration::from_millis(timeout_ms);
+        }
+        if let Some(retries) = config.get("request.retries").and_then(|value| value.parse().ok()) {
+            config.retries = retries;
+        }
+        Ok(config)
+    }
+
+    /// A `file://` store with default options. A relative path is resolved against the working directory.
+    pub fn directory(path: &Path) -> StoreConfig {
+        StoreConfig {
+            kind: StoreKind::File,
+            authority: String::new(),
+            path: std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf()),
+            options: BTreeMap::new(),
+            timeout: Duration::from_secs(30),
+            retries: 3,
+        }
+    }
+
+    /// The kind of store.
+    pub fn kind(&self) -> StoreKind {
+        self.kind
+    }
+
+    /// The directory of a `file://` store.
+    pub fn local_root(&self) -> Option<&Path> {
+        (self.kind == StoreKind::File).then_some(&self.path)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let name = match StoreOption::find(name).filter(|option| option.kinds.contains(&self.kind)) {
+            Some(option) => option.check(value).map(|()| option.name)?,
+            None if self.kind == StoreKind::Hdfs && name.starts_with(HADOOP_PREFIX) => name,
+            None => {
+                return Err(format!(
+                    "is not an option of {}:// stores: {}",
+                    self.kind.scheme(),
+                    advice(name, self.kind)
+                ));
+            }
+        };
+        match self.options.insert(name.to_string(), value.to_string()) {
+            Some(other) if other != value => {
+                Err(format!("contradicts rsm.config.{name}: remove one of them"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        debug_assert!(StoreOption::find(name).is_some(), "{name} is not in the table");
+        self.options.get(name).map(String::as_str)
+    }
+
+    /// The Hadoop properties among the options.
+    #[cfg(feature = "hdfs")]
+    pub(super) fn hadoop_properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.options
+            .iter()
+            .filter_map(|(name, value)| Some((name.strip_prefix(HADOOP_PREFIX)?, value.as_str())))
+    }
+
+    /// Removes secrets from a library's or a server's message: configured values, and the queries of URLs.
+    pub(super) fn redact(&self, message: &str) -> String {
+        let words = message
+            .split(' ')
+            .map(|word| if word.contains("://") { redact_url(word) } else { word.to_string() });
+        let mut message = words.collect::<Vec<_>>().join(" ");
+        for option in OPTIONS.iter().filter(|option| option.value == Value::Secret) {
+            let Some(secret) = self.get(option.name) else { continue };
+            // Connection strings, SAS tokens and JSON keys have parts that may be quoted alone.
+            let parts = secret
+                .split([';', '&', '"'])
+                .map(|part| part.split_once('=').map_or(part, |(_, value)| value));
+            for part in
+                [secret].into_iter().chain(parts.filter(|part| part.len() >= 12 && !part.contains("://")))
+            {
+                message = message.replace(part, HIDDEN);
+            }
+        }
+        message
+    }
+}
+
+/// The authority and the decoded path.
+fn split_url(kind: StoreKind, text: &str) -> Result<(String, PathBuf), String> {
+    let url = Url::parse(text).map_err(|error| format!("is malformed: {error}"))?;
+    if !url.username().is_empty()
+        || url.password().is_some()
+        || url.query().is_some()
+        || url.fragment().is_some()
+    {
+        return Err(
+            "must have no user, password, query or fragment: give credentials as rsm.config.* options".into(),
+        );
+    }
+    let host = url.host_str().unwrap_or_default();
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let authority = match (kind, url.port()) {
+        (StoreKind::File, _) if host.is_empty() && url.path() != "/" => String::new(),
+        (StoreKind::File, _) => return Err("must name an absolute directory, as in file:///mnt/tier".into()),
+        (StoreKind::Hdfs, _) if host.is_empty() || url.path().len() <= 1 => {
+            return Err(
+                "must name a NameNode or a name service and a directory, as in hdfs://namenode:8020/kafka"
+                    .into(),
+            );
+        }
+        (StoreKind::Hdfs, Some(port)) => format!("{host}:{port}"),
+        (StoreKind::Hdfs, None) => host.to_string(),
+        (_, None) if !host.is_empty() && host.chars().all(is_name) => host.to_string(),
+        _ => {
+            let scheme = kind.scheme();
+            return Err(format!(
+                "must name a bucket, as in {scheme}://bucket/prefix; the server's address is an option"
+            ));
+        }
+    };
+    let mut decoded = Url::parse("file:///").map_err(|error| error.to_string())?;
+    decoded.set_path(url.path());
+    let path = decoded
+        .to_file_path()
+        .ok()
+        .filter(|path| path.to_str().is_some_and(|it| !it.contains(char::is_control)));
+    Ok((authority, path.ok_or("has a path that is not printable UTF-8")?.components().collect()))
+}
+
+/// A URL without its user, password and query, for messages. It need not be well formed.
+pub fn redact_url(url: &str) -> String {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+    let query = rest.find(['?', '#']);
+    // A password may contain any character, so everything up to the last `@` goes.
+    let (user, place) = match (rest.rfind('@'), query) {
+        (Some(at), Some(query)) if at > query => return format!("{scheme}{HIDDEN}"),
+        (Some(at), _) => (HIDDEN, &rest[at..query.unwrap_or(rest.len())]),
+        (None, _) => ("", &rest[..query.unwrap_or(rest.len())]),
+    };
+    format!("{scheme}{user}{place}{}", query.map_or(String::new(), |_| format!("?{HIDDEN}")))
+}
+
+impl fmt::Display for StoreConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}{}", self.kind.scheme(), self.authority, self.path.display())
+    }
+}
+
+impl fmt::Debug for StoreConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StoreConfig({self})")
+    }
+}

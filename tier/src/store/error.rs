@@ -1,0 +1,93 @@
+//! Why a store cannot be opened, and why a request to it failed.
+
+use std::fmt;
+use std::sync::Arc;
+
+/// Longer messages, such as a proxy's error page, are cut.
+const MAX_DETAIL_BYTES: usize = 400;
+
+/// A URL or an option that cannot be used. The message holds no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(crate) String);
+
+/// What a failed request means for its caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The store says that the object does not exist.
+    NotFound,
+    /// The object exists, but its size is not the expected one.
+    Corrupt,
+    /// The store is unreachable, slow or overloaded, or refuses the credentials. Try again later.
+    Unavailable,
+    /// A local file failed: the cache's disk is full, or the source of an upload cannot be read. Try again later.
+    Local,
+}
+
+/// A failed request. It names the object and holds no secret. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("remote object {key} {}: {detail}", match .kind {
+    ErrorKind::NotFound => "is missing",
+    ErrorKind::Corrupt => "is corrupt",
+    ErrorKind::Unavailable => "is unavailable",
+    ErrorKind::Local => "met a local disk error",
+})]
+pub struct StoreError {
+    kind: ErrorKind,
+    key: Arc<str>,
+    detail: Arc<str>,
+}
+
+impl StoreError {
+    /// An error about the object `key`. `detail` is shortened and put on one line.
+    pub fn new(kind: ErrorKind, key: &str, detail: impl fmt::Display) -> Self {
+        let detail = detail.to_string().replace(char::is_control, " ");
+        let detail = &detail[..detail.floor_char_boundary(MAX_DETAIL_BYTES)];
+        StoreError { kind, key: key.into(), detail: detail.into() }
+    }
+
+    /// What the failure means.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// The object's key, relative to the store's URL.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Whether the same request can succeed later without a repair of the object.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Local)
+    }
+}
+
+/// A backend's error, before the key is added and secrets are removed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) kind: ErrorKind,
+    pub(crate) detail: String,
+}
+
+impl Failure {
+    pub(crate) fn new(kind: ErrorKind, detail: impl fmt::Display) -> Self {
+        Failure { kind, detail: detail.to_string() }
+    }
+
+    pub(crate) fn unavailable(detail: impl fmt::Display) -> Self {
+        Failure::new(ErrorKind::Unavailable, detail)
+    }
+
+    pub(crate) fn local(detail: impl fmt::Display) -> Self {
+        Failure::new(ErrorKind::Local, detail)
+    }
+
+    /// Fails unless an object of `actual` bytes has the `expected` size.
+    pub(crate) fn check_size(actual: u64, expected: u64) -> Result<(), Failure> {
+        if actual == expected {
+            return Ok(());
+        }
+        Err(Failure::new(ErrorKind::Corrupt, format!("it has {actual} bytes, expected {expected}")))
+    }
+}

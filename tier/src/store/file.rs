@@ -1,0 +1,213 @@
+//! The `file://` store: objects are files below a directory, which may be a slow or hung mount.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind::NotFound};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::attempt::{Attempt, STEP_BYTES};
+use super::backend::{Backend, Fetched, Source};
+use super::error::{ErrorKind, Failure};
+
+/// Added to the name of an object until it is complete.
+pub(super) const PARTIAL_SUFFIX: &str = ".partial";
+/// The most that one system call moves, so that progress shows and cancellation works.
+const STEP_LIMIT_BYTES: u64 = 4 << 20;
+/// An upload is synced in steps: one sync of 2 GiB would look like a stall.
+const SYNC_EVERY_BYTES: u64 = 64 << 20;
+
+pub(super) struct Directory {
+    root: Arc<Path>,
+}
+
+/// One call, on a thread that may block.
+struct Call {
+    root: Arc<Path>,
+    path: PathBuf,
+    attempt: Attempt,
+}
+
+impl Directory {
+    pub(super) fn new(root: &Path) -> Self {
+        Directory { root: root.into() }
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        key: &str,
+        attempt: &Attempt,
+        work: impl FnOnce(&Call) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let call = Call { root: Arc::clone(&self.root), path: self.root.join(key), attempt: attempt.clone() };
+        tokio::task::spawn_blocking(move || work(&call)).await.map_err(Failure::unavailable)?
+    }
+}
+
+#[async_trait]
+impl Backend for Directory {
+    async fn upload(&self, key: &str, source: &Source, attempt: &Attempt) -> Result<(), Failure> {
+        let source = source.clone();
+        self.call(key, attempt, move |call| call.upload(&source)).await
+    }
+
+    async fn fetch(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        size_bytes: u64,
+        _cache_dir: &Path,
+        attempt: &Attempt,
+    ) -> Result<Fetched, Failure> {
+        self.call(key, attempt, move |call| call.fetch(range, size_bytes)).await
+    }
+
+    async fn size(&self, key: &str, attempt: &Attempt) -> Result<u64, Failure> {
+        self.call(key, attempt, |call| Ok(fs::metadata(&call.path).map_err(|e| call.read_failure(e))?.len()))
+            .await
+    }
+
+    async fn delete(&self, key: &str, attempt: &Attempt) -> Result<(), Failure> {
+        self.call(key, attempt, |call| {
+            let removed = absent_is_fine(fs::remove_file(call.partial()));
+            call.finish_delete(removed.and_then(|()| absent_is_fine(fs::remove_file(&call.path))))
+        })
+        .await
+    }
+
+    async fn delete_prefix(&self, prefix: &str, attempt: &Attempt) -> Result<(), Failure> {
+        self.call(prefix, attempt, |call| {
+            // File by file first, so that a long deletion shows its progress.
+            for entry in fs::read_dir(&call.path).into_iter().flatten().map_while(Result::ok) {
+                call.attempt.check()?;
+                if fs::remove_file(entry.path()).is_ok() {
+                    call.attempt.progress(STEP_BYTES);
+                }
+            }
+            call.finish_delete(absent_is_fine(fs::remove_dir_all(&call.path)))
+        })
+        .await
+    }
+}
+
+impl Call {
+    fn upload(&self, source: &Source) -> Result<(), Failure> {
+        let (dir, partial) = (self.dir(), self.partial());
+        let file = create_dirs(dir)
+            .and_then(|()| absent_is_fine(fs::remove_file(&partial)))
+            .and_then(|()| File::create_new(&partial))
+            .map_err(|error| self.failure(error))?;
+        let copied = self.copy(source, &file);
+        // After a timeout the temporary name may belong to the next attempt.
+        self.attempt.check()?;
+        if copied.is_err() {
+            let _ = fs::remove_file(&partial);
+        }
+        copied?;
+        fs::rename(&partial, &self.path).and_then(|()| sync_dir(dir)).map_err(|error| self.failure(error))
+    }
+
+    fn copy(&self, source: &Source, file: &File) -> Result<(), Failure> {
+        let (mut done, mut synced, mut in_kernel) = (0, 0, source.as_file());
+        while done < source.length() {
+            self.attempt.check()?;
+            let step = (source.length() - done).min(STEP_LIMIT_BYTES) as usize;
+            let copied = in_kernel.and_then(|(from, position)| {
+                let (mut at, mut to) = (position + done, done);
+                rustix::fs::copy_file_range(from, Some(&mut at), file, Some(&mut to), step).ok()
+            });
+            let copied = match copied {
+                Some(copied @ 1..) => copied as u64,
+                // Not supported between these file systems, or an error that the plain calls report again.
+                _ => {
+                    in_kernel = None;
+                    let window = source.window(done)?;
+                    file.write_all_at(&window, done).map_err(|error| self.failure(error))?;
+                    window.len() as u64
+                }
+            };
+            done += copied;
+            self.attempt.progress(copied);
+            if done - synced >= SYNC_EVERY_BYTES {
+                file.sync_data().map_err(|error| self.failure(error))?;
+                synced = done;
+            }
+        }
+        file.sync_all().map_err(|error| self.failure(error))
+    }
+
+    /// Brings the range into the page cache, so that the `sendfile` of a response does not wait for the store.
+    fn fetch(&self, range: Range<u64>, size_bytes: u64) -> Result<Fetched, Failure> {
+        let file = File::open(&self.path).map_err(|error| self.read_failure(error))?;
+        Failure::check_size(file.metadata().map_err(|error| self.failure(error))?.len(), size_bytes)?;
+        let nowhere = File::options().write(true).open("/dev/null").map_err(Failure::local)?;
+        let mut position = range.start;
+        while position < range.end {
+            self.attempt.check()?;
+            let step = (range.end - position).min(STEP_LIMIT_BYTES) as usize;
+            match rustix::io::retry_on_intr(|| {
+                rustix::fs::sendfile(&nowhere, &file, Some(&mut position), step)
+            }) {
+                Ok(0) => Failure::check_size(position, size_bytes)?,
+                Ok(read) => self.attempt.progress(read as u64),
+                Err(error) => return Err(self.failure(error.into())),
+            }
+        }
+        Ok(Fetched { file, position: range.start })
+    }
+
+    fn finish_delete(&self, removed: io::Result<()>) -> Result<(), Failure> {
+        removed.and_then(|()| absent_is_fine(sync_dir(self.dir()))).map_err(|error| self.failure(error))?;
+        self.check_root()
+    }
+
+    /// Without the root nothing is known about an object: the file system may not be mounted.
+    fn check_root(&self) -> Result<(), Failure> {
+        let root = self.root.display();
+        fs::metadata(&self.root).map(drop).map_err(|error| Failure::unavailable(format!("{root}: {error}")))
+    }
+
+    fn read_failure(&self, error: io::Error) -> Failure {
+        if error.kind() != NotFound {
+            return self.failure(error);
+        }
+        let missing =
+            || Failure::new(ErrorKind::NotFound, format!("no such file in {}", self.root.display()));
+        self.check_root().err().unwrap_or_else(missing)
+    }
+
+    fn failure(&self, error: io::Error) -> Failure {
+        Failure::unavailable(format!("{error} in {}", self.root.display()))
+    }
+
+    fn dir(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.root)
+    }
+
+    fn partial(&self) -> PathBuf {
+        let mut name = self.path.clone().into_os_string();
+        name.push(PARTIAL_SUFFIX);
+        name.into()
+    }
+}
+
+/// Creates a directory and its parents, each one durably.
+fn create_dirs(dir: &Path) -> io::Result<()> {
+    let Some(parent) = dir.parent().filter(|_| !dir.is_dir()) else { return Ok(()) };
+    create_dirs(parent)?;
+    match fs::create_dir(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => sync_dir(parent),
+    }
+}
+
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+fn absent_is_fine(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,136 @@
+//! The kinds of store, and the threads and memory that each needs.
+
+use super::config::redact_url;
+use super::error::ConfigError;
+
+const KIB: u64 = 1024;
+/// The pages of its stack that a thread touches, and what the allocator keeps for it.
+const THREAD_BYTES: u64 = 128 * KIB;
+
+/// A kind of store, named by the scheme of its URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreKind {
+    /// `file://`: a directory, local or mounted.
+    File,
+    /// `s3://`: Amazon S3 or a compatible server.
+    S3,
+    /// `az://`: Azure Blob Storage.
+    Azure,
+    /// `gs://`: Google Cloud Storage.
+    Gcs,
+    /// `hdfs://`: the Hadoop file system.
+    Hdfs,
+}
+
+/// Concurrent requests, and the bytes that each one leases.
+pub(super) struct Limits {
+    pub(super) workers: usize,
+    pub(super) blocking_threads: usize,
+    pub(super) downloads: usize,
+    pub(super) download_bytes: u64,
+    pub(super) uploads: usize,
+    pub(super) upload_bytes: u64,
+    pub(super) delete_bytes: u64,
+    /// The client itself: its runtime, root certificates and idle connections.
+    client_bytes: u64,
+}
+
+impl StoreKind {
+    /// The kind that a URL names.
+    ///
+    /// # Errors
+    /// The scheme is unknown, or this build has no support for it.
+    pub fn of_url(url: &str) -> Result<StoreKind, ConfigError> {
+        let scheme = url.trim().split_once("://").map_or("", |(scheme, _)| scheme).to_ascii_lowercase();
+        let (kind, feature, is_built) = match scheme.as_str() {
+            "file" => (StoreKind::File, "", true),
+            "s3" => (StoreKind::S3, "s3", cfg!(feature = "s3")),
+            "az" => (StoreKind::Azure, "azure", cfg!(feature = "azure")),
+            "gs" => (StoreKind::Gcs, "gcs", cfg!(feature = "gcs")),
+            "hdfs" => (StoreKind::Hdfs, "hdfs", cfg!(feature = "hdfs")),
+            _ => {
+                return Err(ConfigError(format!(
+                    "remote store URL {:?} must begin with file://, s3://, az://, gs:// or hdfs://",
+                    redact_url(url)
+                )));
+            }
+        };
+        if !is_built {
+            return Err(ConfigError(format!(
+                "this weir was built without support for {scheme}:// stores; build it with the Cargo feature \"{feature}\""
+            )));
+        }
+        Ok(kind)
+    }
+
+    /// The scheme of its URLs, without `://`.
+    pub fn scheme(self) -> &'static str {
+        match self {
+            StoreKind::File => "file",
+            StoreKind::S3 => "s3",
+            StoreKind::Azure => "az",
+            StoreKind::Gcs => "gs",
+            StoreKind::Hdfs => "hdfs",
+        }
+    }
+
+    /// The reserve that the store's budget needs: all its concurrent requests. Only uploads to HDFS borrow more,
+    /// up to 8 MiB, which makes them faster.
+    pub fn reserve_bytes(self) -> u64 {
+        let limits = self.limits();
+        limits.downloads as u64 * limits.download_bytes
+            + limits.uploads as u64 * limits.upload_bytes
+            + limits.delete_bytes
+    }
+
+    /// Memory that an open store holds without a lease: threads, certificates and idle connections.
+    pub fn base_bytes(self) -> u64 {
+        let limits = self.limits();
+        (limits.workers + limits.blocking_threads) as u64 * THREAD_BYTES + limits.client_bytes
+    }
+
+    /// The most file descriptors that the store's requests hold, beside the cache's.
+    pub fn descriptors(self) -> usize {
+        let limits = self.limits();
+        3 * (limits.downloads + limits.uploads + 1) + 8
+    }
+
+    pub(super) fn limits(self) -> Limits {
+        match self {
+            // A thread per request, and one that closes files. Bytes move in the kernel.
+            StoreKind::File => Limits {
+                workers: 1,
+                blocking_threads: 8,
+                downloads: 4,
+                download_bytes: 4 * KIB,
+                uploads: 2,
+                upload_bytes: 68 * KIB,
+                delete_bytes: 36 * KIB,
+                client_bytes: 64 * KIB,
+            },
+            // A connection has two 64 KiB HTTP buffers and TLS records. A delete holds a page of a listing.
+            StoreKind::S3 | StoreKind::Azure | StoreKind::Gcs => Limits {
+                workers: 2,
+                blocking_threads: 2,
+                downloads: 8,
+                download_bytes: 192 * KIB,
+                uploads: 2,
+                upload_bytes: 384 * KIB,
+                delete_bytes: 512 * KIB,
+                client_bytes: 1280 * KIB,
+            },
+            // See `hdfs.rs` for the queues that these cover.
+            StoreKind::Hdfs => Limits {
+                workers: 2,
+                blocking_threads: 2,
+                downloads: 4,
+                download_bytes: 768 * KIB,
+                uploads: 1,
+                upload_bytes: 1536 * KIB,
+                delete_bytes: 64 * KIB,
+                client_bytes: 512 * KIB,
+            },
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Remote stores: objects under a URL, with bounded memory, concurrency, timeouts and retries.
+//!
+//! ```text
+//! let config = StoreConfig::parse(url, &options, &|name| std::env::var(name).ok())?;   // no I/O
+//! // The plan charges config.kind().base_bytes(), and gives `budget` a reserve of config.kind().reserve_bytes().
+//! let store = Store::open(&config, budget)?;                                           // no request
+//! store.upload("topic-0-id/000-uuid.log", Source::file(handle, 0, size)).await?;
+//! ```
+//!
+//! All I/O runs on the store's own threads, so its futures can be awaited anywhere and never block. Dropping one cancels
+//! the request. Objects are read through [`crate::cache::Cache`]. Keys are relative paths with `/` between their parts.
+
+mod attempt;
+mod backend;
+#[cfg(feature = "cloud")]
+mod cloud;
+mod config;
+mod error;
+#[cfg(test)]
+pub(crate) mod faulty;
+mod file;
+#[cfg(feature = "hdfs")]
+mod hdfs;
+mod kind;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use weir_budget::Budget;
+
+use attempt::Class;
+use backend::Backend;
+pub use backend::Source;
+pub(crate) use backend::{CacheFile, Fetched};
+pub use config::{StoreConfig, redact_url};
+use error::Failure;
+pub use error::{ConfigError, ErrorKind, StoreError};
+pub use kind::StoreKind;
+pub use options::is_secret_option;
+
+/// The pause before the first retry. It doubles with each further one.
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// An open store. Clones share it; its threads end with the last one.
+#[derive(Clone)]
+pub struct Store(Arc<Shared>);
+
+struct Shared {
+    backend: Box<dyn Backend>,
+    config: StoreConfig,
+    budget: Budget,
+    /// Each class of request has its own slots, and the budget's reserve covers them all: none can starve another.
+    uploads: Class,
+    downloads: Class,
+    deletes: Class,
+    threads: Threads,
+}
+
+/// A runtime that can be dropped anywhere, also while one of its threads hangs in a system call.
+struct Threads {
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+struct AbortOnDrop<T>(JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// One request, which may be attempted several times.
+enum Request {
+    Upload(Source),
+    Fetch { range: Range<u64>, size_bytes: u64, cache_dir: Arc<Path> },
+    Size,
+    Delete,
+    DeletePrefix,
+}
+
+impl Store {
+    /// Starts the store's threads. It sends no request and writes nothing, so it succeeds while the store is down.
+    /// `budget` needs a reserve of [`StoreKind::reserve_bytes`].
+    ///
+    /// # Errors
+    /// Credentials are missing, or a file that an option names cannot be read.
+    pub fn open(config: &StoreConfig, budget: Budget) -> Result<Store, ConfigError> {
+        Store::with_backend(config, budget, open_backend)
+    }
+
+    fn with_backend(
+        config: &StoreConfig,
+        budget: Budget,
+        open: impl FnOnce(&StoreConfig) -> Result<Box<dyn Backend>, String>,
+    ) -> Result<Store, ConfigError> {
+        let refuse = |why: String| ConfigError(format!("cannot open {config}: {}", config.redact(&why)));
+        let limits = config.kind().limits();
+        let runtime = Builder::new_multi_thread()
+            .thread_name("weir-remote")
+            .worker_threads(limits.workers)
+            .max_blocking_threads(limits.blocking_threads)
+            .enable_all()
+            .build()
+            .map_err(|error| refuse(error.to_string()))?;
+        let threads = Threads { handle: runtime.handle().clone(), runtime: Some(runtime) };
+        let backend = {
+            let _context = threads.handle.enter();
+            open(config).map_err(refuse)?
+        };
+        Ok(Store(Arc::new(Shared {
+            backend,
+            config: config.clone(),
+            budget,
+            uploads: Class::new("remote upload", limits.uploads, limits.upload_bytes),
+            downloads: Class::new("remote download", limits.downloads, limits.download_bytes),
+            deletes: Class::new("remote delete", 1, limits.delete_bytes),
+            threads,
+        })))
+    }
+
+    /// The kind of store.
+    pub fn kind(&self) -> StoreKind {
+        self.0.config.kind()
+    }
+
+    /// Writes an object. It is durable when this returns, and is never visible in part. After a failure or a crash,
+    /// [`Store::delete`] of the key removes all that the upload left.
+    pub async fn upload(&self, key: &str, source: Source) -> Result<(), StoreError> {
+        self.run(key, Request::Upload(source)).await.map(drop)
+    }
+
+    /// The size of an object in bytes.
+    pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        Ok(self.run(key, Request::Size).await?.0)
+    }
+
+    /// Deletes an object; a missing one is no error. Call [`crate::cache::Cache::invalidate`] too.
+    pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        self.run(key, Request::Delete).await.map(drop)
+    }
+
+    /// Deletes the directory `prefix` (with or without a final `/`) and all objects below it.
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<(), StoreError> {
+        self.run(prefix.strip_suffix('/').unwrap_or(prefix), Request::DeletePrefix).await.map(drop)
+    }
+
+    /// Makes `range` of an object of `size_bytes` readable without waiting for the store.
+    pub(crate) async fn fetch(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        size_bytes: u64,
+        cache_dir: Arc<Path>,
+    ) -> Result<Fetched, StoreError> {
+        let (_, fetched) = self.run(key, Request::Fetch { range, size_bytes, cache_dir }).await?;
+        Ok(fetched.expect("a fetch returns a file"))
+    }
+
+    /// The runtime of the store's threads.
+    pub(crate) fn threads(&self) -> &Handle {
+        &self.0.threads.handle
+    }
+
+    /// How many downloads run at once.
+    pub(crate) fn download_slots(&self) -> usize {
+        self.kind().limits().downloads
+    }
+
+    async fn run(&self, key: &str, request: Request) -> Result<(u64, Option<Fetched>), StoreError> {
+        if key.split('/').any(|part| matches!(part, "" | "." | "..")) {
+            return Err(StoreError::new(ErrorKind::NotFound, key, "the key is not a relative path"));
+        }
+        let (shared, owned_key) = (Arc::clone(&self.0), key.to_string());
+        let mut task =
+            AbortOnDrop(self.threads().spawn(async move { shared.retry(&owned_key, &request).await }));
+        // A library that panics on a peer's bytes fails one request.
+        let result = (&mut task.0).await.unwrap_or_else(|error| Err(Failure::unavailable(error)));
+        result.map_err(|failure| StoreError::new(failure.kind, key, self.0.config.redact(&failure.detail)))
+    }
+}
+
+fn open_backend(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
+    match config.kind() {
+        StoreKind::File => Ok(Box::new(file::Directory::new(&config.path))),
+        #[cfg(feature = "hdfs")]
+        StoreKind::Hdfs => Ok(Box::new(hdfs::Hdfs::open(config)?)),
+        #[cfg(feature = "cloud")]
+        _ => cloud::open(config),
+        #[cfg(not(feature = "cloud"))]
+        _ => Err("this build has no support for it".to_string()),
+    }
+}
+
+impl Shared {
+    async fn retry(&self, key: &str, request: &Request) -> Result<(u64, Option<Fetched>), Failure> {
+        let (mut retries, mut backoff) = (self.config.retries, FIRST_BACKOFF);
+        loop {
+            match self.attempt(key, request).await {
+                Err(failure) if failure.kind == ErrorKind::Unavailable && retries > 0 => retries -= 1,
+                result => return result,
+            }
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
+        }
+    }
+
+    async fn attempt(&self, key: &str, request: &Request) -> Result<(u64, Option<Fetched>), Failure> {
+        let class = match request {
+            Request::Upload(_) => &self.uploads,
+            Request::Fetch { .. } | Request::Size => &self.downloads,
+            Request::Delete | Request::DeletePrefix => &self.deletes,
+        };
+        let timeout = self.config.timeout;
+        let attempt = class.begin(&self.budget, timeout).await?;
+        let backend = &self.backend;
+        let work = async {
+            let done = |()| (0, None);
+            match request {
+                Request::Upload(source) => backend.upload(key, source, &attempt).await.map(done),
+                Request::Fetch { range, size_bytes, cache_dir } => {
+                    let fetched = backend.fetch(key, range.clone(), *size_bytes, cache_dir, &attempt).await?;
+                    Ok((*size_bytes, Some(fetched)))
+                }
+                Request::Size => Ok((backend.size(key, &attempt).await?, None)),
+                Request::Delete => backend.delete(key, &attempt).await.map(done),
+                Request::DeletePrefix => backend.delete_prefix(key, &attempt).await.map(done),
+            }
+        };
+        attempt.watch(work, timeout).await
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.0.config)
+    }
+}
