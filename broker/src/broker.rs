@@ -28,6 +28,7 @@ use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
+use crate::security::authorizer::Authorizer;
 use crate::telemetry::Telemetry;
 
 /// A listener as clients know it.
@@ -54,6 +55,7 @@ pub(crate) struct Broker {
     pub(crate) pool: ChunkPool,
     pub(crate) window_pool: ChunkPool,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) authorizer: Authorizer,
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,

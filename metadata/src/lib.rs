@@ -4,6 +4,7 @@
 //! [`image::MetadataImage`]; the controller turns a command into records and a reply, and the state changes only when
 //! those records are replayed into the image.
 
+pub mod acl;
 pub mod controller;
 pub mod error;
 pub mod fuzz;

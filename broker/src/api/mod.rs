@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 mod context;
+mod denied;
 mod error;
 mod handlers;
 mod request;

@@ -5,6 +5,7 @@
 //! [`Request::block`]).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use weir_budget::{Holder, Lease};
@@ -16,10 +17,12 @@ use weir_protocol::wire::{DecodeError, Reader};
 
 use super::context::RequestContext;
 use crate::api::error::ConnectionError;
+use crate::api::response::ReplyHead;
 use crate::broker::Broker;
 use crate::cluster::quorum::ControllerError;
 use crate::coordinators::groups::Slot;
 use crate::runtime::lease_with_timeout;
+use crate::security::authorizer::Access;
 
 /// A handler's future, on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
@@ -92,6 +95,8 @@ pub(crate) struct Request {
     work: Option<Lease>,
     /// What it shares with work that was begun for it.
     held: Option<Arc<Held>>,
+    /// The handler has asked for the client's access, or its API needs none.
+    is_authorized: AtomicBool,
 }
 
 impl std::ops::Deref for Request {
@@ -105,7 +110,31 @@ impl std::ops::Deref for Request {
 impl Request {
     /// A request with the bytes after its header; `lease` covers them and what is decoded from them.
     pub(crate) fn new(broker: Arc<Broker>, context: RequestContext, body: Vec<u8>, lease: Lease) -> Self {
-        Request { broker, context, body, lease, spare: 0, taken: 0, work: None, held: None }
+        let is_authorized = AtomicBool::new(false);
+        Request { broker, context, body, lease, spare: 0, taken: 0, work: None, held: None, is_authorized }
+    }
+
+    /// What the client may do: `request.access().check(Operation::Read, Resource::Group(id))`. A response that is encoded
+    /// more than once must use the same value each time.
+    pub(crate) fn access(&self) -> Access {
+        self.authorized();
+        self.broker.authorizer.access(&self.connection, self.api)
+    }
+
+    /// Declares that a response which names no resource needs no check.
+    pub(super) fn authorized(&self) {
+        self.is_authorized.store(true, Ordering::Relaxed);
+    }
+
+    /// The header of the response.
+    pub(crate) fn head(&self) -> ReplyHead {
+        let is_authorized = self.is_authorized.load(Ordering::Relaxed);
+        debug_assert!(
+            is_authorized,
+            "the handler of {:?} responds without calling request.access()",
+            self.api
+        );
+        self.context.head()
     }
 
     /// Decodes the body, once: the frame's bytes are dropped. Leases more where the values need it and there is room.

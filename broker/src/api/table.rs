@@ -2,13 +2,14 @@
 
 use std::pin::Pin;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
 
 use super::error::ConnectionError;
-use super::handlers;
 use super::request::Request;
 use super::response::Reply;
+use super::{denied, handlers};
 
 /// What a handler comes to.
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Reply>, ConnectionError>> + Send>>;
@@ -60,61 +61,106 @@ impl Api {
     }
 }
 
+/// A row. Its last argument is the API's authorization rule:
+///
+/// - `open`: every authenticated client may call it.
+/// - `cluster(Operation, response)`: enforced here. Without that operation on the cluster the handler does not run, and the
+///   named function of `denied` responds.
+/// - `resources`: the handler checks each resource with `request.access()`. Debug builds panic if it responds without that.
 macro_rules! api {
-    ($key:ident, $min:literal..=$max:literal, $module:ident) => {
-        Api::new(
-            ApiKey::$key,
-            $min,
-            $max,
-            Handler::Buffered(|request| Box::pin(handlers::$module::handle(request))),
-        )
+    ($key:ident, $min:literal..=$max:literal, $module:ident, open) => {
+        api!(@row $key, $min, $max, |request| {
+            request.authorized();
+            Box::pin(handlers::$module::handle(request))
+        })
+    };
+    ($key:ident, $min:literal..=$max:literal, $module:ident, cluster($operation:ident, $denied:ident)) => {
+        api!(@row $key, $min, $max, |request| {
+            match request.access().check(Operation::$operation, Resource::Cluster) {
+                Ok(()) => Box::pin(handlers::$module::handle(request)),
+                Err(_) => Box::pin(denied::$denied(request)),
+            }
+        })
+    };
+    ($key:ident, $min:literal..=$max:literal, $module:ident, resources) => {
+        api!(@row $key, $min, $max, |request| Box::pin(handlers::$module::handle(request)))
+    };
+    (@row $key:ident, $min:literal, $max:literal, $handle:expr) => {
+        Api::new(ApiKey::$key, $min, $max, Handler::Buffered($handle))
     };
 }
 
 /// Kafka 4.4's version ranges, and the lower versions of 3.9 where they mean the same.
 static APIS: &[Api] = &[
     // Advertised from 0, as Kafka does for librdkafka; record batches of magic 2 need version 3.
+    // Authorized topic by topic while it is streamed.
     Api { advertised_min: 0, ..Api::new(ApiKey::Produce, 3, 13, Handler::Produce) },
-    api!(Fetch, 4..=18, k01_fetch).delayed(),
-    api!(ListOffsets, 1..=11, k02_list_offsets),
-    api!(Metadata, 0..=13, k03_metadata),
-    api!(OffsetCommit, 2..=10, k08_offset_commit),
-    api!(OffsetFetch, 1..=10, k09_offset_fetch),
-    api!(FindCoordinator, 0..=6, k10_find_coordinator),
-    api!(JoinGroup, 0..=9, k11_join_group).delayed().opaque(),
-    api!(Heartbeat, 0..=4, k12_heartbeat),
-    api!(LeaveGroup, 0..=5, k13_leave_group),
-    api!(SyncGroup, 0..=5, k14_sync_group).delayed().opaque(),
-    api!(DescribeGroups, 0..=6, k15_describe_groups),
-    api!(ListGroups, 0..=5, k16_list_groups),
-    api!(ApiVersions, 0..=5, k18_api_versions),
-    api!(CreateTopics, 0..=7, k19_create_topics),
-    api!(DeleteTopics, 0..=6, k20_delete_topics),
-    api!(DeleteRecords, 0..=2, k21_delete_records),
-    api!(InitProducerId, 0..=5, k22_init_producer_id),
-    api!(OffsetForLeaderEpoch, 0..=4, k23_offset_for_leader_epoch),
-    api!(DescribeAcls, 0..=3, k29_describe_acls),
-    api!(CreateAcls, 0..=3, k30_create_acls),
-    api!(DeleteAcls, 0..=3, k31_delete_acls),
-    api!(DescribeConfigs, 0..=4, k32_describe_configs),
-    api!(AlterConfigs, 0..=2, k33_alter_configs),
-    api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs),
-    api!(CreatePartitions, 0..=3, k37_create_partitions),
-    api!(DeleteGroups, 0..=3, k42_delete_groups),
-    api!(ElectLeaders, 0..=2, k43_elect_leaders),
-    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs),
-    api!(AlterPartitionReassignments, 0..=1, k45_alter_partition_reassignments),
-    api!(ListPartitionReassignments, 0..=0, k46_list_partition_reassignments),
-    api!(OffsetDelete, 0..=0, k47_offset_delete),
-    api!(DescribeClientQuotas, 0..=1, k48_describe_client_quotas),
-    api!(DescribeUserScramCredentials, 0..=0, k50_describe_user_scram_credentials),
-    api!(DescribeQuorum, 0..=2, k55_describe_quorum),
-    api!(UpdateFeatures, 0..=2, k57_update_features),
-    api!(DescribeCluster, 0..=2, k60_describe_cluster),
-    api!(DescribeProducers, 0..=0, k61_describe_producers),
-    api!(UnregisterBroker, 0..=0, k64_unregister_broker),
-    api!(ListConfigResources, 0..=1, k74_list_config_resources),
-    api!(DescribeTopicPartitions, 0..=0, k75_describe_topic_partitions),
+    api!(Fetch, 4..=18, k01_fetch, resources).delayed(),
+    api!(ListOffsets, 1..=11, k02_list_offsets, resources),
+    api!(Metadata, 0..=13, k03_metadata, resources),
+    api!(OffsetCommit, 2..=10, k08_offset_commit, resources),
+    api!(OffsetFetch, 1..=10, k09_offset_fetch, resources),
+    api!(FindCoordinator, 0..=6, k10_find_coordinator, resources),
+    api!(JoinGroup, 0..=9, k11_join_group, resources).delayed().opaque(),
+    api!(Heartbeat, 0..=4, k12_heartbeat, resources),
+    api!(LeaveGroup, 0..=5, k13_leave_group, resources),
+    api!(SyncGroup, 0..=5, k14_sync_group, resources).delayed().opaque(),
+    api!(DescribeGroups, 0..=6, k15_describe_groups, resources),
+    api!(ListGroups, 0..=5, k16_list_groups, resources),
+    api!(ApiVersions, 0..=5, k18_api_versions, open),
+    api!(CreateTopics, 0..=7, k19_create_topics, resources),
+    api!(DeleteTopics, 0..=6, k20_delete_topics, resources),
+    api!(DeleteRecords, 0..=2, k21_delete_records, resources),
+    api!(InitProducerId, 0..=5, k22_init_producer_id, resources),
+    api!(OffsetForLeaderEpoch, 0..=4, k23_offset_for_leader_epoch, resources),
+    api!(DescribeAcls, 0..=3, k29_describe_acls, cluster(Describe, describe_acls)),
+    api!(CreateAcls, 0..=3, k30_create_acls, cluster(Alter, create_acls)),
+    api!(DeleteAcls, 0..=3, k31_delete_acls, cluster(Alter, delete_acls)),
+    api!(DescribeConfigs, 0..=4, k32_describe_configs, resources),
+    api!(AlterConfigs, 0..=2, k33_alter_configs, resources),
+    api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
+    api!(CreatePartitions, 0..=3, k37_create_partitions, resources),
+    api!(DeleteGroups, 0..=3, k42_delete_groups, resources),
+    api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders)),
+    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources),
+    api!(
+        AlterPartitionReassignments,
+        0..=1,
+        k45_alter_partition_reassignments,
+        cluster(Alter, alter_partition_reassignments)
+    ),
+    api!(
+        ListPartitionReassignments,
+        0..=0,
+        k46_list_partition_reassignments,
+        cluster(Describe, list_partition_reassignments)
+    ),
+    api!(OffsetDelete, 0..=0, k47_offset_delete, resources),
+    api!(
+        DescribeClientQuotas,
+        0..=1,
+        k48_describe_client_quotas,
+        cluster(DescribeConfigs, describe_client_quotas)
+    ),
+    api!(AlterClientQuotas, 0..=1, k49_alter_client_quotas, cluster(AlterConfigs, alter_client_quotas)),
+    api!(
+        DescribeUserScramCredentials,
+        0..=0,
+        k50_describe_user_scram_credentials,
+        cluster(Describe, describe_user_scram_credentials)
+    ),
+    api!(DescribeQuorum, 0..=2, k55_describe_quorum, cluster(Describe, describe_quorum)),
+    api!(UpdateFeatures, 0..=2, k57_update_features, cluster(Alter, update_features)),
+    api!(DescribeCluster, 0..=2, k60_describe_cluster, open),
+    api!(DescribeProducers, 0..=0, k61_describe_producers, resources),
+    api!(UnregisterBroker, 0..=0, k64_unregister_broker, cluster(Alter, unregister_broker)),
+    api!(
+        ListConfigResources,
+        0..=1,
+        k74_list_config_resources,
+        cluster(DescribeConfigs, list_config_resources)
+    ),
+    api!(DescribeTopicPartitions, 0..=0, k75_describe_topic_partitions, resources),
 ];
 
 /// The row of the API with this wire code.

@@ -53,6 +53,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "failed_part": part,
         "uptime_seconds": broker.started.elapsed().as_secs(),
         "metadata_log": { "writable": metadata.is_none(), "reason": metadata.as_deref() },
+        "warnings": Vec::from_iter(broker.authorizer.unenforced_acls(&broker.image())),
         "refused_by": refusals,
         "deferring_rolls": defers_rolls,
         "failed_group_partitions": unloaded,

@@ -21,7 +21,14 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     connections_and_limits(page, broker).await?;
     requests(page, broker).await?;
     spool(page, broker).await?;
+    authorization(page, broker).await?;
     storage(page, broker).await
+}
+
+async fn authorization(page: &mut Page, broker: &Broker) -> Written {
+    page.gauge("weir_acls", "Stored ACLs", broker.image().security().acls().len()).await?;
+    let denials = broker.telemetry.metrics.denials.get();
+    page.counter("weir_authorization_denials", "Operations that the authorizer denied", denials).await
 }
 
 async fn spool(page: &mut Page, broker: &Broker) -> Written {

@@ -238,6 +238,7 @@ impl Context {
 #[derive(Debug)]
 struct Slot {
     session: Arc<Mutex<Session>>,
+    owner: u64,
     last_used: Instant,
     partitions: usize,
     units: usize,
@@ -271,6 +272,8 @@ pub(crate) struct SessionRequest {
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
     /// Names among `wanted` that no topic shares.
     pub(crate) own_names: usize,
+    /// Stands for the principal. For anyone else its session does not exist.
+    pub(crate) owner: u64,
 }
 
 impl SessionRequest {
@@ -327,7 +330,7 @@ impl FetchSessions {
                 session.sort();
             }
             let mut table = self.table.lock();
-            if request.session_id != 0 {
+            if table.slots.get(&request.session_id).is_some_and(|slot| slot.owner == request.owner) {
                 table.remove(request.session_id);
             }
             if !is_kept {
@@ -344,12 +347,22 @@ impl FetchSessions {
             let session = Arc::new(Mutex::new(session));
             table.partitions += partitions;
             table.units += units;
-            table.slots.insert(id, Slot { session: Arc::clone(&session), last_used: now, partitions, units });
+            table.slots.insert(
+                id,
+                Slot {
+                    session: Arc::clone(&session),
+                    owner: request.owner,
+                    last_used: now,
+                    partitions,
+                    units,
+                },
+            );
             return Ok((Context::Full(session), None));
         }
         let mut table = self.table.lock();
         let all_units = table.units;
-        let slot = table.slots.get_mut(&request.session_id).ok_or(SessionError::NotFound)?;
+        let slot = table.slots.get_mut(&request.session_id).filter(|slot| slot.owner == request.owner);
+        let slot = slot.ok_or(SessionError::NotFound)?;
         let others = all_units - slot.units;
         let shared = Arc::clone(&slot.session);
         let mut session = shared.lock();
@@ -478,6 +491,7 @@ mod tests {
                 wanted: Vec::new(),
                 forgotten: Vec::new(),
                 own_names: 0,
+                owner: 0,
             };
             sessions.begin(request, now, || id).unwrap().0.session_id()
         };
@@ -507,6 +521,7 @@ mod tests {
             wanted,
             forgotten: Vec::new(),
             own_names: 0,
+            owner: 0,
         }
     }
 

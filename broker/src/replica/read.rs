@@ -144,6 +144,7 @@ impl FetchPlan {
         context: &Context,
         params: &FetchParams,
         lease: Lease,
+        mut may_read: impl FnMut(&TopicKey) -> Result<(), ErrorCode>,
     ) -> FetchPlan {
         let incremental = matches!(context, Context::Incremental(_));
         let mut session = context.session().lock();
@@ -164,7 +165,10 @@ impl FetchPlan {
                 last = last.or(Some(last_told));
                 break;
             }
-            let answer = plan.ask(topics, telemetry, files, cached, params);
+            let answer = match may_read(&cached.wanted.topic) {
+                Ok(()) => plan.ask(topics, telemetry, files, cached, params),
+                Err(code) => PartitionFetch::error(&cached.wanted, code),
+            };
             plan.is_urgent |= answer.error_code != ErrorCode::NONE || answer.diverging.is_some();
             plan.record_bytes += answer.record_bytes();
             if answer.records.is_some() {

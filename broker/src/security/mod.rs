@@ -1,1 +1,3 @@
 //! Who may connect and what they may do: TLS, SASL, authorization and quotas.
+
+pub(crate) mod authorizer;

@@ -53,6 +53,7 @@ use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
+use crate::security::authorizer::Authorizer;
 use crate::telemetry::Telemetry;
 
 pub use self::config::plan_of;
@@ -155,6 +156,7 @@ impl Server {
                 config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
                 config.get(keys::SOCKET_SEND_BUFFER_BYTES),
             ),
+            authorizer: Authorizer::new(&config, &image, &telemetry),
             executor,
             fetch_sessions: FetchSessions::new(
                 config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,

@@ -80,6 +80,9 @@ impl Broker {
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
         let _turn = self.following.lock();
         let delta = MetadataDelta::between(old, new);
+        if delta.security_changed {
+            self.authorizer.follow(new);
+        }
         if delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
         }

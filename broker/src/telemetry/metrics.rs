@@ -97,6 +97,8 @@ pub(crate) struct Metrics {
     peak_rss_anon: AtomicU64,
     /// Requests by API.
     pub(crate) apis: Apis,
+    /// Operations that the authorizer denied.
+    pub(crate) denials: Counter,
     limits: [AtomicU64; LIMITS.len()],
     /// The idle part of the runtime's threads lately, in thousandths.
     pub(crate) idle_thousandths: AtomicU64,

@@ -24,6 +24,8 @@ pub(crate) struct Telemetry {
     pub(crate) group_log: LogLimiter,
     /// Topic and config changes.
     pub(crate) change_log: LogLimiter,
+    /// Denied requests.
+    pub(crate) audit_log: LogLimiter,
     limit_log: LimitLog,
     /// When each property last refused new state.
     refusals: Mutex<BTreeMap<&'static str, Instant>>,
@@ -38,6 +40,7 @@ impl Telemetry {
             storage_log: LogLimiter::new(),
             group_log: LogLimiter::new(),
             change_log: LogLimiter::new(),
+            audit_log: LogLimiter::new(),
             limit_log: LimitLog::default(),
             refusals: Mutex::default(),
         }

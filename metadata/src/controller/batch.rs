@@ -25,7 +25,7 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn new(&Controller { image, config, memory }: &Controller<'a>) -> Self {
+    pub(super) fn new(&Controller { image, config, memory, .. }: &Controller<'a>) -> Self {
         let level = image.features().metadata_version();
         Self {
             config,

@@ -5,6 +5,7 @@
 //! them, because each accepted item is applied to a private copy of the image. Codes and messages are those of Kafka's
 //! own controller, so that its tools print what their users know.
 
+mod acls;
 mod api_error;
 mod batch;
 mod bootstrap;
@@ -12,17 +13,20 @@ mod brokers;
 mod configs;
 mod features;
 mod partitions;
+mod quotas;
 mod topic_name;
 mod topics;
 
 #[cfg(test)]
 mod tests;
 
+pub use acls::DeletedAcls;
 pub use api_error::ApiError;
 pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 pub use features::{SUPPORTED_FEATURES, SupportedFeature, unsupported_features};
+pub use quotas::{MutationQuota, names as quota_names};
 pub use topic_name::{is_internal_topic, validate_topic_name};
 pub use topics::creation_configs;
 
@@ -91,12 +95,13 @@ pub struct Controller<'a> {
     image: &'a MetadataImage,
     config: &'a BrokerConfig,
     memory: Option<&'a dyn MetadataMemory>,
+    mutation_quota: Option<&'a dyn MutationQuota>,
 }
 
 impl<'a> Controller<'a> {
     /// A controller that decides on `image` under `config`.
     pub fn new(image: &'a MetadataImage, config: &'a BrokerConfig) -> Self {
-        Self { image, config, memory: None }
+        Self { image, config, memory: None, mutation_quota: None }
     }
 
     /// The same controller, which asks `memory` before the metadata grows.

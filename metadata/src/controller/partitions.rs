@@ -91,6 +91,7 @@ impl Controller<'_> {
                 vec![vec![broker]; additional]
             }
         };
+        self.admit_mutations(additional)?;
         let record = |(index, replicas)| self.partition_record(topic.id(), index, replicas).into();
         batch.accept((current..).zip(assignments).map(record).collect())
     }

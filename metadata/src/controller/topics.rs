@@ -116,6 +116,7 @@ impl Controller<'_> {
         }
         let configs = self.checked_overrides(topic)?;
         let assignments = self.assignments(topic, batch)?;
+        self.admit_mutations(assignments.len())?;
         let id = free_id(batch.image(), new_id);
         let replicas = assignments.first().map_or(0, Vec::len);
         let mut records: Vec<MetadataRecord> = Vec::with_capacity(assignments.len() + configs.len() + 1);
@@ -450,6 +451,7 @@ impl Controller<'_> {
                 }
             });
         };
+        self.admit_mutations(topic.partitions().len())?;
         batch.accept(vec![
             RemoveTopicRecord { topic_id: topic.id(), unknown_tags: UnknownTags::NONE }.into(),
         ])?;

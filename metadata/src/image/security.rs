@@ -1,4 +1,4 @@
-//! Quotas, SCRAM credentials, access control entries and delegation tokens: kept so that snapshots lose nothing.
+//! Quotas, SCRAM credentials, access control entries and delegation tokens.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use weir_protocol::messages::{
 use weir_protocol::wire::Uuid;
 
 use super::memory;
+use crate::acl::AclIndex;
 
 /// Whom a quota is for: pairs of entity type and name, `None` for the default of that type; sorted by type.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
@@ -19,6 +20,9 @@ pub struct SecurityImage {
     credentials: imbl::OrdMap<(i8, String), Arc<UserScramCredentialRecord>>,
     acls: imbl::OrdMap<Uuid, Arc<AccessControlEntryRecord>>,
     tokens: imbl::OrdMap<String, Arc<DelegationTokenRecord>>,
+    acl_index: AclIndex,
+    /// Memory of the quotas and of the ACLs with their index.
+    rule_bytes: usize,
 }
 
 impl SecurityImage {
@@ -37,6 +41,11 @@ impl SecurityImage {
         &self.acls
     }
 
+    /// Access control entries by resource.
+    pub fn acl_index(&self) -> &AclIndex {
+        &self.acl_index
+    }
+
     /// Delegation tokens by id.
     pub fn tokens(&self) -> &imbl::OrdMap<String, Arc<DelegationTokenRecord>> {
         &self.tokens
@@ -47,11 +56,13 @@ impl SecurityImage {
             record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect();
         entity.sort();
         let mut values = self.quotas.get(&entity).cloned().unwrap_or_default();
+        self.rule_bytes -= quota_bytes(&entity, &values);
         if record.remove {
             values.remove(&record.key);
         } else {
             values.insert(record.key.clone(), record.value);
         }
+        self.rule_bytes += quota_bytes(&entity, &values);
         if values.is_empty() {
             self.quotas.remove(&entity);
         } else {
@@ -68,11 +79,19 @@ impl SecurityImage {
     }
 
     pub(super) fn add_acl(&mut self, record: &AccessControlEntryRecord) {
-        self.acls.insert(record.id, Arc::new(record.clone()));
+        // A record with a known id replaces that entry.
+        let _ = self.remove_acl(record.id);
+        let acl = Arc::new(record.clone());
+        self.rule_bytes += acl_bytes(&acl);
+        self.acl_index.insert(Arc::clone(&acl));
+        self.acls.insert(record.id, acl);
     }
 
     pub(super) fn remove_acl(&mut self, id: Uuid) -> Result<(), String> {
-        self.acls.remove(&id).map(|_| ()).ok_or_else(|| format!("there is no access control entry {id}"))
+        let acl = self.acls.remove(&id).ok_or_else(|| format!("there is no access control entry {id}"))?;
+        self.rule_bytes -= acl_bytes(&acl);
+        self.acl_index.remove(&acl);
+        Ok(())
     }
 
     pub(super) fn add_token(&mut self, record: &DelegationTokenRecord) {
@@ -84,12 +103,24 @@ impl SecurityImage {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        // Nothing here grows by requests that are served, so counts with a generous size each are enough.
-        let quotas: usize = self.quotas.values().map(|values| 1024 + values.len() * 256).sum();
         let entry = |size: usize| memory::heap(size + 512) + memory::map_entry(32, 8);
-        quotas
+        self.rule_bytes
             + self.credentials.len() * entry(size_of::<UserScramCredentialRecord>())
-            + self.acls.len() * entry(size_of::<AccessControlEntryRecord>())
             + self.tokens.len() * entry(size_of::<DelegationTokenRecord>())
     }
+}
+
+/// Includes the entity's row in the broker's table of quotas.
+fn quota_bytes(entity: &QuotaEntity, values: &imbl::OrdMap<String, f64>) -> usize {
+    let names: usize =
+        entity.iter().flat_map(|(_, name)| name).map(|name| 2 * memory::heap(name.len())).sum();
+    if values.is_empty() { 0 } else { 1280 + names + values.len() * 64 }
+}
+
+fn acl_bytes(acl: &AccessControlEntryRecord) -> usize {
+    let texts = [&acl.resource_name, &acl.resource_name, &acl.principal, &acl.host];
+    memory::heap(size_of::<AccessControlEntryRecord>() + 16)
+        + memory::map_entry(16, 8)
+        + AclIndex::ENTRY_BYTES
+        + texts.iter().map(|text| memory::heap(text.len())).sum::<usize>()
 }

@@ -104,18 +104,16 @@ struct Inner {
 }
 
 /// Families of properties whose members are not in the table: how their names begin, and what became of them.
-const FAMILIES: [(&str, &str); 11] = [
+const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "remote log storage is not served yet"),
     ("rlmm.config.", "remote log storage is not served yet"),
     ("config.providers.", "values are taken as written; config providers are not served"),
-    ("quota.", "client quotas are not served yet"),
+    ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),
     ("confluent.", "belongs to Confluent's server and has no effect"),
     ("strimzi.", "belongs to Strimzi's plug-ins, which are not loaded"),
     ("oauth.", "SASL listeners are not served yet"),
-    ("super.users", "authorization is not served yet"),
-    ("allow.everyone.if.no.acl.found", "authorization is not served yet: everybody is let in"),
-    ("ldap.", "authorization is not served yet"),
+    ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 
 impl BrokerConfig {
@@ -154,6 +152,7 @@ impl BrokerConfig {
                     Err(error) => errors.push(error),
                 },
                 None if is_listener_override(name) => {}
+                None if super::authorization::is_of_the_authorizer(name) => {}
                 None => notes.push(unknown(name)),
             }
         }

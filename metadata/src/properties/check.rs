@@ -11,6 +11,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     zookeeper(config, errors, notes);
     quorum_of_one(config, errors);
     consistency(config, errors);
+    super::authorization::check(config, errors, notes);
     directories(config, errors, notes);
     replication(config, notes);
     socket_buffers(config, notes);
@@ -62,13 +63,6 @@ fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             "config.providers",
             "values from elsewhere",
             "write the values themselves, or pass them with --override",
-        );
-    }
-    if !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() {
-        refuse(
-            "authorizer.class.name",
-            "authorization",
-            "it is not served yet, and starting without it would let everybody in; remove the property if that is meant",
         );
     }
 }
@@ -291,10 +285,7 @@ mod tests {
         fails("process.roles=controller", "process.roles=broker,controller");
         fails("remote.log.storage.system.enable=true", "not served yet");
         fails("config.providers=file", "--override");
-        fails(
-            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            "let everybody in",
-        );
+        fails("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "let everybody in");
         fails("controller.quorum.voters=1@a:1,2@b:1,3@c:1", "a quorum of 3 controllers");
         fails("node.id=1\ncontroller.quorum.voters=2@a:1", "names the controller 2");
     }

@@ -53,6 +53,8 @@ keys! {
     CONNECTIONS_MAX_IDLE_MS: i64 = "connections.max.idle.ms";
     CONTROLLER_QUORUM_BOOTSTRAP_SERVERS: Vec<String> = "controller.quorum.bootstrap.servers";
     CONTROLLER_QUORUM_VOTERS: Vec<String> = "controller.quorum.voters";
+    CONTROLLER_QUOTA_WINDOW_NUM: i32 = "controller.quota.window.num";
+    CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS: i32 = "controller.quota.window.size.seconds";
     DEFAULT_REPLICATION_FACTOR: i32 = "default.replication.factor";
     DELETE_TOPIC_ENABLE: bool = "delete.topic.enable";
     FETCH_MAX_BYTES: i32 = "fetch.max.bytes";
@@ -107,6 +109,8 @@ keys! {
     OFFSET_METADATA_MAX_BYTES: i32 = "offset.metadata.max.bytes";
     PROCESS_ROLES: Vec<String> = "process.roles";
     PRODUCER_ID_EXPIRATION_MS: i32 = "producer.id.expiration.ms";
+    QUOTA_WINDOW_NUM: i32 = "quota.window.num";
+    QUOTA_WINDOW_SIZE_SECONDS: i32 = "quota.window.size.seconds";
     RECEIVE_STALL_TIMEOUT_MS: i64 = "receive.stall.timeout.ms";
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: bool = "remote.log.storage.system.enable";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";

@@ -4,6 +4,7 @@
 //! weir does with it and what it costs in memory. Start-up, `DescribeConfigs`, `weir plan`, `weir doctor` and the docs
 //! read the same rows. A new property is one line there and, where code reads it, one line in `keys.rs`.
 
+mod authorization;
 mod broker_config;
 mod check;
 mod describe;

@@ -25,7 +25,9 @@ impl fmt::Debug for ListenerSetting {
 
 /// Whether a listener's prefix before this property has an effect.
 pub(super) fn is_per_listener(property: &str) -> bool {
-    property.starts_with("ssl.") || property.starts_with("sasl.") || property == "connections.max.reauth.ms"
+    property.starts_with("ssl.")
+        || property.starts_with("sasl.")
+        || ["connections.max.reauth.ms", "max.connection.creation.rate"].contains(&property)
 }
 
 impl BrokerConfig {

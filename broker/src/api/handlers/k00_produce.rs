@@ -1,12 +1,13 @@
 //! Produce, streamed: the unit of admission is a batch, not a request.
 //!
-//! The request is parsed as it arrives. Each batch is resolved and checked against its topic's limit before its body is
-//! read, and then handed to `replica::append`. A batch that cannot be appended is skipped, and only its partition gets
+//! The request is parsed as it arrives. Each batch is authorized, resolved and checked against its topic's limit before its
+//! body is read, and then handed to `replica::append`. A batch that cannot be appended is skipped, and only its partition gets
 //! the error. The response is encoded incrementally, under a lease that follows its size.
 
 use std::sync::Arc;
 
 use weir_budget::Budget;
+use weir_metadata::acl::{Operation, Resource};
 use weir_net::Frame;
 use weir_protocol::messages::k00_produce::PartitionProduceResponse;
 use weir_protocol::messages::{ApiKey, ErrorCode};
@@ -43,7 +44,12 @@ pub(crate) async fn stream(
     frame.skip_string("client id", false).await?;
     let flexible = ApiKey::Produce.is_flexible(version);
     frame.skip_tags(flexible).await?;
-    let transactional = frame.skip_string("transactional id", flexible).await?;
+    let (transactional, permitted) = if broker.authorizer.is_enabled() {
+        let id = frame.string("transactional id", flexible).await?;
+        (id.is_some(), id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(&id))))
+    } else {
+        (frame.skip_string("transactional id", flexible).await?, Ok(()))
+    };
     let acks = frame.i16("acks").await?;
     let _timeout_ms = frame.i32("timeout").await?;
 
@@ -59,11 +65,15 @@ pub(crate) async fn stream(
         let topic = if version >= 13 {
             let id = Uuid(frame.uuid("topic id").await?);
             responses.write(|w| put_uuid(w, id)).await?;
-            broker.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+            permitted
+                .and_then(|()| broker.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID))
+                .and_then(|topic| may_write(broker, context, Resource::Topic(&topic.name)).map(|()| topic))
         } else {
             let name = frame.string("topic name", flexible).await?.unwrap_or_default();
             responses.put(|w| put_string(w, flexible, &name)).await?;
-            broker.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            permitted
+                .and_then(|()| may_write(broker, context, Resource::Topic(&name)))
+                .and_then(|()| broker.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
         };
         let partition_count = frame.array_length("number of partitions", flexible).await?;
         responses.put(|w| put_array_len(w, flexible, Some(partition_count))).await?;
@@ -104,6 +114,11 @@ pub(crate) async fn stream(
         (None, Some(error)) => Err(ConnectionError::Unacknowledged(error)),
         (None, None) => Ok(None),
     }
+}
+
+/// Asks the current ACLs: a slow sender must not keep old ones in memory.
+fn may_write(broker: &Broker, context: &RequestContext, resource: Resource<'_>) -> Result<(), ErrorCode> {
+    broker.authorizer.access(&context.connection, context.api).check(Operation::Write, resource)
 }
 
 /// Logs and counts that a limit refused a batch.

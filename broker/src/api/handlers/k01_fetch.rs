@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_budget::{BudgetError, Holder, Lease};
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::keys;
 use weir_protocol::messages::k01_fetch::{FetchRequest, FetchResponse, FetchResponseEpochEndOffset};
 use weir_protocol::messages::{ApiKey, ErrorCode};
@@ -21,7 +22,6 @@ use weir_protocol::wire::{
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Reply, ReplyHead};
-use crate::broker::Broker;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
 use crate::replica::fetch_sessions::{Cached, Context, SessionError, SessionRequest, TopicKey, Wanted};
@@ -59,6 +59,8 @@ const THROTTLE: Duration = Duration::from_millis(500);
 
 /// Answers one fetch request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    // Also responses that name no topic are covered by the check of each plan.
+    request.authorized();
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
     let max_bytes = fetch.max_bytes.min(broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
@@ -76,7 +78,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     // As they are decoded, as a session has them, and while these are sorted.
     let wanted_bytes = partitions.saturating_mul(size_of::<Wanted>() + 2 * size_of::<Cached>());
     request.lease_more(wanted_bytes.saturating_add(forgotten_bytes)).await?;
-    let session = session_request(&broker, fetch, request.version);
+    let is_follower = fetch.replica_id >= 0 || fetch.replica_state.replica_id >= 0;
+    let session = session_request(&request, fetch);
     let context = match broker.fetch_sessions.begin(session, Instant::now(), || broker.random_i32()) {
         Ok((context, limit)) => {
             note_limit(&request, limit);
@@ -92,8 +95,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         Holding::LargeFetch => &broker.budgets.large_fetch,
         _ => &broker.budgets.fetch,
     };
-    let head = request.head();
-    let holder = Holder::new("fetch", head.connection);
+    let holder = Holder::new("fetch", request.connection.id);
     let (mut watch, mut waiting): (Option<Watch>, Option<Lease>) = (None, None);
     loop {
         let lease = match share.try_lease(needs.plan_bytes, holder) {
@@ -119,7 +121,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         };
         request.park();
         let files = &broker.logs.shared().handles;
-        let plan = FetchPlan::make(&broker.topics, &broker.telemetry, files, &context, &params, lease);
+        let may_read = authorize(&request, is_follower);
+        let plan =
+            FetchPlan::make(&broker.topics, &broker.telemetry, files, &context, &params, lease, may_read);
         let is_due = plan.is_due(&params) || Instant::now() >= params.deadline;
         if !is_due && waiting.is_none() {
             waiting = may_wait(&request, needs);
@@ -127,7 +131,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         if is_due || waiting.is_none() {
             plan.count(&broker.telemetry.metrics);
             let throttle = if is_due { Duration::ZERO } else { params.throttle() };
-            return Ok(Some(plan.into_reply(&context, &params, throttle, head, needs.holding())?));
+            return Ok(Some(plan.into_reply(
+                &context,
+                &params,
+                throttle,
+                request.head(),
+                needs.holding(),
+            )?));
         }
         drop(plan);
         match &watch {
@@ -149,6 +159,32 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             // The next plan may find new partitions of the same names, which are to be watched then.
             watch = None;
         }
+    }
+}
+
+/// The check of one plan. It covers every partition of the session, so a revoked ACL stops incremental and waiting fetches.
+fn authorize(request: &Request, is_follower: bool) -> impl FnMut(&TopicKey) -> Result<(), ErrorCode> {
+    let access = request.access();
+    let mut last: Option<(TopicKey, Result<(), ErrorCode>)> = None;
+    move |key| {
+        if access.is_unrestricted() {
+            return Ok(());
+        }
+        if let Some((_, result)) = last.as_ref().filter(|(last, _)| last == key) {
+            return *result;
+        }
+        let result = match key {
+            _ if is_follower => access
+                .check(Operation::ClusterAction, Resource::Cluster)
+                .map_err(|_| ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            TopicKey::Name(name) => access.check(Operation::Read, Resource::Topic(name)),
+            TopicKey::Id(id) => match request.broker.topics.by_id(*id) {
+                Some(topic) => access.check(Operation::Read, Resource::Topic(&topic.name)),
+                None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
+            },
+        };
+        last = Some((key.clone(), result));
+        result
     }
 }
 
@@ -233,7 +269,8 @@ async fn nothing_new(
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 
-fn session_request(broker: &Broker, fetch: FetchRequest, version: i16) -> SessionRequest {
+fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
+    let (broker, version) = (&request.broker, request.version);
     let uses_topic_ids = version >= 13;
     let mut own_names = 0;
     let mut key = |name: String, id| match (uses_topic_ids, broker.topics.by_name(&name)) {
@@ -263,7 +300,8 @@ fn session_request(broker: &Broker, fetch: FetchRequest, version: i16) -> Sessio
         forgotten.extend(topic.partitions.iter().map(|partition| (key.clone(), *partition)));
     }
     let (session_id, epoch) = if version >= 7 { (fetch.session_id, fetch.session_epoch) } else { (0, -1) };
-    SessionRequest { session_id, epoch, uses_topic_ids, wanted, forgotten, own_names }
+    let owner = broker.authorizer.owner(&request.connection);
+    SessionRequest { session_id, epoch, uses_topic_ids, wanted, forgotten, own_names, owner }
 }
 
 async fn refuse(request: &Request, error: SessionError) -> Result<Option<Reply>, ConnectionError> {
@@ -386,6 +424,7 @@ impl PartitionFetch {
             self.error_code,
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
                 | ErrorCode::INCONSISTENT_TOPIC_ID
         );
         let has_list = unknown || (read_committed && self.error_code == ErrorCode::NONE);

@@ -6,6 +6,7 @@
 use std::pin::pin;
 use std::time::Instant;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k02_list_offsets::{
@@ -52,6 +53,7 @@ impl Found {
 /// Answers one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(ListOffsetsRequest::decode)?;
+    request.authorized();
     let partitions: usize = asked.topics.iter().map(|topic| topic.partitions.len()).sum();
     let entry = size_of::<ListOffsetsPartitionResponse>() + 2 * size_of::<(&str, i32)>();
     let topic = size_of::<ListOffsetsTopicResponse>();
@@ -61,11 +63,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let mut waits = false;
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in &asked.topics {
+        let permitted = request.access().check(Operation::Describe, Resource::Topic(&topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             tokio::task::coop::consume_budget().await;
             let name = (topic.name.as_str(), partition.partition_index);
-            let found = if repeated.binary_search(&name).is_ok() {
+            let found = if let Err(code) = permitted {
+                Err(code)
+            } else if repeated.binary_search(&name).is_ok() {
                 Err(ErrorCode::INVALID_REQUEST)
             } else {
                 answer(&mut request, &mut waits, &asked, &topic.name, partition).await

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
 use weir_metadata::image::{MetadataImage, TopicImage};
 use weir_protocol::messages::k03_metadata::{
@@ -23,15 +24,10 @@ use crate::api::request::{Request, Shared};
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
 use crate::replica::is_internal;
+use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
 /// First version in which topics can be asked for by id; the field is there two versions before.
 const FIRST_BY_ID: i16 = 12;
-/// What "not asked for" looks like in a field of authorized operations.
-pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
-/// All operations on a topic, as Kafka lists them where nothing is forbidden (AclOperation codes as bits).
-pub(crate) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// All operations on the cluster.
-pub(crate) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 
 /// Topics that are created on demand at once.
 const CREATED_AT_ONCE: usize = 64;
@@ -53,7 +49,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
     };
+    let access = request.access();
+    let creates = (asked.allow_auto_topic_creation || version < 4) && broker.auto_creates_topics();
     let body = Body {
+        access: access.clone(),
+        creates,
         broker: Arc::clone(&broker),
         listener: request.connection.listener,
         version,
@@ -64,7 +64,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         let count = image.topics().len();
         let lease = request.lease_some(count * size_of::<Arc<TopicImage>>()).await?;
         let mut topics = Vec::with_capacity(count);
-        topics.extend(image.topics().iter().cloned());
+        let is_visible =
+            |topic: &&Arc<TopicImage>| access.allows(Operation::Describe, Resource::Topic(topic.name()));
+        topics.extend(image.topics().iter().filter(is_visible).cloned());
+        let count = topics.len();
         let encode = move |part, w: &mut dyn Sink| {
             let _held_with_the_topics = &lease;
             match part {
@@ -87,10 +90,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         };
         return Ok(Some(request.reply_in_parts(count, 0, encode).await?));
     }
-    if asked.allow_auto_topic_creation || version < 4 {
-        create_missing(&request, asked.topics.as_deref().unwrap_or_default()).await?;
+    let named = asked.topics.as_deref().unwrap_or_default();
+    if creates {
+        create_missing(&request, &access, named).await?;
     }
     let image = broker.image();
+    access.audit(Operation::Describe, named.iter().filter_map(|topic| resource(&image, topic))).await;
     let encode = move |part, w: &mut dyn Sink| match part {
         Part::Head => body.head(w, count),
         Part::Item(index) => match asked.topics.as_ref().and_then(|topics| topics.get(index)) {
@@ -102,6 +107,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     Ok(Some(request.reply_in_parts(count, 0, encode).await?))
 }
 
+/// The topic that is asked for, unless its id is unknown.
+fn resource<'a>(image: &'a MetadataImage, asked: &'a MetadataRequestTopic) -> Option<Resource<'a>> {
+    match &asked.name {
+        Some(name) if asked.topic_id.is_zero() => Some(Resource::Topic(name)),
+        _ => image.topics().by_id(asked.topic_id).map(|topic| Resource::Topic(topic.name())),
+    }
+}
+
 /// What is asked for twice is answered once.
 fn once_each(topics: &mut Vec<MetadataRequestTopic>) {
     let key = |topic: &MetadataRequestTopic| (topic.topic_id.0, topic.name.is_some());
@@ -109,17 +122,24 @@ fn once_each(topics: &mut Vec<MetadataRequestTopic>) {
     topics.dedup_by(|a, b| a.topic_id == b.topic_id && a.name == b.name);
 }
 
-/// Creates the named topics that do not exist, where the broker may. What fails stays unknown in the reply.
-async fn create_missing(request: &Request, asked: &[MetadataRequestTopic]) -> Result<(), ConnectionError> {
+/// Creates the named topics that do not exist, where the client may. What fails stays unknown in the reply.
+async fn create_missing(
+    request: &Request,
+    access: &Access,
+    asked: &[MetadataRequestTopic],
+) -> Result<(), ConnectionError> {
     let broker = &request.broker;
-    if !broker.auto_creates_topics() {
-        return Ok(());
-    }
+    let creates_any = access.allows(Operation::Create, Resource::Cluster);
+    let may_create = |name: &str| {
+        let topic = Resource::Topic(name);
+        access.allows(Operation::Describe, topic)
+            && (creates_any || access.check(Operation::Create, topic).is_ok())
+    };
     let mut rest = asked;
     while !rest.is_empty() {
         let work = request.lease_some(rest.len().min(CREATED_AT_ONCE) * CREATION_BYTES).await?;
         let work = Arc::new(work);
-        let (missing, later) = some_missing(&broker.image(), rest);
+        let (missing, later) = some_missing(&broker.image(), rest, may_create);
         rest = later;
         if !missing.is_empty() {
             broker.topic_creator().create_topics_on_demand(missing, Arc::clone(&work)).await;
@@ -132,11 +152,12 @@ async fn create_missing(request: &Request, asked: &[MetadataRequestTopic]) -> Re
 fn some_missing<'a>(
     image: &MetadataImage,
     asked: &'a [MetadataRequestTopic],
+    may_create: impl Fn(&str) -> bool,
 ) -> (BTreeSet<String>, &'a [MetadataRequestTopic]) {
     let mut missing = BTreeSet::new();
     for (index, topic) in asked.iter().enumerate() {
         let Some(name) = topic.name.as_deref().filter(|_| topic.topic_id.is_zero()) else { continue };
-        if image.topics().by_name(name).is_none() && validate_topic_name(name).is_ok() {
+        if image.topics().by_name(name).is_none() && validate_topic_name(name).is_ok() && may_create(name) {
             missing.insert(name.to_string());
         }
         if missing.len() == CREATED_AT_ONCE {
@@ -148,6 +169,9 @@ fn some_missing<'a>(
 
 /// What the parts of a reply are made from.
 struct Body {
+    access: Access,
+    /// Missing topics were to be created.
+    creates: bool,
     broker: Arc<Broker>,
     listener: usize,
     version: i16,
@@ -206,7 +230,7 @@ impl Body {
     fn tail(&self, w: &mut dyn Sink) -> Result<(), EncodeError> {
         if (8..=10).contains(&self.version) {
             let asked = self.asked.include_cluster_authorized_operations;
-            put_i32(w, if asked { CLUSTER_OPERATIONS } else { OPERATIONS_NOT_ASKED });
+            put_i32(w, self.access.operations(Resource::Cluster, asked));
         }
         if self.version >= 13 {
             w.put_error(ErrorCode::NONE.0);
@@ -223,6 +247,17 @@ impl Body {
         image: &MetadataImage,
         asked: &MetadataRequestTopic,
     ) -> Result<(), EncodeError> {
+        if let Some(topic) = resource(image, asked).filter(|topic| !self.may_see(image, *topic)) {
+            return MetadataResponseTopic {
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                // An id must not reveal its name.
+                name: asked.name.clone().filter(|_| asked.topic_id.is_zero()),
+                topic_id: asked.topic_id,
+                is_internal: self.access.allows(Operation::Describe, topic) && is_internal(topic.name()),
+                ..MetadataResponseTopic::default()
+            }
+            .encode(w, self.version);
+        }
         let (name, error_code) = match &asked.name {
             // Clients that ask by id leave the name null or empty.
             Some(name) if asked.topic_id.is_zero() => match image.topics().by_name(name) {
@@ -242,17 +277,24 @@ impl Body {
             // Before version 12 the name may not be null.
             name: if self.version < 12 { Some(name.cloned().unwrap_or_default()) } else { name.cloned() },
             topic_id: asked.topic_id,
-            topic_authorized_operations: self.topic_operations(),
+            topic_authorized_operations: name
+                .map_or(OPERATIONS_NOT_ASKED, |name| self.topic_operations(name)),
             ..MetadataResponseTopic::default()
         }
         .encode(w, self.version)
     }
 
-    fn topic_operations(&self) -> i32 {
-        match self.asked.include_topic_authorized_operations {
-            true => TOPIC_OPERATIONS,
-            false => OPERATIONS_NOT_ASKED,
-        }
+    /// A missing topic that the request would have created is denied unless the client may create it.
+    fn may_see(&self, image: &MetadataImage, topic: Resource<'_>) -> bool {
+        self.access.allows(Operation::Describe, topic)
+            && (!self.creates
+                || self.access.allows(Operation::Create, Resource::Cluster)
+                || image.topics().by_name(topic.name()).is_some()
+                || self.access.allows(Operation::Create, topic))
+    }
+
+    fn topic_operations(&self, name: &str) -> i32 {
+        self.access.operations(Resource::Topic(name), self.asked.include_topic_authorized_operations)
     }
 
     /// Writes a topic of `image`, one partition's values at a time.
@@ -285,7 +327,7 @@ impl Body {
             .encode(w, version)?;
         }
         if version >= 8 {
-            put_i32(w, self.topic_operations());
+            put_i32(w, self.topic_operations(topic.name()));
         }
         if flexible {
             put_empty_tags(w);

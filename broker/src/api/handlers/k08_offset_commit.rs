@@ -1,6 +1,6 @@
 //! OffsetCommit: offsets of a group, by topic name or (from version 10) topic id.
 //!
-//! Method: partitions that do not exist are answered here, the others go to the group's shard as one command. In the
+//! Method: partitions that are denied or do not exist are answered here, the others go to the group's shard as one command. In the
 //! reply a topic's refused partitions stand before the others, and refused topics before the others, as in Kafka.
 
 use std::collections::HashMap;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use weir_coordinator::{
     Command, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply,
 };
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k08_offset_commit::{
@@ -21,6 +22,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::coordinators::errors::group_result;
+use crate::security::authorizer::Access;
 
 /// From this version on topics go by id.
 const FIRST_BY_ID: i16 = 10;
@@ -36,7 +38,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let broker = Arc::clone(&request.broker);
     let version = request.version;
     let Sorted { refused, mut accepted, command } =
-        sort(&broker.image(), std::mem::take(&mut asked.topics), version);
+        sort(&broker.image(), &request.access(), &asked.group_id, std::mem::take(&mut asked.topics), version);
     if !command.is_empty() {
         let outcome = match broker.groups.home(&asked.group_id) {
             Err(code) => Err(code),
@@ -96,14 +98,25 @@ struct Sorted {
     command: Vec<OffsetCommitTopic>,
 }
 
-fn sort(image: &MetadataImage, topics: Vec<OffsetCommitRequestTopic>, version: i16) -> Sorted {
+fn sort(
+    image: &MetadataImage,
+    access: &Access,
+    group_id: &str,
+    topics: Vec<OffsetCommitRequestTopic>,
+    version: i16,
+) -> Sorted {
     let mut sorted = Sorted { refused: Vec::new(), accepted: Vec::new(), command: Vec::new() };
+    let of_group = access.check(Operation::Read, Resource::Group(group_id));
     for topic in topics {
         let by_id = version >= FIRST_BY_ID;
         let (known, unknown) = match by_id {
             true => (image.topics().by_id(topic.topic_id), ErrorCode::UNKNOWN_TOPIC_ID),
             false => (image.topics().by_name(&topic.name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
+        let name = if by_id { known.map(|known| known.name()) } else { Some(topic.name.as_str()) };
+        let permitted = of_group
+            .and_then(|()| name.map_or(Ok(()), |name| access.check(Operation::Read, Resource::Topic(name))));
+        let (known, unknown) = permitted.map_or_else(|code| (None, code), |()| (known, unknown));
         let answer = |partitions| OffsetCommitResponseTopic {
             name: if by_id { String::new() } else { topic.name.clone() },
             topic_id: topic.topic_id,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{CommittedOffset, OffsetsView};
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::k09_offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use weir_protocol::messages::{ApiKey, ErrorCode};
@@ -19,6 +20,7 @@ use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
 use crate::coordinators::errors::group_code;
+use crate::security::authorizer::Access;
 
 /// From this version on a request names several groups.
 const FIRST_WITH_GROUPS: i16 = 8;
@@ -41,7 +43,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;
     let broker = Arc::clone(&request.broker);
     let image = broker.image();
-    let body = Body { broker: &broker, image: &image, version };
+    let body = Body { broker: &broker, image: &image, access: request.access(), version };
+    body.audit(&asked).await;
     let groups = if version < FIRST_WITH_GROUPS { 1 } else { asked.groups.len() };
     Ok(Some(request.reply_of_items(groups, |part, w| body.encode(part, w, &asked)).await?))
 }
@@ -57,12 +60,35 @@ struct AskedTopic<'a> {
 struct Body<'a> {
     broker: &'a Broker,
     image: &'a MetadataImage,
+    access: Access,
     version: i16,
 }
 
 impl Body<'_> {
     fn is_flexible(&self) -> bool {
         ApiKey::OffsetFetch.is_flexible(self.version)
+    }
+
+    /// Audits the denials once; the encoder runs several times.
+    async fn audit(&self, asked: &OffsetFetchRequest) {
+        if self.version < FIRST_WITH_GROUPS {
+            let topics = asked.topics.iter().flatten().map(|topic| Resource::Topic(&topic.name));
+            if self.access.check(Operation::Describe, Resource::Group(&asked.group_id)).is_ok() {
+                self.access.audit(Operation::Describe, topics).await;
+            }
+        }
+        for group in asked.groups.iter().filter(|_| !self.access.is_unrestricted()) {
+            if self.access.check(Operation::Describe, Resource::Group(&group.group_id)).is_ok() {
+                for topic in self.asked_topics(group).into_iter().flatten().filter_map(|topic| topic.name) {
+                    let _ = self.access.check(Operation::Describe, Resource::Topic(topic));
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    fn may_describe(&self, topic: &str) -> bool {
+        self.access.allows(Operation::Describe, Resource::Topic(topic))
     }
 
     fn encode(&self, part: Part, w: &mut dyn Sink, asked: &OffsetFetchRequest) -> Result<(), EncodeError> {
@@ -129,6 +155,9 @@ impl Body<'_> {
             }
             Ok(code)
         };
+        if !self.access.allows(Operation::Describe, Resource::Group(group_id)) {
+            return failed(w, ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        }
         let slot = match self.broker.groups.home(group_id) {
             Ok(slot) => slot,
             Err(code) => return failed(w, code),
@@ -210,7 +239,7 @@ impl Body<'_> {
     ) -> Result<(), EncodeError> {
         put_array_len(w, self.is_flexible(), Some(topics.len()))?;
         for topic in topics {
-            let Some(name) = topic.name else { continue };
+            let Some(name) = topic.name.filter(|name| self.may_describe(name)) else { continue };
             self.topic_key(w, name, topic.id)?;
             put_array_len(w, self.is_flexible(), Some(topic.partitions.len()))?;
             for index in topic.partitions {
@@ -218,15 +247,19 @@ impl Body<'_> {
             }
             self.end_of_topic(w);
         }
-        // As in Kafka, topics that are not known come last.
-        let unknown = topics.iter().filter(|topic| topic.name.is_none());
-        unknown.into_iter().try_for_each(|topic| self.refused_topic(w, topic, ErrorCode::UNKNOWN_TOPIC_ID))
+        // As in Kafka, topics that are unknown or denied come last.
+        topics.iter().try_for_each(|topic| match topic.name {
+            None => self.refused_topic(w, topic, ErrorCode::UNKNOWN_TOPIC_ID),
+            Some(name) if self.may_describe(name) => Ok(()),
+            Some(_) => self.refused_topic(w, topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        })
     }
 
     fn all(&self, w: &mut dyn Sink, offsets: OffsetsView<'_>) -> Result<(), EncodeError> {
         let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
         // Where topics go by id, one that has none any more cannot be told.
-        let told = |name: &str| self.version < FIRST_BY_ID || id_of(name).is_some();
+        let told =
+            |name: &str| (self.version < FIRST_BY_ID || id_of(name).is_some()) && self.may_describe(name);
         let count = offsets.by_topic().filter(|(name, _)| told(name)).count();
         put_array_len(w, self.is_flexible(), Some(count))?;
         for (name, partitions) in offsets.by_topic().filter(|(name, _)| told(name)) {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k10_find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
@@ -17,6 +18,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::security::authorizer::{denial_code, denial_message};
 
 /// From this version on a request names several keys.
 const FIRST_WITH_KEYS: i16 = 4;
@@ -39,11 +41,22 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     } else {
         asked.coordinator_keys.as_slice()
     };
-    if asked.key_type == GROUP && !keys.is_empty() {
+    let access = request.access();
+    let mut is_any_permitted = false;
+    for key in keys {
+        let (operation, resource) = rule(asked.key_type, key);
+        is_any_permitted |= access.check(operation, resource).is_ok();
+        tokio::task::coop::consume_budget().await;
+    }
+    if asked.key_type == GROUP && is_any_permitted {
         make_ready(&mut request, keys).await;
     }
     let (host, port) = broker.advertised(request.connection.listener);
     let find = |key: &str| -> Found {
+        let (operation, resource) = rule(asked.key_type, key);
+        if (GROUP..=SHARE).contains(&asked.key_type) && !access.allows(operation, resource) {
+            return Found { code: denial_code(resource), message: None };
+        }
         match asked.key_type {
             GROUP => match broker.groups.home(key) {
                 Ok(_) => Found { code: ErrorCode::NONE, message: None },
@@ -80,7 +93,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         let message = match found.error_message {
             Some(message) if !message.is_empty() => message,
             _ if found.error_code.is_ok() => "NONE".to_string(),
-            _ => text_of(found.error_code).to_string(),
+            _ => denial_message(found.error_code).unwrap_or_else(|| text_of(found.error_code).to_string()),
         };
         let response = FindCoordinatorResponse {
             error_code: found.error_code,
@@ -108,6 +121,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         }
     };
     Ok(Some(request.reply_of_items(keys.len(), encode).await?))
+}
+
+/// What a client needs to look a key up.
+fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
+    match key_type {
+        GROUP => (Operation::Describe, Resource::Group(key)),
+        TRANSACTION => (Operation::Describe, Resource::TransactionalId(key)),
+        _ => (Operation::ClusterAction, Resource::Cluster),
+    }
 }
 
 struct Found {

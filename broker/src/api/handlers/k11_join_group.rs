@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use weir_coordinator::{Command, JoinGroup, JoinGroupReply, JoinedMember, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource, host_address};
 use weir_protocol::messages::k11_join_group::{JoinGroupRequest, JoinGroupResponse};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{
@@ -27,6 +28,9 @@ const PROTOCOL_BYTES: usize = 320;
 /// Answers one member, sooner or later.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(JoinGroupRequest::decode)?;
+    if let Err(code) = request.access().check(Operation::Read, Resource::Group(&asked.group_id)) {
+        return refuse(&request, String::new(), code).await;
+    }
     request.lease_more(work_bytes(&asked)).await?;
     let broker = Arc::clone(&request.broker);
     let version = request.version;
@@ -85,13 +89,7 @@ fn command(request: &Request, asked: JoinGroupRequest) -> Command {
 
 /// An address as Java prints one without a name: `/127.0.0.1`, `/0:0:0:0:0:0:0:1`.
 fn client_host(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => format!("/{address}"),
-        IpAddr::V6(address) => {
-            let parts = address.segments().map(|part| format!("{part:x}"));
-            format!("/{}", parts.join(":"))
-        }
-    }
+    format!("/{}", host_address(address))
 }
 
 async fn refuse(

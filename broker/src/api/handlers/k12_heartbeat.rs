@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{Command, Heartbeat, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k12_heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
@@ -15,7 +16,8 @@ use crate::coordinators::errors::group_code;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(HeartbeatRequest::decode)?;
     let broker = Arc::clone(&request.broker);
-    let error_code = match broker.groups.home_of_named(&asked.group_id) {
+    let permitted = request.access().check(Operation::Read, Resource::Group(&asked.group_id));
+    let error_code = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
         Err(code) => code,
         Ok(slot) => {
             let command = Command::Heartbeat(Heartbeat {

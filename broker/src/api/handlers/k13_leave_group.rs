@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{Command, LeaveGroup, LeavingMember, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k13_leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
@@ -32,7 +33,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         });
         each.collect()
     };
-    let outcome = match broker.groups.home_of_named(&asked.group_id) {
+    let permitted = request.access().check(Operation::Read, Resource::Group(&asked.group_id));
+    let outcome = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
         Err(code) => Err(code),
         Ok(slot) => {
             let command = Command::LeaveGroup(LeaveGroup { group_id: asked.group_id, members });

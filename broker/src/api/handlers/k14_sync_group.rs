@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{Command, Reply as GroupReply, SyncGroup, SyncGroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k14_sync_group::{SyncGroupRequest, SyncGroupResponse};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{EncodeError, Sink, put_bytes, put_empty_tags, put_i32, put_nullable_string};
@@ -28,10 +29,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(work_bytes(&asked)).await?;
     let broker = Arc::clone(&request.broker);
     let version = request.version;
+    let permitted = request.access().check(Operation::Read, Resource::Group(&asked.group_id));
     if version >= FIRST_WITH_PROTOCOL && (asked.protocol_type.is_none() || asked.protocol_name.is_none()) {
         return refuse(&request, ErrorCode::INCONSISTENT_GROUP_PROTOCOL).await;
     }
-    let slot = match broker.groups.home_of_named(&asked.group_id) {
+    let slot = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
         Ok(slot) => slot,
         Err(code) => return refuse(&request, code).await,
     };

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{GroupError, GroupView, MemberView};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k15_describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponseDescribedGroup,
 };
@@ -14,29 +15,31 @@ use weir_protocol::wire::{
 };
 
 use crate::api::error::ConnectionError;
-use crate::api::handlers::k03_metadata::OPERATIONS_NOT_ASKED;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::coordinators::errors::{group_code, group_result};
+use crate::security::authorizer::Access;
 
 /// From this version on an error has a text.
 const FIRST_WITH_MESSAGE: i16 = 6;
-/// All operations on a group, as Kafka lists them where nothing is forbidden (AclOperation codes as bits): read, delete,
-/// describe, describe and alter configs.
-const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 
 /// Answers one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(DescribeGroupsRequest::decode)?;
     let broker = Arc::clone(&request.broker);
     let version = request.version;
+    let access = request.access();
+    access.audit(Operation::Describe, asked.groups.iter().map(|group| Resource::Group(group))).await;
     let describe = |w: &mut dyn Sink, group_id: &String| -> Result<(), EncodeError> {
+        if !access.allows(Operation::Describe, Resource::Group(group_id)) {
+            return refused(group_id, ErrorCode::GROUP_AUTHORIZATION_FAILED).encode(w, version);
+        }
         let slot = match broker.groups.home(group_id) {
             Ok(slot) => slot,
             Err(code) => return refused(group_id, code).encode(w, version),
         };
         broker.groups.look(&slot, |shard| match shard.view_group(group_id, version) {
-            Ok(group) => encode_group(w, version, &group, asked.include_authorized_operations),
+            Ok(group) => encode_group(w, version, &group, &access, asked.include_authorized_operations),
             Err(error) => refused(group_id, group_code(&error)).encode(w, version),
         })
     };
@@ -73,6 +76,7 @@ fn encode_group(
     w: &mut dyn Sink,
     version: i16,
     group: &GroupView<'_>,
+    access: &Access,
     asks_operations: bool,
 ) -> Result<(), EncodeError> {
     let flexible = ApiKey::DescribeGroups.is_flexible(version);
@@ -93,7 +97,7 @@ fn encode_group(
     group.members().try_for_each(|member| encode_member(w, version, member))?;
     if version >= 3 {
         let told = asks_operations && error.is_none();
-        put_i32(w, if told { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED });
+        put_i32(w, access.operations(Resource::Group(group.group_id()), told));
     }
     if flexible {
         put_empty_tags(w);

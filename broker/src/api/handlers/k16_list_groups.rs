@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{GroupError, GroupFilter, ListedGroup};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k16_list_groups::ListGroupsRequest;
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i32, put_string};
@@ -22,10 +23,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let flexible = ApiKey::ListGroups.is_flexible(version);
     let filter = GroupFilter::new(&asked.states_filter, &asked.types_filter);
     drop(asked);
+    let access = request.access();
+    let sees_all = access.allows(Operation::Describe, Resource::Cluster);
     let body = |w: &mut dyn Sink| -> Result<(usize, ErrorCode), EncodeError> {
         let (mut count, mut code, mut written) = (0, ErrorCode::NONE, Ok(()));
         broker.groups.for_each_shard(|shard| {
             let listed = shard.visit_groups(&filter, |group| {
+                if !sees_all && !access.allows(Operation::Describe, Resource::Group(&group.group_id)) {
+                    return;
+                }
                 count += 1;
                 if written.is_ok() {
                     written = encode_group(w, version, &group);

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use weir_budget::Lease;
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::creation_configs;
 use weir_protocol::messages::k19_create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
@@ -20,6 +21,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::{Request, Shared};
 use crate::api::response::{Part, Reply};
 use crate::cluster::errors::controller_code;
+use crate::security::authorizer::Access;
 
 /// Most topics that the controller is asked to create at once.
 const TOPICS_AT_ONCE: usize = 64;
@@ -52,7 +54,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let each = size_of::<Outcome>() + 3 * size_of::<usize>() + 2 * size_of::<&str>();
     let mut leases = vec![request.lease_some(asked.topics.len() * each).await?];
     let mut outcomes = Vec::with_capacity(asked.topics.len());
-    let order = order(&asked.topics);
+    let mut order = order(&asked.topics);
+    let access = request.access();
+    if !access.allows(Operation::Create, Resource::Cluster) {
+        order.retain(|index| {
+            let permitted = access.check(Operation::Create, Resource::Topic(&asked.topics[*index].name));
+            outcomes.extend(permitted.err().map(|code| Outcome::denied(*index, code)));
+            permitted.is_ok()
+        });
+    }
     let mut rest = order.as_slice();
     while !rest.is_empty() {
         let (now, later) = rest.split_at(portion(&asked, rest));
@@ -63,10 +73,22 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         leases.push(request.lease_some(messages).await?);
     }
     drop(order);
-    Ok(Some(reply(&request, asked, outcomes, leases).await?))
+    Ok(Some(reply(&request, access, asked, outcomes, leases).await?))
 }
 
 impl Outcome {
+    /// Its message is added when it is encoded.
+    fn denied(topic: usize, error_code: ErrorCode) -> Self {
+        Outcome {
+            topic,
+            error_code,
+            message: None,
+            topic_id: Uuid::ZERO,
+            partitions: -1,
+            replication_factor: -1,
+        }
+    }
+
     fn message_bytes(&self) -> usize {
         self.message.as_ref().map_or(0, String::capacity)
     }
@@ -155,6 +177,7 @@ async fn create(
 
 async fn reply(
     request: &Request,
+    access: Access,
     asked: Shared<CreateTopicsRequest>,
     outcomes: Vec<Outcome>,
     leases: Vec<Option<Lease>>,
@@ -179,6 +202,20 @@ async fn reply(
                     return Ok(());
                 };
                 let is_created = outcome.error_code == ErrorCode::NONE;
+                if is_created
+                    && version >= 5
+                    && !access.allows(Operation::DescribeConfigs, Resource::Topic(&topic.name))
+                {
+                    return CreatableTopicResult {
+                        name: topic.name.clone(),
+                        topic_id: outcome.topic_id,
+                        error_message: None,
+                        topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                        ..CreatableTopicResult::default()
+                    }
+                    .encode(w, version);
+                }
+                let is_denied = outcome.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED;
                 let configs = match is_created && version >= 5 {
                     true => Some(creation_configs(&config, topic)),
                     false if is_created => None,
@@ -188,7 +225,11 @@ async fn reply(
                     name: topic.name.clone(),
                     topic_id: outcome.topic_id,
                     error_code: outcome.error_code,
-                    error_message: outcome.message.clone(),
+                    error_message: if is_denied {
+                        Some("Authorization failed.".to_owned())
+                    } else {
+                        outcome.message.clone()
+                    },
                     num_partitions: outcome.partitions,
                     replication_factor: outcome.replication_factor,
                     configs,

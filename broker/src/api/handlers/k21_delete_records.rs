@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k21_delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -15,6 +16,7 @@ use crate::api::response::Reply;
 use crate::broker::Broker;
 use crate::replica::Partition;
 use crate::replica::errors::storage_code;
+use crate::security::authorizer::Access;
 
 /// The low watermark of a partition whose records were not deleted.
 const NO_LOW_WATERMARK: i64 = -1;
@@ -32,16 +34,20 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let partitions = partitions.saturating_mul(one);
     request.lease_more(partitions.saturating_add(topics)).await?;
     let broker = Arc::clone(&request.broker);
-    let response = request.block(move || delete(&broker, &asked)).await?;
+    let access = request.access();
+    let response = request.block(move || delete(&broker, &access, &asked)).await?;
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 
-fn delete(broker: &Broker, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     // All starts first: those of one directory are written together then.
     let asked_partitions =
         || asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let moved: Vec<Moved> = asked_partitions()
-        .map(|(topic, partition)| move_one(broker, &topic.name, partition.partition_index, partition.offset))
+        .map(|(topic, partition)| {
+            access.check(Operation::Delete, Resource::Topic(&topic.name))?;
+            move_one(broker, &topic.name, partition.partition_index, partition.offset)
+        })
         .collect();
     let mut moved = moved.into_iter();
     let topics = asked.topics.iter().map(|topic| {

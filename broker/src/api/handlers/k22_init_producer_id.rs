@@ -4,17 +4,20 @@
 //! take as final it is the one that says what is true, while COORDINATOR_NOT_AVAILABLE would be tried again for ever
 //! and an authorization error would send its user to look for ACLs.
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k22_init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
+use crate::security::authorizer::Access;
 
 /// Answers with a new id of epoch 0, whatever id the producer had before, as Kafka does.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(InitProducerIdRequest::decode)?;
-    let result = match check(&asked) {
+    let permitted = authorize(&request.access(), &asked);
+    let result = match permitted.and_then(|()| check(&asked)) {
         Ok(()) => {
             let broker = &request.broker;
             broker.producer_ids.next(&broker.controller, broker.node_id, broker.broker_epoch).await
@@ -33,6 +36,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         },
     };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+fn authorize(access: &Access, asked: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+    match &asked.transactional_id {
+        Some(id) => access.check(Operation::Write, Resource::TransactionalId(id)),
+        None if access.allows_on_some_topic(Operation::Write) => Ok(()),
+        None => access.check(Operation::IdempotentWrite, Resource::Cluster),
+    }
 }
 
 fn check(asked: &InitProducerIdRequest) -> Result<(), ErrorCode> {

@@ -1,5 +1,6 @@
 //! OffsetForLeaderEpoch: where a leader epoch ends, by which a client finds out whether its log was cut.
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k23_offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderEpochResponseEpochEndOffset,
@@ -19,14 +20,23 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let topics: usize = asked.topics.iter().map(each).sum();
     let partitions = partitions.saturating_mul(size_of::<OffsetForLeaderEpochResponseEpochEndOffset>());
     request.lease_more(partitions.saturating_add(topics)).await?;
-    let topics = asked.topics.iter().map(|topic| OffsetForLeaderTopicResult {
-        topic: topic.topic.clone(),
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|partition| end_offset(&request.broker, &topic.topic, partition, request.version))
-            .collect(),
-        ..OffsetForLeaderTopicResult::default()
+    let access = request.access();
+    let is_broker = access.allows(Operation::ClusterAction, Resource::Cluster);
+    let topics = asked.topics.iter().map(|topic| {
+        let name = topic.topic.as_str();
+        let permitted = if is_broker {
+            Ok(name)
+        } else {
+            access.check(Operation::Describe, Resource::Topic(name)).map(|()| name)
+        };
+        let partitions = topic.partitions.iter();
+        OffsetForLeaderTopicResult {
+            topic: topic.topic.clone(),
+            partitions: partitions
+                .map(|asked| end_offset(&request.broker, permitted, asked, request.version))
+                .collect(),
+            ..OffsetForLeaderTopicResult::default()
+        }
     });
     let response =
         OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
@@ -35,14 +45,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
 
 fn end_offset(
     broker: &Broker,
-    topic: &str,
+    topic: Result<&str, ErrorCode>,
     asked: &OffsetForLeaderPartition,
     version: i16,
 ) -> OffsetForLeaderEpochResponseEpochEndOffset {
     const UNDEFINED: (i32, i64) = (-1, -1);
-    let found = broker
-        .topics
-        .led_partition(topic, asked.partition, asked.current_leader_epoch)
+    let found = topic
+        .and_then(|topic| broker.topics.led_partition(topic, asked.partition, asked.current_leader_epoch))
         .map(|partition| partition.end_offset_for_epoch(asked.leader_epoch).unwrap_or(UNDEFINED));
     let (error_code, (leader_epoch, end_offset)) = match found {
         Ok(found) => (ErrorCode::NONE, found),

@@ -1,19 +1,91 @@
-//! DescribeAcls: there is no authorizer, and a client is told so.
+//! DescribeAcls: the ACLs that match a filter, grouped by resource pattern and encoded while they are sent.
 
-use weir_protocol::messages::ErrorCode;
+use std::sync::Arc;
+
+use weir_metadata::acl::AclFilter;
+use weir_metadata::controller::ApiError;
 use weir_protocol::messages::k29_describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use weir_protocol::messages::{AccessControlEntryRecord, ApiKey, ErrorCode};
+use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i8, put_i32, put_string};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::response::Reply;
+use crate::api::response::{Part, Reply};
 
-/// Answers SECURITY_DISABLED.
+type Acl = Arc<AccessControlEntryRecord>;
+
+/// The only pattern type that version 0 knows.
+const LITERAL: i8 = 3;
+
+/// Responds from the metadata image.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
-    request.decode(DescribeAclsRequest::decode)?;
-    let response = DescribeAclsResponse {
-        error_code: ErrorCode::SECURITY_DISABLED,
-        error_message: Some("No Authorizer is configured on the broker".to_string()),
-        ..DescribeAclsResponse::default()
+    let asked = request.decode(DescribeAclsRequest::decode)?;
+    let (version, filter) = (request.version, AclFilter::from(&asked));
+    let validated = match request.broker.authorizer.is_enabled() {
+        true => filter.validate(),
+        false => {
+            Err(ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured on the broker"))
+        }
     };
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+    if let Err(ApiError { code, message }) = validated {
+        let response =
+            DescribeAclsResponse { error_code: code, error_message: Some(message), ..Default::default() };
+        return Ok(Some(request.reply(|w| response.encode(w, version)).await?));
+    }
+    let index = request.broker.image().security().acl_index().clone();
+    let is_listed = |acl: &&Acl| filter.matches(acl) && (version > 0 || acl.pattern_type == LITERAL);
+    let count = index.iter().filter(is_listed).count();
+    let lease = request.lease_some(count * size_of::<Acl>()).await?;
+    let mut acls = Vec::with_capacity(count);
+    acls.extend(index.iter().filter(is_listed).cloned());
+    let encode = move |part, w: &mut dyn Sink| {
+        let _held_with_the_list = &lease;
+        encode(w, &acls, part, version)
+    };
+    Ok(Some(request.reply_in_parts(count, 0, encode).await?))
+}
+
+fn same_pattern(a: &Acl, b: &Acl) -> bool {
+    (a.resource_type, a.pattern_type, &a.resource_name) == (b.resource_type, b.pattern_type, &b.resource_name)
+}
+
+/// An item is one ACL; the first and the last of a pattern carry the pattern's own fields.
+fn encode(w: &mut dyn Sink, acls: &[Acl], part: Part, version: i16) -> Result<(), EncodeError> {
+    let flexible = ApiKey::DescribeAcls.is_flexible(version);
+    let end_of_struct = |w: &mut dyn Sink| {
+        if flexible {
+            put_empty_tags(w);
+        }
+    };
+    let (before, from) = match part {
+        Part::Head => {
+            put_i32(w, 0);
+            w.put_error(ErrorCode::NONE.0);
+            put_string(w, flexible, "")?;
+            return put_array_len(w, flexible, Some(acls.chunk_by(same_pattern).count()));
+        }
+        Part::Item(index) => acls.split_at(index),
+        Part::Tail => {
+            end_of_struct(w);
+            return Ok(());
+        }
+    };
+    let Some((acl, after)) = from.split_first() else { return Ok(()) };
+    if before.last().is_none_or(|previous| !same_pattern(previous, acl)) {
+        put_i8(w, acl.resource_type);
+        put_string(w, flexible, &acl.resource_name)?;
+        if version >= 1 {
+            put_i8(w, acl.pattern_type);
+        }
+        put_array_len(w, flexible, Some(from.iter().take_while(|other| same_pattern(other, acl)).count()))?;
+    }
+    put_string(w, flexible, &acl.principal)?;
+    put_string(w, flexible, &acl.host)?;
+    put_i8(w, acl.operation);
+    put_i8(w, acl.permission_type);
+    end_of_struct(w);
+    if after.first().is_none_or(|next| !same_pattern(next, acl)) {
+        end_of_struct(w);
+    }
+    Ok(())
 }

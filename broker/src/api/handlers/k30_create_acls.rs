@@ -1,26 +1,44 @@
-//! CreateAcls: there is no authorizer, and a client is told so.
+//! CreateAcls.
 
+use weir_metadata::controller::ApiError;
 use weir_protocol::messages::ErrorCode;
-use weir_protocol::messages::k30_create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
+use weir_protocol::messages::k30_create_acls::{
+    AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
+use crate::cluster::errors::controller_code;
+use crate::cluster::random_uuid;
 
-/// What Kafka says to a request that alters ACLs where nothing would obey them.
-pub(crate) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+/// An ACL of a request without its texts: as a record, encoded, and as a result with a message.
+const ACL_BYTES: usize = 768;
 
-/// Answers SECURITY_DISABLED for each ACL.
+/// Kafka's error for a request that alters ACLs which nothing would enforce.
+pub(super) fn no_authorizer() -> ApiError {
+    ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")
+}
+
+/// Responds once the ACLs are durable and in force.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(CreateAclsRequest::decode)?;
-    let result = AclCreationResult {
-        error_code: ErrorCode::SECURITY_DISABLED,
-        error_message: Some(NO_AUTHORIZER.to_string()),
-        ..AclCreationResult::default()
+    let count = asked.creations.len();
+    let bytes =
+        |acl: &AclCreation| ACL_BYTES + 4 * (acl.resource_name.len() + acl.principal.len() + acl.host.len());
+    request.lease_more(asked.creations.iter().map(bytes).sum()).await?;
+    let created = if request.broker.authorizer.is_enabled() {
+        let asked = request.share(asked);
+        let created =
+            request.command(move |controller| controller.create_acls(&asked, &mut random_uuid)).await;
+        created.map_err(|error| ApiError::new(controller_code(&error), error.to_string()))
+    } else {
+        Err(no_authorizer())
     };
-    let bytes = size_of::<AclCreationResult>() + NO_AUTHORIZER.len() + 16;
-    request.lease_more(asked.creations.len().saturating_mul(bytes)).await?;
-    let response =
-        CreateAclsResponse { results: vec![result; asked.creations.len()], ..CreateAclsResponse::default() };
+    let response = created.unwrap_or_else(|ApiError { code, message }| {
+        let result =
+            AclCreationResult { error_code: code, error_message: Some(message), ..Default::default() };
+        CreateAclsResponse { results: vec![result; count], ..Default::default() }
+    });
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
 use weir_metadata::image::{MetadataImage, resource_type};
 use weir_metadata::properties::{
@@ -21,6 +22,7 @@ use weir_protocol::wire::{put_array_len, put_empty_tags, put_i32};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
+use crate::security::authorizer::{Access, denial_code, denial_message};
 
 /// The values of a broker with synonyms and documentation.
 const BROKER_BYTES: usize = 512 * 1024;
@@ -47,7 +49,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let asked = request.share(asked);
     let version = request.version;
     let flexible = ApiKey::DescribeConfigs.is_flexible(version);
+    let access = request.access();
+    let resources = asked.resources.iter().map(|it| protected_by(it.resource_type, &it.resource_name));
+    access.audit(Operation::DescribeConfigs, resources).await;
     let describer = Describer {
+        access,
         config,
         image,
         version,
@@ -75,6 +81,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     Ok(Some(reply))
 }
 
+/// The resource whose ACLs protect the configs of a config resource.
+pub(super) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_> {
+    match config_resource_type {
+        resource_type::TOPIC => Resource::Topic(name),
+        resource_type::GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
+
 /// What the dynamic configs of brokers add, which may have any names.
 fn dynamic_bytes(config: &BrokerConfig) -> usize {
     let configs = config.dynamic().iter().chain(config.dynamic_default());
@@ -93,6 +108,7 @@ fn override_bytes(image: &MetadataImage, resources: &[DescribeConfigsResource]) 
 }
 
 struct Describer {
+    access: Access,
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
     version: i16,
@@ -128,6 +144,11 @@ impl Describer {
 
     fn describe(&self, resource: &DescribeConfigsResource) -> Described {
         let name = resource.resource_name.as_str();
+        let protected = protected_by(resource.resource_type, name);
+        if !self.access.allows(Operation::DescribeConfigs, protected) {
+            let code = denial_code(protected);
+            return Err((code, denial_message(code)));
+        }
         let wanted = Describe {
             names: resource.configuration_keys.as_deref(),
             synonyms: self.synonyms,

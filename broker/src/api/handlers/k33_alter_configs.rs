@@ -1,13 +1,16 @@
 //! AlterConfigs: the configs named replace all overrides of their resource.
 
+use weir_metadata::acl::Operation;
 use weir_protocol::messages::k33_alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
+use super::k32_describe_configs::protected_by;
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::cluster::errors::controller_code;
+use crate::security::authorizer::denial_message;
 
 /// A resource of a request while it is decided on, and as a result.
 pub(crate) const RESOURCE_BYTES: usize = 1024;
@@ -24,12 +27,25 @@ fn work_bytes(resource: &AlterConfigsResource) -> usize {
 
 /// Answers once the configs are in force.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
-    let asked = request.decode(AlterConfigsRequest::decode)?;
+    let mut asked = request.decode(AlterConfigsRequest::decode)?;
     request.lease_more(asked.resources.iter().map(work_bytes).sum()).await?;
+    let (access, mut denied) = (request.access(), Vec::new());
+    asked.resources.retain_mut(|resource| {
+        let protected = protected_by(resource.resource_type, &resource.resource_name);
+        let Err(error_code) = access.check(Operation::AlterConfigs, protected) else { return true };
+        denied.push(AlterConfigsResourceResponse {
+            error_code,
+            error_message: denial_message(error_code),
+            resource_type: resource.resource_type,
+            resource_name: std::mem::take(&mut resource.resource_name),
+            ..Default::default()
+        });
+        false
+    });
     let asked = request.share(asked);
     let for_controller = asked.clone();
     let altered = request.command(move |controller| controller.alter_configs(&for_controller)).await;
-    let response = altered.unwrap_or_else(|error| {
+    let mut response = altered.unwrap_or_else(|error| {
         let refused = |resource: &AlterConfigsResource| AlterConfigsResourceResponse {
             error_code: controller_code(&error),
             error_message: Some(error.to_string()),
@@ -42,5 +58,6 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             ..AlterConfigsResponse::default()
         }
     });
+    response.responses.append(&mut denied);
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

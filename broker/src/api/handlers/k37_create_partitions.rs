@@ -1,5 +1,6 @@
 //! CreatePartitions: topics grow.
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k37_create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
@@ -17,13 +18,26 @@ const ASSIGNMENT_BYTES: usize = 128;
 
 /// Adds the partitions and answers once they are served.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
-    let asked = request.decode(CreatePartitionsRequest::decode)?;
+    let mut asked = request.decode(CreatePartitionsRequest::decode)?;
     request.lease_more(asked.topics.iter().map(work_bytes).sum()).await?;
+    let (access, mut denied) = (request.access(), Vec::new());
+    asked.topics.retain_mut(|topic| {
+        let Err(error_code) = access.check(Operation::Alter, Resource::Topic(&topic.name)) else {
+            return true;
+        };
+        denied.push(CreatePartitionsTopicResult {
+            name: std::mem::take(&mut topic.name),
+            error_code,
+            ..Default::default()
+        });
+        false
+    });
     let asked = request.share(asked);
     let for_controller = asked.clone();
     let created = request.command(move |controller| controller.create_partitions(&for_controller)).await;
-    let response =
+    let mut response =
         created.unwrap_or_else(|error| refuse_all(&asked, controller_code(&error), &error.to_string()));
+    response.results.append(&mut denied);
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use weir_coordinator::{Command, DeleteGroups, GroupError, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k42_delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
@@ -25,6 +26,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let work = asked.groups_names.iter().map(|name| GROUP_BYTES + 4 * name.len()).sum();
     request.lease_more(work).await?;
     let broker = Arc::clone(&request.broker);
+    let access = request.access();
     let mut seen = HashSet::new();
     let mut results: Vec<DeletableGroupResult> = Vec::new();
     let mut by_shard = BTreeMap::new();
@@ -34,7 +36,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         }
         let at = results.len();
         let mut result = DeletableGroupResult { group_id, ..DeletableGroupResult::default() };
-        match broker.groups.home(&result.group_id) {
+        let permitted = access.check(Operation::Delete, Resource::Group(&result.group_id));
+        match permitted.and_then(|()| broker.groups.home(&result.group_id)) {
             Ok(slot) => {
                 let (_, positions) = by_shard.entry(slot.index()).or_insert_with(|| (slot, Vec::new()));
                 positions.push(at);
@@ -43,7 +46,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         }
         results.push(result);
     }
-    drop(seen);
+    drop((seen, access));
     for (slot, positions) in by_shard.into_values() {
         let group_ids = positions.iter().filter_map(|at| results.get(*at)).map(|it| it.group_id.clone());
         let command = Command::DeleteGroups(DeleteGroups { group_ids: group_ids.collect() });

@@ -1,15 +1,18 @@
 //! IncrementalAlterConfigs: single configs are set, deleted, or grow and shrink as lists (KIP-339).
 
+use weir_metadata::acl::Operation;
 use weir_protocol::messages::k44_incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterConfigsResource,
     IncrementalAlterConfigsResponse, IncrementalAlterConfigsResponseAlterConfigsResourceResponse,
 };
 
+use super::k32_describe_configs::protected_by;
 use super::k33_alter_configs::{CONFIG_BYTES, RESOURCE_BYTES};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::cluster::errors::controller_code;
+use crate::security::authorizer::denial_message;
 
 fn work_bytes(resource: &IncrementalAlterConfigsRequestAlterConfigsResource) -> usize {
     let configs = resource.configs.iter().map(|config| {
@@ -21,13 +24,26 @@ fn work_bytes(resource: &IncrementalAlterConfigsRequestAlterConfigsResource) -> 
 
 /// Answers once the configs are in force.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
-    let asked = request.decode(IncrementalAlterConfigsRequest::decode)?;
+    let mut asked = request.decode(IncrementalAlterConfigsRequest::decode)?;
     request.lease_more(asked.resources.iter().map(work_bytes).sum()).await?;
+    let (access, mut denied) = (request.access(), Vec::new());
+    asked.resources.retain_mut(|resource| {
+        let protected = protected_by(resource.resource_type, &resource.resource_name);
+        let Err(error_code) = access.check(Operation::AlterConfigs, protected) else { return true };
+        denied.push(IncrementalAlterConfigsResponseAlterConfigsResourceResponse {
+            error_code,
+            error_message: denial_message(error_code),
+            resource_type: resource.resource_type,
+            resource_name: std::mem::take(&mut resource.resource_name),
+            ..Default::default()
+        });
+        false
+    });
     let asked = request.share(asked);
     let for_controller = asked.clone();
     let altered =
         request.command(move |controller| controller.incremental_alter_configs(&for_controller)).await;
-    let response = altered.unwrap_or_else(|error| {
+    let mut response = altered.unwrap_or_else(|error| {
         let refused = |resource: &IncrementalAlterConfigsRequestAlterConfigsResource| {
             IncrementalAlterConfigsResponseAlterConfigsResourceResponse {
                 error_code: controller_code(&error),
@@ -42,5 +58,6 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             ..IncrementalAlterConfigsResponse::default()
         }
     });
+    response.responses.append(&mut denied);
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{Command, OffsetDelete, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k47_offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -28,15 +29,18 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     // For each topic of the command, where its refused partitions stand in the reply.
     let mut refused_at = Vec::new();
     let image = broker.image();
-    for topic in asked.topics {
-        let known = image.topics().by_name(&topic.name);
+    let access = request.access();
+    let permitted = access.check(Operation::Delete, Resource::Group(&asked.group_id));
+    for topic in asked.topics.into_iter().filter(|_| permitted.is_ok()) {
+        let denied = access.check(Operation::Read, Resource::Topic(&topic.name)).err();
+        let known = image.topics().by_name(&topic.name).filter(|_| denied.is_none());
         let exists = |index: i32| known.is_some_and(|known| known.partition(index).is_some());
         let (good, bad): (Vec<i32>, Vec<i32>) =
             topic.partitions.iter().map(|it| it.partition_index).partition(|index| exists(*index));
         let mut at = None;
         if !bad.is_empty() {
             at = Some(response.topics.len());
-            let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+            let code = denied.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             let partitions = bad.into_iter().map(|index| answer(index, code)).collect();
             response.topics.push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions });
         }
@@ -45,9 +49,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             command.push((topic.name, good));
         }
     }
-    drop(image);
+    drop((image, access));
     // Asked even about nothing: an unknown group is an error all the same.
-    let outcome = match broker.groups.home_of_named(&asked.group_id) {
+    let outcome = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
         Err(code) => Err(code),
         Ok(slot) => {
             let command = Command::OffsetDelete(OffsetDelete { group_id: asked.group_id, topics: command });

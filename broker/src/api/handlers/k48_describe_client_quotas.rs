@@ -1,41 +1,91 @@
-//! DescribeClientQuotas: there are no quotas yet.
+//! DescribeClientQuotas: the quotas of the entities that match a filter, encoded while they are sent.
 
 use std::collections::BTreeSet;
 
-use weir_protocol::messages::ErrorCode;
+use weir_metadata::controller::quota_names::{CLIENT_ID, IP, USER};
+use weir_metadata::image::QuotaEntity;
 use weir_protocol::messages::k48_describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    DescribeClientQuotasResponseEntityData, DescribeClientQuotasResponseEntryData, ValueData,
 };
+use weir_protocol::messages::{ApiKey, ErrorCode};
+use weir_protocol::wire::{Sink, put_array_len, put_empty_tags, put_i32, put_string};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::response::Reply;
+use crate::api::response::{Part, Reply};
 
 /// Entities that quotas are for.
-const ENTITY_TYPES: [&str; 3] = [IP, "user", "client-id"];
-const IP: &str = "ip";
+const ENTITY_TYPES: [&str; 3] = [IP, USER, CLIENT_ID];
+/// A listed entity without its names.
+const ENTITY_BYTES: usize = 256;
 
 /// How a component of a filter matches.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
-/// Answers that no entity has a quota, where the filter makes sense.
+/// Responds from the metadata image.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(DescribeClientQuotasRequest::decode)?;
-    let response = match check(&asked.components) {
-        Ok(()) => DescribeClientQuotasResponse {
-            entries: Some(Vec::new()),
-            ..DescribeClientQuotasResponse::default()
-        },
-        Err((error_code, message)) => DescribeClientQuotasResponse {
-            error_code,
-            error_message: Some(message),
-            entries: None,
-            ..DescribeClientQuotasResponse::default()
-        },
+    let version = request.version;
+    if let Err((error_code, message)) = check(&asked.components) {
+        let error_message = Some(message);
+        let response =
+            DescribeClientQuotasResponse { error_code, error_message, entries: None, ..Default::default() };
+        return Ok(Some(request.reply(|w| response.encode(w, version)).await?));
+    }
+    let quotas = request.broker.image().security().quotas().clone();
+    let matching = || quotas.keys().filter(|entity| matches(&asked, entity));
+    let names: usize = matching().flatten().filter_map(|(_, name)| name.as_ref().map(String::len)).sum();
+    let count = matching().count();
+    let lease = request.lease_some(count * ENTITY_BYTES + 2 * names).await?;
+    let mut entities = Vec::with_capacity(count);
+    entities.extend(matching().cloned());
+    let flexible = ApiKey::DescribeClientQuotas.is_flexible(version);
+    let encode = move |part, w: &mut dyn Sink| match part {
+        Part::Head => {
+            let _held_with_the_entities = &lease;
+            put_i32(w, 0);
+            w.put_error(ErrorCode::NONE.0);
+            put_string(w, flexible, "")?;
+            put_array_len(w, flexible, Some(count))
+        }
+        Part::Item(index) => {
+            let entity: &QuotaEntity = &entities[index];
+            let part = |(entity_type, entity_name)| DescribeClientQuotasResponseEntityData {
+                entity_type,
+                entity_name,
+                ..Default::default()
+            };
+            let values = quotas.get(entity).into_iter().flatten();
+            let values = values.map(|(key, value)| ValueData {
+                key: key.clone(),
+                value: *value,
+                ..Default::default()
+            });
+            let (entity, values) = (entity.iter().cloned().map(part).collect(), values.collect());
+            DescribeClientQuotasResponseEntryData { entity, values, ..Default::default() }.encode(w, version)
+        }
+        Part::Tail => {
+            if flexible {
+                put_empty_tags(w);
+            }
+            Ok(())
+        }
     };
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+    Ok(Some(request.reply_in_parts(count, 0, encode).await?))
+}
+
+/// As in Kafka, SPECIFIED matches the default entity too.
+fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
+    let has = |component: &ComponentData| {
+        entity.iter().any(|(entity_type, name)| {
+            *entity_type == component.entity_type
+                && (component.match_type == SPECIFIED || *name == component.r#match)
+        })
+    };
+    filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
 }
 
 /// Checks a filter component by component, in Kafka's order and words.

@@ -1,12 +1,12 @@
 //! DescribeCluster: the cluster's id and its brokers.
 
+use weir_metadata::acl::Resource;
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k60_describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
-use super::k03_metadata::{CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
@@ -45,10 +45,9 @@ fn describe(request: &Request, asked: &DescribeClusterRequest) -> DescribeCluste
         cluster_id: broker.cluster_id.clone(),
         controller_id: broker.node_id,
         brokers: brokers.collect(),
-        cluster_authorized_operations: match asked.include_cluster_authorized_operations {
-            true => CLUSTER_OPERATIONS,
-            false => OPERATIONS_NOT_ASKED,
-        },
+        cluster_authorized_operations: request
+            .access()
+            .operations(Resource::Cluster, asked.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     }
 }

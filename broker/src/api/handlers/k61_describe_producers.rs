@@ -1,5 +1,6 @@
 //! DescribeProducers: the idempotent producers that a partition remembers.
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k61_describe_producers::{
@@ -12,6 +13,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::broker::Broker;
+use crate::security::authorizer::denial_message;
 
 /// A producer while it is copied out of the log and described.
 const PRODUCER_BYTES: usize = size_of::<ActiveProducer>() + size_of::<ProducerState>();
@@ -45,8 +47,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let producers = counts.iter().fold(0, |sum: usize, count| sum.saturating_add(*count));
     request.lease_more(producers.saturating_mul(PRODUCER_BYTES).saturating_add(messages)).await?;
     let mut counts = counts.into_iter();
+    let access = request.access();
     let topics = asked.topics.iter().map(|topic| {
         let invalid = validate_topic_name(&topic.name).err().map(|error| (error.code, Some(error.message)));
+        let invalid = invalid.or_else(|| {
+            access
+                .check(Operation::Read, Resource::Topic(&topic.name))
+                .err()
+                .map(|code| (code, denial_message(code)))
+        });
         TopicResponse {
             name: topic.name.clone(),
             partitions: topic

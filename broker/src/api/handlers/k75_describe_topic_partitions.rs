@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
 use weir_metadata::image::{MetadataImage, Partition, TopicImage};
 use weir_metadata::properties::keys;
@@ -12,11 +13,11 @@ use weir_protocol::messages::k75_describe_topic_partitions::{
     DescribeTopicPartitionsResponseTopic,
 };
 
-use super::k03_metadata::{OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::replica::is_internal;
+use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
 /// A partition in the response: its lists have one element each.
 const PARTITION_BYTES: usize = size_of::<DescribeTopicPartitionsResponsePartition>() + 3 * 16;
@@ -33,7 +34,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let partitions = limit.min(image.topics().partition_count());
     let topics = if asked.topics.is_empty() { partitions } else { asked.topics.len() };
     request.lease_more(partitions * PARTITION_BYTES + topics.saturating_mul(TOPIC_BYTES)).await?;
-    let response = if check(&asked).is_ok() { page(&image, &asked, limit) } else { refused(&asked) };
+    let access = request.access();
+    let response = if check(&asked).is_ok() { page(&image, &access, &asked, limit) } else { refused(&asked) };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 
@@ -62,24 +64,33 @@ fn refused(asked: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRes
 
 fn page(
     image: &MetadataImage,
+    access: &Access,
     asked: &DescribeTopicPartitionsRequest,
     limit: usize,
 ) -> DescribeTopicPartitionsResponse {
     let cursor = asked.cursor.as_ref();
     let from = cursor.map_or("", |cursor| cursor.topic_name.as_str());
-    let mut page = Page { image, cursor, left: limit, response: DescribeTopicPartitionsResponse::default() };
+    let mut page =
+        Page { image, access, cursor, left: limit, response: DescribeTopicPartitionsResponse::default() };
     if asked.topics.is_empty() {
         for topic in image.topics().iter_from(from) {
-            if !page.add(topic.name()) {
+            if access.allows(Operation::Describe, Resource::Topic(topic.name())) && !page.add(topic.name()) {
                 break;
             }
         }
     } else {
         let names: BTreeSet<&str> =
             asked.topics.iter().map(|topic| topic.name.as_str()).filter(|name| *name >= from).collect();
+        let mut has_capacity = true;
         for name in names {
-            if !page.add(name) {
-                break;
+            match access.check(Operation::Describe, Resource::Topic(name)) {
+                Ok(()) => has_capacity = has_capacity && page.add(name),
+                Err(error_code) => page.response.topics.push(DescribeTopicPartitionsResponseTopic {
+                    error_code,
+                    name: Some(name.to_string()),
+                    topic_authorized_operations: OPERATIONS_NOT_ASKED,
+                    ..DescribeTopicPartitionsResponseTopic::default()
+                }),
             }
         }
     }
@@ -88,6 +99,7 @@ fn page(
 
 struct Page<'a> {
     image: &'a MetadataImage,
+    access: &'a Access,
     cursor: Option<&'a DescribeTopicPartitionsRequestCursor>,
     left: usize,
     response: DescribeTopicPartitionsResponse,
@@ -100,8 +112,9 @@ impl Page<'_> {
             self.continue_at(name, 0);
             return false;
         }
+        let operations = self.access.operations(Resource::Topic(name), true);
         let Some(topic) = self.image.topics().by_name(name) else {
-            self.response.topics.push(missing(name));
+            self.response.topics.push(missing(name, operations));
             return true;
         };
         let first = match self.cursor {
@@ -110,7 +123,7 @@ impl Page<'_> {
         };
         let partitions = topic.partitions().get(first..).unwrap_or_default();
         let shown = partitions.get(..self.left).unwrap_or(partitions);
-        self.response.topics.push(found(self.image, topic, shown));
+        self.response.topics.push(found(self.image, topic, shown, operations));
         self.left -= shown.len();
         if shown.len() < partitions.len() {
             self.continue_at(name, first + shown.len());
@@ -128,7 +141,7 @@ impl Page<'_> {
     }
 }
 
-fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn missing(name: &str, topic_authorized_operations: i32) -> DescribeTopicPartitionsResponseTopic {
     let error_code = match validate_topic_name(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Err(error) => error.code,
@@ -137,7 +150,7 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(name.to_string()),
         is_internal: is_internal(name),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }
@@ -146,6 +159,7 @@ fn found(
     image: &MetadataImage,
     topic: &TopicImage,
     partitions: &[Partition],
+    topic_authorized_operations: i32,
 ) -> DescribeTopicPartitionsResponseTopic {
     let offline = |partition: &Partition| {
         partition.replicas.iter().copied().filter(|id| !image.cluster().serves(*id, partition)).collect()
@@ -167,7 +181,7 @@ fn found(
         topic_id: topic.id(),
         is_internal: is_internal(topic.name()),
         partitions: partitions.collect(),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

@@ -33,6 +33,7 @@ pub(super) mod k45_alter_partition_reassignments;
 pub(super) mod k46_list_partition_reassignments;
 pub(super) mod k47_offset_delete;
 pub(super) mod k48_describe_client_quotas;
+pub(super) mod k49_alter_client_quotas;
 pub(super) mod k50_describe_user_scram_credentials;
 pub(super) mod k55_describe_quorum;
 pub(super) mod k57_update_features;

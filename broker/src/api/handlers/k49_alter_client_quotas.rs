@@ -1,0 +1,59 @@
+//! AlterClientQuotas.
+
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::k49_alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasRequestEntityData, AlterClientQuotasRequestEntryData,
+    AlterClientQuotasResponse, AlterClientQuotasResponseEntityData, AlterClientQuotasResponseEntryData,
+};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::cluster::errors::controller_code;
+
+/// An entity as a result with its message, or one operation as a record.
+const ITEM_BYTES: usize = 768;
+/// One part of an entity without its texts, in each of these.
+const PART_BYTES: usize = 160;
+
+/// Responds once the quotas are durable and in force.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let asked = request.decode(AlterClientQuotasRequest::decode)?;
+    request.lease_more(asked.entries.iter().map(work_bytes).fold(0, usize::saturating_add)).await?;
+    let asked = request.share(asked);
+    let for_controller = asked.clone();
+    let altered = request.command(move |controller| controller.alter_client_quotas(&for_controller)).await;
+    let response = altered.unwrap_or_else(|error| {
+        refused(asked.entries.clone(), controller_code(&error), Some(error.to_string()))
+    });
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+fn work_bytes(entry: &AlterClientQuotasRequestEntryData) -> usize {
+    let texts = entry
+        .entity
+        .iter()
+        .map(|part| part.entity_type.len() + part.entity_name.as_ref().map_or(0, String::len));
+    let item = ITEM_BYTES + texts.map(|bytes| PART_BYTES + 3 * bytes).sum::<usize>();
+    item.saturating_mul(1 + entry.ops.len())
+}
+
+/// The same error for every entity.
+pub(in crate::api) fn refused(
+    entries: Vec<AlterClientQuotasRequestEntryData>,
+    error_code: ErrorCode,
+    error_message: Option<String>,
+) -> AlterClientQuotasResponse {
+    let part = |part: AlterClientQuotasRequestEntityData| AlterClientQuotasResponseEntityData {
+        entity_type: part.entity_type,
+        entity_name: part.entity_name,
+        ..Default::default()
+    };
+    let result = |entry: AlterClientQuotasRequestEntryData| AlterClientQuotasResponseEntryData {
+        error_code,
+        error_message: error_message.clone(),
+        entity: entry.entity.into_iter().map(part).collect(),
+        ..Default::default()
+    };
+    AlterClientQuotasResponse { entries: entries.into_iter().map(result).collect(), ..Default::default() }
+}

@@ -1,0 +1,124 @@
+//! Access control lists: Kafka's vocabulary, an index that decides as `StandardAuthorizer` does, and the filters of the ACL APIs.
+
+mod filter;
+mod host;
+mod index;
+
+#[cfg(test)]
+mod tests;
+
+pub use filter::AclFilter;
+pub(crate) use host::HostPattern;
+pub use host::host_address;
+pub use index::{AclIndex, Requester, Verdict};
+
+/// The only value of `authorizer.class.name` that is supported.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// The name of the one cluster resource.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+
+/// The literal resource name, and the host, that match everything.
+pub(crate) const WILDCARD: &str = "*";
+pub(crate) const WILDCARD_PRINCIPAL: &str = "User:*";
+
+/// Wire codes that are not operations or resource types of a request.
+pub(crate) mod code {
+    /// In a filter: any resource type, pattern type, operation or permission.
+    pub(crate) const ANY: i8 = 1;
+    /// In a filter: the patterns that apply to a name.
+    pub(crate) const MATCH: i8 = 2;
+    pub(crate) const LITERAL: i8 = 3;
+    pub(crate) const PREFIXED: i8 = 4;
+    pub(crate) const ALL_OPERATIONS: i8 = 2;
+    pub(crate) const DENY: i8 = 2;
+    pub(crate) const ALLOW: i8 = 3;
+    pub(crate) const CLUSTER: i8 = 4;
+    pub(crate) const LAST_RESOURCE_TYPE: i8 = 7;
+    pub(crate) const LAST_OPERATION: i8 = 15;
+}
+
+/// What a request does to a resource. The discriminants are Kafka's `AclOperation` codes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "Kafka's names")]
+pub enum Operation {
+    Read = 3,
+    Write = 4,
+    Create = 5,
+    Delete = 6,
+    Alter = 7,
+    Describe = 8,
+    ClusterAction = 9,
+    DescribeConfigs = 10,
+    AlterConfigs = 11,
+    IdempotentWrite = 12,
+    TwoPhaseCommit = 15,
+}
+
+impl Operation {
+    /// Whether an ACL that allows the operation with this code also allows this one. A denial implies nothing.
+    fn is_implied_by(self, code: i8) -> bool {
+        let implying: &[Operation] = match self {
+            Self::Describe => &[Self::Read, Self::Write, Self::Delete, Self::Alter],
+            Self::DescribeConfigs => &[Self::AlterConfigs],
+            _ => &[],
+        };
+        implying.iter().any(|operation| *operation as i8 == code)
+    }
+}
+
+/// What a request acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resource<'a> {
+    /// The cluster.
+    Cluster,
+    /// A topic, by name.
+    Topic(&'a str),
+    /// A group.
+    Group(&'a str),
+    /// A transactional id.
+    TransactionalId(&'a str),
+}
+
+impl<'a> Resource<'a> {
+    /// The name that patterns are matched against.
+    pub fn name(self) -> &'a str {
+        match self {
+            Self::Cluster => CLUSTER_NAME,
+            Self::Topic(name) | Self::Group(name) | Self::TransactionalId(name) => name,
+        }
+    }
+
+    /// The type, as Kafka's audit log spells it.
+    pub fn type_name(self) -> &'static str {
+        match self {
+            Self::Cluster => "Cluster",
+            Self::Topic(_) => "Topic",
+            Self::Group(_) => "Group",
+            Self::TransactionalId(_) => "TransactionalId",
+        }
+    }
+
+    /// The operations that an `authorized_operations` field can list for it (KIP-430).
+    pub fn operations(self) -> &'static [Operation] {
+        use Operation::*;
+        match self {
+            Self::Cluster => {
+                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+            }
+            Self::Topic(_) => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Self::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Self::TransactionalId(_) => &[Write, Describe, TwoPhaseCommit],
+        }
+    }
+
+    fn type_code(self) -> i8 {
+        match self {
+            Self::Topic(_) => 2,
+            Self::Group(_) => 3,
+            Self::Cluster => code::CLUSTER,
+            Self::TransactionalId(_) => 5,
+        }
+    }
+}

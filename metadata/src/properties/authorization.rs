@@ -1,0 +1,118 @@
+//! The properties of authorization and quotas, and the Java plugins among them, which cannot run here.
+
+use super::broker_config::{BrokerConfig, Note, NoteLevel, note};
+use super::keys;
+use crate::MetadataError;
+use crate::acl::STANDARD_AUTHORIZER;
+
+/// StandardAuthorizer reads these two itself, so they are not in Kafka's table of broker properties.
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+pub(super) fn is_of_the_authorizer(name: &str) -> bool {
+    [SUPER_USERS, ALLOW_EVERYONE].contains(&name)
+}
+
+impl BrokerConfig {
+    /// Whether requests are authorized.
+    pub fn has_authorizer(&self) -> bool {
+        !self.get(keys::AUTHORIZER_CLASS_NAME).is_empty()
+    }
+
+    /// The principals of `super.users`.
+    pub fn super_users(&self) -> impl Iterator<Item = &str> {
+        self.written_text(SUPER_USERS).split(';').map(str::trim).filter(|user| !user.is_empty())
+    }
+
+    /// `allow.everyone.if.no.acl.found`
+    pub fn allows_everyone_if_no_acl_found(&self) -> bool {
+        self.written_text(ALLOW_EVERYONE).eq_ignore_ascii_case("true")
+    }
+
+    fn written_text(&self, name: &str) -> &str {
+        self.written().get(name).map_or("", |setting| setting.value.trim())
+    }
+}
+
+pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
+    let mut refuse = |name: &str, remedy: String| {
+        let what = format!("the Java class {}", config.written_text(name));
+        errors.push(MetadataError::NotServed { name: name.to_owned(), what, remedy });
+    };
+    if config.has_authorizer() && config.get(keys::AUTHORIZER_CLASS_NAME) != STANDARD_AUTHORIZER {
+        let remedy = format!(
+            "plugins cannot run here, and starting without it would let everybody in; use {STANDARD_AUTHORIZER}"
+        );
+        refuse(keys::AUTHORIZER_CLASS_NAME.name, remedy);
+    }
+    if !config.written_text("client.quota.callback.class").is_empty() {
+        let remedy = "plugins cannot run here; remove the property and set quotas with `weir quota`";
+        refuse("client.quota.callback.class", remedy.to_owned());
+    }
+    for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+        if !config.written_text(name).is_empty() {
+            let text = "the policy is NOT enforced, because Java plugins cannot run here; restrict these requests with ACLs";
+            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+        }
+    }
+    if !config.has_authorizer() {
+        for name in
+            [SUPER_USERS, ALLOW_EVERYONE].into_iter().filter(|name| config.written().get(name).is_some())
+        {
+            let text = "has no effect without authorizer.class.name: every client may do everything";
+            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+        }
+        return;
+    }
+    for user in config.super_users().filter(|user| !user.contains(':')) {
+        errors.push(MetadataError::InvalidValue {
+            name: SUPER_USERS.to_owned(),
+            value: user.to_owned(),
+            reason: "expected principals separated by semicolons, such as User:alice;User:bob".to_owned(),
+        });
+    }
+    let everyone = config.written_text(ALLOW_EVERYONE);
+    if !["", "true", "false"].iter().any(|known| everyone.eq_ignore_ascii_case(known)) {
+        notes.push(note(NoteLevel::Warning, ALLOW_EVERYONE, format!("{everyone:?} is read as false")));
+    }
+    if config.super_users().next().is_none() && !config.allows_everyone_if_no_acl_found() {
+        let text = "there is no super user, so only principals with an ACL for it can create ACLs";
+        notes.push(note(NoteLevel::Warning, SUPER_USERS, text.to_owned()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::properties::{Loaded, PropertySet};
+
+    fn load(text: &str) -> Result<Loaded, String> {
+        BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_standard_authorizer_is_configured_as_in_kafka() {
+        let class = format!("authorizer.class.name={STANDARD_AUTHORIZER}\n");
+        let loaded =
+            load(&format!("{class}super.users=User:CN=a,O=b; User:c;\n{ALLOW_EVERYONE}=TRUE")).unwrap();
+        assert_eq!(loaded.config.super_users().collect::<Vec<_>>(), ["User:CN=a,O=b", "User:c"]);
+        assert!(loaded.config.has_authorizer() && loaded.config.allows_everyone_if_no_acl_found());
+        assert_eq!(loaded.notes, []);
+        assert!(load(&format!("{class}super.users=alice")).unwrap_err().contains("User:alice"));
+    }
+
+    #[test]
+    fn plugins_refuse_startup_and_policies_get_a_warning() {
+        for name in ["authorizer.class.name", "client.quota.callback.class"] {
+            let error = load(&format!("{name}=com.example.Plugin")).unwrap_err();
+            assert!(error.contains(name) && error.contains("com.example.Plugin"), "{error}");
+        }
+        for name in ["create.topic.policy.class.name", "alter.config.policy.class.name", SUPER_USERS] {
+            let notes = load(&format!("{name}=com.example.Plugin")).unwrap().notes;
+            assert!(
+                matches!(&notes[..], [note] if note.property == name && note.level == NoteLevel::Warning)
+            );
+        }
+    }
+}
