@@ -29,6 +29,7 @@ use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
+use crate::security::sasl::Sasl;
 use crate::telemetry::Telemetry;
 
 /// A listener as clients know it.
@@ -73,6 +74,7 @@ pub(crate) struct Broker {
     pub(crate) node_id: i32,
     pub(crate) rack: Option<String>,
     pub(crate) listeners: Vec<AdvertisedListener>,
+    pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
     pub(crate) lookups: TimestampLookups,
     pub(crate) socket_request_max_bytes: i32,

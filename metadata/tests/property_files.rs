@@ -120,23 +120,11 @@ fn what_is_not_served_yet_is_refused_by_its_property_all_of_it_at_once() {
     for part in [
         "listeners asks for SSL on the listener REPLICATION-9091",
         "process.roles asks for a broker beside controllers",
-        "config.providers asks for",
         "controller.quorum.voters asks for a quorum of 3",
         "authorizer.class.name asks for authorization",
     ] {
         assert!(operators.iter().any(|error| error.starts_with(part)), "{part}: {operators:#?}");
     }
-    // As images for containers write it from their environment.
-    let images = refusals(
-        "node.id=0\nprocess.roles=controller,broker\nlisteners=CLIENT://:9092,INTERNAL://:9094,CONTROLLER://:9093\n\
-         advertised.listeners=CLIENT://kafka:9092,INTERNAL://kafka:9094\ncontroller.listener.names=CONTROLLER\n\
-         listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
-         inter.broker.listener.name=INTERNAL\nsasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n\
-         listener.name.client.scram-sha-256.sasl.jaas.config=x\ncontroller.quorum.voters=0@localhost:9093\n",
-    );
-    assert_eq!(images.len(), 1, "{images:#?}");
-    assert!(images[0].starts_with("listeners asks for SASL_PLAINTEXT on the listener CLIENT"), "{images:#?}");
-    assert!(images[0].contains("listener.security.protocol.map"), "what to write instead: {images:#?}");
     let ancient = refusals("broker.id=0\nzookeeper.connect=zk1:2181,zk2:2181\nlog.dirs=/tmp/kafka-logs\n");
     assert!(ancient[0].starts_with("zookeeper.connect asks for a ZooKeeper ensemble"), "{ancient:#?}");
 }

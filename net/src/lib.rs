@@ -11,6 +11,7 @@ mod frame;
 mod principal;
 mod progress;
 mod receive;
+pub mod sasl;
 mod sniff;
 mod sockopt;
 mod transport;

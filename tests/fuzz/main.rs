@@ -42,6 +42,8 @@ entries! {
     weir_metadata::fuzz::fuzz_metadata_record,
     weir_metadata::fuzz::fuzz_metadata_replay,
     weir_metadata::fuzz::fuzz_properties,
+    weir_net::sasl::fuzz::fuzz_sasl_configuration,
+    weir_net::sasl::fuzz::fuzz_sasl_messages,
     weir_protocol::fuzz::fuzz_message,
     weir_protocol::fuzz::fuzz_record_frame,
     weir_protocol::fuzz::fuzz_reader,

@@ -11,6 +11,7 @@ mod demo;
 mod load;
 mod log_dump;
 mod logging;
+mod providers;
 mod terminal;
 
 use std::io::Write;

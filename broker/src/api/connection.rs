@@ -15,6 +15,7 @@ use weir_protocol::wire::Reader;
 
 use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
 use super::error::ConnectionError;
+use super::login::{self, Session};
 use super::table::{self, Api, Handler, Handling};
 use crate::api::handlers::{k00_produce, k18_api_versions};
 use crate::api::request::{Request, lease_bytes};
@@ -23,6 +24,7 @@ use crate::broker::Broker;
 use crate::net::Holding;
 use crate::net::registry::Registered;
 use crate::runtime::lease_or_retry;
+use crate::security::sasl::Login;
 use crate::telemetry::metrics::Took;
 
 /// Lease of a produce request while it is received, beside its batches: its future, and the first of its answer.
@@ -43,10 +45,12 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> + Send {
     let (windows, pool) = (broker.budgets.windows.clone(), broker.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
+    let login = (broker.sasl.listener(registered.state.listener))
+        .map(|_| Box::new(broker.sasl.logins.begin(registered.state.id)));
     let mut connection = Connection { receiver, broker, registered };
     async move {
         let Connection { receiver, broker, registered } = &mut connection;
-        if let Err(error) = run(broker, receiver).await {
+        if let Err(error) = run(broker, receiver, login).await {
             note_end(broker, &registered.state, error);
         }
     }
@@ -55,7 +59,7 @@ pub(crate) fn serve(
 /// Says why a connection ends.
 fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
     match error {
-        ConnectionError::Receive(_) | ConnectionError::Io(_) => {
+        ConnectionError::Receive(_) | ConnectionError::Io(_) | ConnectionError::Refused => {
             tracing::debug!(connection = state.id, peer = %state.peer, "connection ended: {error}");
         }
         ConnectionError::Encode(_) | ConnectionError::ReplyChanged(_) => {
@@ -94,8 +98,16 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
 
 /// The loop over frames; returns when the peer has closed between two of them. Its future is what an idle connection
 /// costs: whatever takes more is on the heap while it runs, under a lease where it waits for the peer.
-async fn run(broker: &Arc<Broker>, receiver: &mut Receiver) -> Result<(), ConnectionError> {
-    let mut first = true;
+async fn run(
+    broker: &Arc<Broker>,
+    receiver: &mut Receiver,
+    login: Option<Box<Login>>,
+) -> Result<(), ConnectionError> {
+    let mut first = login.is_none();
+    let mut session: Option<Session> = match login {
+        Some(login) => login::authenticate(broker, receiver, login, None).await?,
+        None => None,
+    };
     loop {
         if let Err(error) = receiver.ensure(4).await {
             return match error {
@@ -121,6 +133,13 @@ async fn run(broker: &Arc<Broker>, receiver: &mut Receiver) -> Result<(), Connec
         // A small frame is complete before anything is made for it: the small buffer may wait for the peer.
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
         let (api, version, correlation_id) = route(receiver.available(), size)?;
+        if let Some(old) = &session
+            && old.is_renewed_by(api.key, broker, receiver)?
+        {
+            let login = Box::new(broker.sasl.logins.resume(receiver.state.id));
+            session = login::authenticate(broker, receiver, login, Some((*old, size))).await?;
+            continue;
+        }
         if !api.versions.contains(version) {
             // An unknown version of ApiVersions may have any header and body; the response lists the known ones.
             receiver.skip(size).await?;

@@ -106,7 +106,6 @@ pub(super) async fn describe_user_scram_credentials(mut request: Request) -> Res
     respond!(request, denied!(DescribeUserScramCredentialsResponse, results: results))
 }
 
-#[allow(dead_code, reason = "until AlterUserScramCredentials has its row")]
 pub(super) async fn alter_user_scram_credentials(mut request: Request) -> Responded {
     let asked = request.decode(AlterUserScramCredentialsRequest::decode)?;
     request.lease_more((asked.deletions.len() + asked.upsertions.len()) * 2 * ITEM_BYTES).await?;

@@ -30,6 +30,12 @@ pub(crate) enum ConnectionError {
     /// The API or its version is not supported. The text names the API, the client and the supported versions.
     #[error("unsupported request {0}")]
     Unsupported(String),
+    /// The SASL login failed, which is logged already.
+    #[error("the login was refused")]
+    Refused,
+    /// A request came after the end of the SASL session.
+    #[error("its SASL session has expired, and it did not re-authenticate")]
+    SessionExpired,
     /// A streamed request is malformed.
     #[error("{0}")]
     Frame(FrameError),

@@ -5,6 +5,7 @@ mod context;
 mod denied;
 mod error;
 mod handlers;
+mod login;
 mod request;
 mod respond;
 mod response;

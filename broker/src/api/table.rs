@@ -107,6 +107,7 @@ static APIS: &[Api] = &[
     api!(SyncGroup, 0..=5, k14_sync_group, resources).delayed().opaque(),
     api!(DescribeGroups, 0..=6, k15_describe_groups, resources),
     api!(ListGroups, 0..=5, k16_list_groups, resources),
+    api!(SaslHandshake, 0..=1, k17_sasl_handshake, open),
     api!(ApiVersions, 0..=5, k18_api_versions, open),
     api!(CreateTopics, 0..=7, k19_create_topics, resources),
     api!(DeleteTopics, 0..=6, k20_delete_topics, resources),
@@ -119,6 +120,7 @@ static APIS: &[Api] = &[
     api!(DescribeConfigs, 0..=4, k32_describe_configs, resources),
     api!(AlterConfigs, 0..=2, k33_alter_configs, resources),
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
+    api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
     api!(CreatePartitions, 0..=3, k37_create_partitions, resources),
     api!(DeleteGroups, 0..=3, k42_delete_groups, resources),
     api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders)),
@@ -148,6 +150,12 @@ static APIS: &[Api] = &[
         0..=0,
         k50_describe_user_scram_credentials,
         cluster(Describe, describe_user_scram_credentials)
+    ),
+    api!(
+        AlterUserScramCredentials,
+        0..=0,
+        k51_alter_user_scram_credentials,
+        cluster(Alter, alter_user_scram_credentials)
     ),
     api!(DescribeQuorum, 0..=2, k55_describe_quorum, cluster(Describe, describe_quorum)),
     api!(UpdateFeatures, 0..=2, k57_update_features, cluster(Alter, update_features)),

@@ -32,6 +32,7 @@ pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     replicas_and_controller(&mut page, &broker).await?;
     requests(&mut page, &broker).await?;
     network(&mut page, &broker).await?;
+    super::sasl_metrics::render(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
     own_metrics::render(&mut page, &broker).await?;

@@ -28,6 +28,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     note_rate(&broker, peer);
                     tokio::time::sleep(pause).await;
                 }
+                let is_login = broker.sasl.listener(index).is_some();
+                broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
                 accept(&broker, stream, peer, index);
             }
             Err(error) => {

@@ -16,6 +16,9 @@ pub enum ServerError {
     /// The table of shares is wrong: our fault.
     #[error("budgets: {0}")]
     Budgets(#[from] BudgetError),
+    /// SASL is configured wrongly, or a file or endpoint that it needs cannot be read.
+    #[error("SASL: {0}")]
+    Sasl(String),
     /// A directory of `log.dirs` or `metadata.log.dir` cannot be locked.
     #[error("log.dirs: {0}")]
     LogDirs(StorageError),

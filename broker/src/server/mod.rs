@@ -6,12 +6,14 @@
 
 mod acceptor;
 mod background;
+mod bootstrap;
 mod config;
 mod descriptors;
 mod directories;
 mod error;
 mod listeners;
 mod machine;
+mod offline;
 mod pressure;
 mod publisher;
 mod recovery;
@@ -54,11 +56,13 @@ use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
 use crate::security::authorizer::Authorizer;
+use crate::security::sasl::Sasl;
 use crate::telemetry::Telemetry;
 
 pub use self::config::plan_of;
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
+pub use self::offline::alter_scram_credentials_offline;
 
 /// Longest wait for connections to end at a stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -111,6 +115,7 @@ impl Server {
         ]);
         let config =
             config.with_ceilings(Ceilings { connections: layout.counts.connections, ..Ceilings::default() });
+        let sasl = Sasl::new(&config, &budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(&config);
         directories::refuse_doubtful_first_start(&paths, &config)?;
         let logs = LogManager::lock_with_budgets(
@@ -180,6 +185,7 @@ impl Server {
                 Arc::clone(logs.shared()),
                 descriptors.spools,
             ),
+            sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
@@ -234,6 +240,10 @@ impl Server {
             .map_err(|error| ServerError::System { what: "cannot start the controller's thread", error })?;
         let http_address = http_socket.as_ref().and_then(|socket| socket.local_addr().ok());
         let mut tasks = background::start(&broker);
+        broker.sasl.review(&broker.config.load(), !image.security().credentials().is_empty());
+        tasks.extend(
+            broker.sasl.refreshers().map(|task| broker.failure.watch("the refresh of OAuth keys", task)),
+        );
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         if let Some(socket) = http_socket {
             tracing::info!(address = %display_address(&socket), "serving /, /metrics, /memory and /health");

@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use weir_metadata::controller::{
-    BrokerRegistration, activation_records, bootstrap_records, unsupported_features,
-};
+use weir_metadata::controller::{BrokerRegistration, activation_records, unsupported_features};
 use weir_metadata::image::MetadataImage;
-use weir_metadata::metadata_version;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_storage::{LogConfig, LogManager};
 
@@ -96,8 +93,12 @@ pub(super) fn lead(
         host,
         port,
     });
+    let bootstrap = match log.image().is_empty() {
+        true => super::bootstrap::records(directories::metadata_dir(logs, config))?,
+        false => Vec::new(),
+    };
     log.lead(node_id, voter.as_ref(), now_ms())?;
-    let records = activation_records(log.replay(), &bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]));
+    let records = activation_records(log.replay(), &bootstrap);
     log.append(&records, now_ms())?;
     Ok(())
 }

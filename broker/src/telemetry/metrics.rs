@@ -72,6 +72,7 @@ pub(crate) const LIMITS: &[&str] = &[
     "memory.budget.bytes",
     "offset.metadata.max.bytes",
     "receive.stall.timeout.ms",
+    "sasl.server.authentication.timeout.ms",
     "socket.buffers.max.bytes",
     "socket.request.max.bytes",
 ];

@@ -22,6 +22,8 @@ pub(crate) struct Telemetry {
     pub(crate) client_log: LogLimiter,
     pub(crate) storage_log: LogLimiter,
     pub(crate) group_log: LogLimiter,
+    /// Failed SASL logins.
+    pub(crate) login_log: LogLimiter,
     /// Topic and config changes.
     pub(crate) change_log: LogLimiter,
     /// Denied requests.
@@ -39,6 +41,7 @@ impl Telemetry {
             client_log: LogLimiter::new(),
             storage_log: LogLimiter::new(),
             group_log: LogLimiter::new(),
+            login_log: LogLimiter::new(),
             change_log: LogLimiter::new(),
             audit_log: LogLimiter::new(),
             limit_log: LimitLog::default(),

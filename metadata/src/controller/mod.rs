@@ -14,6 +14,7 @@ mod configs;
 mod features;
 mod partitions;
 mod quotas;
+mod scram;
 mod topic_name;
 mod topics;
 
@@ -27,6 +28,7 @@ pub use bootstrap::{activation_records, bootstrap_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 pub use features::{SUPPORTED_FEATURES, SupportedFeature, unsupported_features};
 pub use quotas::{MutationQuota, names as quota_names};
+pub use scram::ScramKeys;
 pub use topic_name::{is_internal_topic, validate_topic_name};
 pub use topics::creation_configs;
 

@@ -23,6 +23,7 @@ pub struct SecurityImage {
     acl_index: AclIndex,
     /// Memory of the quotas and of the ACLs with their index.
     rule_bytes: usize,
+    credential_bytes: usize,
 }
 
 impl SecurityImage {
@@ -71,11 +72,15 @@ impl SecurityImage {
     }
 
     pub(super) fn add_credential(&mut self, record: &UserScramCredentialRecord) {
+        self.remove_credential(&record.name, record.mechanism);
+        self.credential_bytes += credential_bytes(record);
         self.credentials.insert((record.mechanism, record.name.clone()), Arc::new(record.clone()));
     }
 
     pub(super) fn remove_credential(&mut self, name: &str, mechanism: i8) {
-        self.credentials.remove(&(mechanism, name.to_owned()));
+        if let Some(record) = self.credentials.remove(&(mechanism, name.to_owned())) {
+            self.credential_bytes -= credential_bytes(&record);
+        }
     }
 
     pub(super) fn add_acl(&mut self, record: &AccessControlEntryRecord) {
@@ -105,7 +110,7 @@ impl SecurityImage {
     pub(super) fn memory_bytes(&self) -> usize {
         let entry = |size: usize| memory::heap(size + 512) + memory::map_entry(32, 8);
         self.rule_bytes
-            + self.credentials.len() * entry(size_of::<UserScramCredentialRecord>())
+            + self.credential_bytes
             + self.tokens.len() * entry(size_of::<DelegationTokenRecord>())
     }
 }
@@ -123,4 +128,11 @@ fn acl_bytes(acl: &AccessControlEntryRecord) -> usize {
         + memory::map_entry(16, 8)
         + AclIndex::ENTRY_BYTES
         + texts.iter().map(|text| memory::heap(text.len())).sum::<usize>()
+}
+
+fn credential_bytes(record: &UserScramCredentialRecord) -> usize {
+    let UserScramCredentialRecord { name, salt, stored_key, server_key, .. } = record;
+    let blocks =
+        [size_of_val(record) + 16, name.len(), name.len(), salt.len(), stored_key.len(), server_key.len()];
+    memory::map_entry(32, 8) + blocks.into_iter().map(memory::heap).sum::<usize>()
 }

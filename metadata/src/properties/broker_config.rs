@@ -69,9 +69,16 @@ pub struct Loaded {
 }
 
 /// The properties of a broker: dynamic over dynamic default over static over default.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BrokerConfig {
     inner: Arc<Inner>,
+}
+
+/// Leaves the values out, for they include passwords.
+impl fmt::Debug for BrokerConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BrokerConfig").field("written", &self.inner.written).finish_non_exhaustive()
+    }
 }
 
 /// What the memory plan of a running server has room for: no later change of a config may ask for more.
@@ -90,7 +97,7 @@ impl Default for Ceilings {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Inner {
     ceilings: Ceilings,
     written: PropertySet,
@@ -107,12 +114,12 @@ struct Inner {
 const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "remote log storage is not served yet"),
     ("rlmm.config.", "remote log storage is not served yet"),
-    ("config.providers.", "values are taken as written; config providers are not served"),
+    ("config.providers.", "configures a config provider"),
     ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),
     ("confluent.", "belongs to Confluent's server and has no effect"),
     ("strimzi.", "belongs to Strimzi's plug-ins, which are not loaded"),
-    ("oauth.", "SASL listeners are not served yet"),
+    ("oauth.", "belongs to Strimzi's OAuth plug-in, which is not loaded"),
     ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 

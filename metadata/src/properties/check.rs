@@ -13,6 +13,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     consistency(config, errors);
     super::authorization::check(config, errors, notes);
     directories(config, errors, notes);
+    super::authentication::check(config, errors, notes);
     replication(config, notes);
     socket_buffers(config, notes);
     for listener in &config.listeners().controller {
@@ -57,13 +58,6 @@ fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     }
     if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         refuse("remote.log.storage.system.enable", "remote log storage", "it is not served yet; write false");
-    }
-    if !config.get(keys::CONFIG_PROVIDERS).is_empty() {
-        refuse(
-            "config.providers",
-            "values from elsewhere",
-            "write the values themselves, or pass them with --override",
-        );
     }
 }
 
@@ -284,7 +278,7 @@ mod tests {
         fails("process.roles=broker", "process.roles=broker,controller");
         fails("process.roles=controller", "process.roles=broker,controller");
         fails("remote.log.storage.system.enable=true", "not served yet");
-        fails("config.providers=file", "--override");
+        fails("log.dirs=${env:DATA}/k", "config.providers");
         fails("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "let everybody in");
         fails("controller.quorum.voters=1@a:1,2@b:1,3@c:1", "a quorum of 3 controllers");
         fails("node.id=1\ncontroller.quorum.voters=2@a:1", "names the controller 2");

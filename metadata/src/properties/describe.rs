@@ -7,6 +7,7 @@ use super::broker_config::BrokerConfig;
 use super::group_config::{broker_property, group_value};
 use super::table::{Property, Scope, lookup, properties};
 use super::topic_config::topic_value;
+use super::value::Value;
 
 /// Where a value comes from, with Kafka's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,7 +187,14 @@ pub fn describe_broker(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<Conf
         .map(|row| {
             let value = broker.value(row.name).map(ToString::to_string);
             let synonyms = broker_synonyms(broker, &broker_names(row.name), row.name);
-            wanted.entry(row, value, row.is_read_only(), synonyms)
+            let mut entry = wanted.entry(row, value, row.is_read_only(), synonyms);
+            // Text from a config provider may be a secret. Numbers stay visible, because tools parse them.
+            let is_text = matches!(broker.value(row.name), Some(Value::String(_) | Value::List(_)));
+            if is_text && broker.written().is_provided(row.name) {
+                (entry.value, entry.sensitive) = (None, true);
+                entry.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+            }
+            entry
         })
         .collect();
     // Names that Kafka does not know are shown without their value, which may be a secret.

@@ -150,6 +150,10 @@ pub fn validate_broker_configs(
         configs.keys().map(String::as_str).filter(matches).collect::<Vec<_>>()
     };
     refuse(those(Property::is_read_only), "Cannot update these configs dynamically")?;
+    refuse(
+        super::authentication::ineffective_changes(broker, configs),
+        "Cannot update these configs dynamically; change the properties file and restart",
+    )?;
     // Those of SASL may stand without a prefix, those of TLS may not.
     let security = |name: &&str| name.starts_with("ssl.");
     refuse(

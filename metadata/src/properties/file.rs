@@ -21,7 +21,7 @@ pub enum Origin {
 }
 
 /// A value and where it was written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The value as it was written.
     pub value: String,
@@ -29,11 +29,26 @@ pub struct Setting {
     pub origin: Origin,
 }
 
+/// Leaves the value out, for it may be a password.
+impl std::fmt::Debug for Setting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Setting").field("origin", &self.origin).finish_non_exhaustive()
+    }
+}
+
 /// Settings by name, and the names that a file gave more than once.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct PropertySet {
     settings: BTreeMap<String, Setting>,
     repeated: Vec<(String, usize)>,
+    /// By property: what config providers gave for it, each with its reference.
+    pub(super) provided: BTreeMap<String, Vec<(String, String)>>,
+}
+
+impl std::fmt::Debug for PropertySet {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.settings.fmt(f)
+    }
 }
 
 impl PropertySet {

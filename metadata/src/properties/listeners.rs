@@ -173,15 +173,6 @@ impl Listeners {
             });
         }
         let explicit = advertised.is_some();
-        // SASL is not supported.
-        for listener in bind.iter().filter(|listener| listener.security_protocol.uses_sasl()) {
-            errors.push(MetadataError::NotServed {
-                name: "listeners".to_owned(),
-                what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
-                remedy: "SASL is not supported; map it to PLAINTEXT in listener.security.protocol.map"
-                    .to_owned(),
-            });
-        }
         let advertised: Vec<Listener> = advertised
             .unwrap_or_else(|| bind.clone())
             .into_iter()

@@ -4,6 +4,7 @@
 //! weir does with it and what it costs in memory. Start-up, `DescribeConfigs`, `weir plan`, `weir doctor` and the docs
 //! read the same rows. A new property is one line there and, where code reads it, one line in `keys.rs`.
 
+mod authentication;
 mod authorization;
 mod broker_config;
 mod check;
@@ -15,11 +16,13 @@ pub mod keys;
 mod listeners;
 mod markdown;
 mod per_listener;
+mod secrets;
 mod suggest;
 mod table;
 mod topic_config;
 mod value;
 
+pub use authentication::is_authentication_property;
 pub use broker_config::{BrokerConfig, Ceilings, Loaded, Note, NoteLevel, StartErrors};
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, Describe, describe_broker, describe_broker_defaults,
@@ -35,6 +38,7 @@ pub use keys::Key;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use markdown::to_markdown;
 pub use per_listener::ListenerSetting;
+pub use secrets::{Reference, references};
 pub use suggest::nearest;
 pub use table::{Change, Handling, Importance, Property, Scope, lookup, properties};
 pub use topic_config::{

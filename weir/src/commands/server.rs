@@ -56,7 +56,11 @@ impl PropertyArguments {
         for setting in &self.overrides {
             properties.set_override(setting).map_err(|error| format!("--override {setting}: {error}"))?;
         }
-        BrokerConfig::from_properties(&properties).map_err(|errors| errors.to_string())
+        crate::providers::resolve(&mut properties)?;
+        let mut loaded = BrokerConfig::from_properties(&properties)
+            .map_err(|errors| properties.hide(&errors.to_string()))?;
+        loaded.notes.iter_mut().for_each(|note| note.text = properties.hide(&note.text));
+        Ok(loaded)
     }
 }
 
@@ -105,7 +109,9 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         let (started, is_started) = oneshot::channel();
         // On another thread: this one reads and checks logs.
         let watch = tokio::spawn(signals.during_start(is_started));
-        let server = Server::start(loaded.config).await.map_err(|error| error.to_string())?;
+        let written = loaded.config.written();
+        let server =
+            Server::start(loaded.config.clone()).await.map_err(|error| written.hide(&error.to_string()))?;
         drop(started);
         let (mut signals, early) =
             watch.await.map_err(|error| format!("cannot watch for signals: {error}"))?;

@@ -15,11 +15,16 @@ use crate::broker::Broker;
 /// Answers with every API that is served.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(ApiVersionsRequest::decode)?;
-    let response = match refusal(&asked, request.version, &request.broker) {
-        Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
-        None => served(&request.broker),
-    };
+    let response = response(&asked, request.version, &request.broker);
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+/// The response to a request of a supported version.
+pub(crate) fn response(asked: &ApiVersionsRequest, version: i16, broker: &Broker) -> ApiVersionsResponse {
+    match refusal(asked, version, broker) {
+        Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
+        None => served(broker),
+    }
 }
 
 /// Why a request is not answered: its software has no legal name, it says only half of whom it is meant for, or it is
@@ -43,14 +48,19 @@ fn refusal(asked: &ApiVersionsRequest, version: i16, broker: &Broker) -> Option<
 
 /// Answers a request of a version that is not served, in version 0, as KIP-511 asks.
 pub(crate) fn unsupported_version(broker: &Broker, correlation_id: i32) -> Result<Reply, ConnectionError> {
+    let response = unsupported(broker);
+    let head = ReplyHead { api: ApiKey::ApiVersions, version: 0, correlation_id, connection: 0 };
+    Reply::small(head, |w| response.encode(w, 0))
+}
+
+/// The response to a request of an unsupported version.
+pub(crate) fn unsupported(broker: &Broker) -> ApiVersionsResponse {
     let range = broker.apis.iter().find(|(api, _)| *api == ApiKey::ApiVersions);
-    let response = ApiVersionsResponse {
+    ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         api_keys: range.map(|(api, range)| api_version(*api, range.min, range.max)).into_iter().collect(),
         ..ApiVersionsResponse::default()
-    };
-    let head = ReplyHead { api: ApiKey::ApiVersions, version: 0, correlation_id, connection: 0 };
-    Reply::small(head, |w| response.encode(w, 0))
+    }
 }
 
 fn served(broker: &Broker) -> ApiVersionsResponse {

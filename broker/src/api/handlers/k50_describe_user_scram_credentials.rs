@@ -1,52 +1,65 @@
-//! DescribeUserScramCredentials: there are no users yet.
+//! DescribeUserScramCredentials: the mechanisms and iteration counts of SCRAM users, never their keys.
 
 use std::collections::BTreeMap;
 
-use weir_protocol::messages::ErrorCode;
-use weir_protocol::messages::k50_describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-    DescribeUserScramCredentialsResult,
+use weir_protocol::messages::{
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    DescribeUserScramCredentialsResult, ErrorCode,
 };
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 
-/// The result of one user: its message names it.
-const USER_BYTES: usize = size_of::<DescribeUserScramCredentialsResult>() + 256;
+/// The result of one user, beside its name and a message that repeats it.
+const USER_BYTES: usize = size_of::<DescribeUserScramCredentialsResult>() + 320;
 
-/// Answers that there is nobody, or that the users named are unknown.
+/// Describes the users that are named, or all.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(DescribeUserScramCredentialsRequest::decode)?;
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let users = asked.users.as_deref().unwrap_or_default();
-    request.lease_more(users.len().saturating_mul(USER_BYTES)).await?;
-    for user in users {
-        *counts.entry(user.name.as_str()).or_default() += 1;
+    let named = asked.users.as_deref().unwrap_or_default();
+    let credentials = request.broker.image().security().credentials().clone();
+    let names = || {
+        let all = credentials.keys().filter(|_| named.is_empty()).map(|(_, name)| name);
+        all.chain(named.iter().map(|user| &user.name))
+    };
+    let bytes = names().map(|name| USER_BYTES + 2 * name.len()).sum();
+    request.lease_more(bytes).await?;
+    let mut is_repeated: BTreeMap<&String, bool> = BTreeMap::new();
+    for name in names() {
+        is_repeated.entry(name).and_modify(|it| *it = !named.is_empty()).or_default();
     }
-    let result = |(user, count): (&str, usize)| {
-        let (error_code, message) = match count {
-            1 => (
-                ErrorCode::RESOURCE_NOT_FOUND,
-                format!("Attempt to describe a user credential that does not exist: {user}"),
-            ),
-            _ => (
+    let result = |(user, is_repeated): (&String, bool)| {
+        let stored = [1, 2].into_iter().filter_map(|mechanism| credentials.get(&(mechanism, user.clone())));
+        let infos = stored.map(|it| CredentialInfo {
+            mechanism: it.mechanism,
+            iterations: it.iterations,
+            ..Default::default()
+        });
+        let credential_infos: Vec<_> = infos.filter(|_| !is_repeated).collect();
+        let (error_code, reason) = match (is_repeated, credential_infos.is_empty()) {
+            (true, _) => (
                 ErrorCode::DUPLICATE_RESOURCE,
-                format!(
-                    "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
-                ),
+                Some("Cannot describe SCRAM credentials for the same user twice in a single request"),
             ),
+            (_, true) => (
+                ErrorCode::RESOURCE_NOT_FOUND,
+                Some("Attempt to describe a user credential that does not exist"),
+            ),
+            _ => (ErrorCode::NONE, None),
         };
-        DescribeUserScramCredentialsResult {
-            user: user.to_string(),
+        let mut result = DescribeUserScramCredentialsResult {
+            user: user.clone(),
             error_code,
-            error_message: Some(message),
-            ..DescribeUserScramCredentialsResult::default()
+            credential_infos,
+            ..Default::default()
+        };
+        if let Some(reason) = reason {
+            result.error_message = Some(format!("{reason}: {user}"));
         }
+        result
     };
-    let response = DescribeUserScramCredentialsResponse {
-        results: counts.into_iter().map(result).collect(),
-        ..DescribeUserScramCredentialsResponse::default()
-    };
+    let results = is_repeated.into_iter().map(result).collect();
+    let response = DescribeUserScramCredentialsResponse { results, ..Default::default() };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

@@ -32,6 +32,7 @@ pub(crate) use voters::Voter;
 
 /// Commands that may wait; more wait in their handlers.
 const QUEUE: usize = 64;
+const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 /// Why a command was not carried out.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -227,8 +228,21 @@ pub(crate) fn write_bootstrap(
     now_ms: i64,
 ) -> std::io::Result<()> {
     let static_quorum = voters::Quorum::default();
-    let path = dir.join("bootstrap.checkpoint");
-    snapshot::write_file(disk, &path, records.iter().cloned(), &static_quorum, 0, 0, now_ms)
+    snapshot::write_file(
+        disk,
+        &dir.join(BOOTSTRAP_FILE),
+        records.iter().cloned(),
+        &static_quorum,
+        0,
+        0,
+        now_ms,
+    )
+}
+
+/// What the `bootstrap.checkpoint` in `dir` holds, if there is one.
+pub(crate) fn read_bootstrap(disk: &Disk, dir: &Path) -> Result<Option<MetadataImage>, MetadataLogError> {
+    let file = snapshot::SnapshotFile { end_offset: 0, epoch: 0, path: dir.join(BOOTSTRAP_FILE) };
+    Ok(file.path.exists().then(|| snapshot::read(disk, &file)).transpose()?.map(|(image, _)| image))
 }
 
 /// For [`crate::fuzz`]: a snapshot, and `quorum-state`.

@@ -1,0 +1,13 @@
+//! SaslHandshake outside of a login, which `api/login.rs` serves: the listener has no SASL, or the session needs no renewal.
+
+use weir_protocol::messages::{ErrorCode, SaslHandshakeResponse};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+
+pub(crate) async fn handle(request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let response =
+        SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE, mechanisms: Vec::new() };
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}

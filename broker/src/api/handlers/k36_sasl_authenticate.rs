@@ -1,0 +1,16 @@
+//! SaslAuthenticate outside of a login, which `api/login.rs` serves.
+
+use weir_protocol::messages::{ErrorCode, SaslAuthenticateResponse};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+
+pub(crate) async fn handle(request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let response = SaslAuthenticateResponse {
+        error_code: ErrorCode::ILLEGAL_SASL_STATE,
+        error_message: Some("SaslAuthenticate request received after successful authentication".to_owned()),
+        ..Default::default()
+    };
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}

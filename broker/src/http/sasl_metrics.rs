@@ -1,0 +1,43 @@
+//! Kafka's authentication metrics, for the SASL listeners.
+
+use super::text::{Gone, Kind, Page};
+use crate::broker::Broker;
+use crate::security::sasl::SaslListener;
+
+type Count = fn(&SaslListener) -> u64;
+
+const COUNTERS: [(&str, &str, Count); 6] = [
+    ("successful_authentication", "SASL logins", |it| it.successes[0].get()),
+    ("failed_authentication", "SASL logins that were refused", |it| it.failures[0].get()),
+    ("successful_reauthentication", "SASL sessions that were renewed", |it| it.successes[1].get()),
+    ("failed_reauthentication", "Renewals of SASL sessions that were refused", |it| it.failures[1].get()),
+    ("successful_authentication_no_reauth", "SASL logins of clients that cannot re-authenticate", |it| {
+        it.without_reauthentication.get()
+    }),
+    ("expired_connections_killed_count", "Connections closed because their SASL session expired", |it| {
+        it.expired.get()
+    }),
+];
+
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+    let listeners: Vec<_> = (0..broker.listeners.len())
+        .filter_map(|index| Some((broker.listener_name(index), broker.sasl.listener(index)?)))
+        .collect();
+    if listeners.is_empty() {
+        return Ok(());
+    }
+    for (name, help, count) in COUNTERS {
+        // The JMX exporter adds no suffix to Kafka's one name that ends in "count".
+        let kind = if name.ends_with("count") { Kind::Gauge } else { Kind::Counter };
+        page.family(&format!("kafka_server_socket_server_metrics_{name}"), help, kind).await?;
+        for (name, listener) in &listeners {
+            page.value(&[("listener", name)], count(listener)).await?;
+        }
+    }
+    page.gauge(
+        "weir_sasl_logins_in_progress",
+        "Connections that have not authenticated yet",
+        broker.sasl.logins.count(),
+    )
+    .await
+}

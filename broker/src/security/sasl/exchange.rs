@@ -1,0 +1,107 @@
+//! Runs one client's messages through a mechanism, with the stored users, the keys and the clock.
+
+use weir_budget::{Budget, Holder};
+use weir_metadata::image::MetadataImage;
+use weir_net::sasl::oauthbearer::{Invalid, Message, Validator, validation_bytes};
+use weir_net::sasl::scram::{self, Credential, Hash};
+use weir_net::sasl::{Identity, Refusal, Step, gssapi};
+
+use super::keys::Keys;
+use super::listener::{Method, Verifier};
+use crate::runtime::executor::block_in_place;
+use crate::runtime::{lease_with_timeout, now_ms};
+
+/// What a mechanism remembers between a client's messages.
+#[derive(Debug, Default)]
+pub(crate) struct Exchange {
+    scram: Option<Box<scram::Server>>,
+    kerberos: Option<Box<gssapi::Server>>,
+}
+
+impl Verifier {
+    /// What an exchange holds beside copies of its messages.
+    pub(crate) fn exchange_bytes(&self) -> u64 {
+        match self.method {
+            Method::Kerberos(_) => gssapi::CONTEXT_BYTES as u64,
+            // The server's state, and a stored salt with its encoded form.
+            Method::Scram(..) => 4096,
+            Method::Plain(_) | Method::Bearer(..) => 0,
+        }
+    }
+}
+
+impl Exchange {
+    /// Responds to a client's message. `image` has the SCRAM users, and `work` lends memory to parse a token.
+    pub(crate) async fn step(
+        &mut self,
+        verifier: &Verifier,
+        message: &[u8],
+        image: impl FnOnce() -> std::sync::Arc<MetadataImage>,
+        work: &Budget,
+    ) -> Result<Step, Refusal> {
+        match &verifier.method {
+            Method::Plain(accounts) => accounts.verify(message),
+            Method::Scram(hash, decoy_key) => match self.scram.take() {
+                Some(server) => server.finish(message),
+                None => {
+                    let nonce = scram::random_text().map_err(Refusal::new)?;
+                    let lookup = |name: &str| credential(&image(), *hash, name);
+                    let (server, challenge) =
+                        scram::Server::start(*hash, message, &nonce, decoy_key, lookup)?;
+                    self.scram = Some(Box::new(server));
+                    Ok(Step::Challenge(challenge))
+                }
+            },
+            Method::Bearer(validator, keys) => {
+                let (keys, mut is_refreshed) = (keys.as_deref(), false);
+                loop {
+                    match (validate(validator, keys, message, work).await, keys) {
+                        (Ok(identity), _) => return Ok(Step::Done(identity, Some(Vec::new()))),
+                        (Err(Invalid::Refused(refusal)), _) => return Err(refusal),
+                        (Err(Invalid::UnknownKey), Some(keys)) if !is_refreshed => keys.refresh().await,
+                        (Err(Invalid::UnknownKey), _) => {
+                            return Err(Refusal::new("the token's key is not in the key set"));
+                        }
+                    }
+                    is_refreshed = true;
+                }
+            }
+            Method::Kerberos(acceptor) => block_in_place(|| {
+                let server = match self.kerberos.take() {
+                    Some(server) => server,
+                    None => Box::new(acceptor.start()?),
+                };
+                self.kerberos.insert(server).step(acceptor, message)
+            }),
+        }
+    }
+}
+
+fn credential(image: &MetadataImage, hash: Hash, name: &str) -> Option<Credential> {
+    let record = image.security().credentials().get(&(hash as i8, name.to_owned()))?;
+    Some(Credential {
+        salt: record.salt.clone(),
+        iterations: record.iterations.try_into().ok()?,
+        stored_key: record.stored_key.clone(),
+        server_key: record.server_key.clone(),
+    })
+}
+
+/// The lease is held only while this runs, never while the peer is waited for.
+async fn validate(
+    validator: &Validator,
+    keys: Option<&Keys>,
+    message: &[u8],
+    work: &Budget,
+) -> Result<Identity, Invalid> {
+    let bytes = validation_bytes(message.len()) as u64;
+    let _lease = (lease_with_timeout(work, bytes, Holder::new("token", 0)).await).map_err(|error| {
+        Invalid::Refused(Refusal::new(format!("no memory to validate the token: {error}")))
+    })?;
+    let keys = keys.map(|keys| keys.current.load_full());
+    validator.validate(
+        &Message::parse(message).map_err(Invalid::Refused)?,
+        keys.as_ref().map(|keys| &keys.0),
+        now_ms(),
+    )
+}

@@ -1,0 +1,278 @@
+//! Reads one listener's SASL properties and JAAS modules. What weir cannot run refuses startup.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_metadata::properties::{BrokerConfig, ListenerSetting};
+use weir_net::sasl::gssapi::{Acceptor, Rules};
+use weir_net::sasl::jaas::{self, Module, Sections};
+use weir_net::sasl::oauthbearer::{Endpoint, Validator};
+use weir_net::sasl::plain::Accounts;
+use weir_net::sasl::scram::{self, Hash};
+use weir_net::sasl::{Mechanism, Secret, check_class};
+
+use super::keys::Keys;
+use crate::plan::Memory;
+use crate::telemetry::metrics::Counter;
+
+const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
+const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const JWKS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A listener that uses SASL.
+#[derive(Debug)]
+pub(crate) struct SaslListener {
+    pub(crate) verifiers: Vec<Verifier>,
+    /// The largest frame of a login.
+    pub(crate) max_frame_bytes: usize,
+    /// How long a login may take.
+    pub(crate) timeout: Duration,
+    /// The pause before a client is told of its failure.
+    pub(crate) failure_delay: Duration,
+    /// First logins, then re-authentications.
+    pub(crate) successes: [Counter; 2],
+    pub(crate) failures: [Counter; 2],
+    /// Logins of clients that cannot re-authenticate.
+    pub(crate) without_reauthentication: Counter,
+    /// Connections closed because their session had expired.
+    pub(crate) expired: Counter,
+}
+
+/// One enabled mechanism.
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    pub(crate) mechanism: Mechanism,
+    /// `connections.max.reauth.ms`, if it is positive.
+    pub(crate) max_session_ms: Option<i64>,
+    pub(super) method: Method,
+}
+
+#[derive(Debug)]
+pub(super) enum Method {
+    Plain(Accounts),
+    /// With the key from which unknown users' salts are derived.
+    Scram(Hash, Secret),
+    /// Without keys, tokens are unsecured.
+    Bearer(Validator, Option<Arc<Keys>>),
+    Kerberos(Acceptor),
+}
+
+impl SaslListener {
+    pub(super) fn new(
+        config: &BrokerConfig,
+        name: &str,
+        file: &Sections,
+        memory: &Memory,
+        all_keys: &mut Vec<Arc<Keys>>,
+    ) -> Result<Self, String> {
+        let common = Settings { config, listener: name, mechanism: None };
+        let mut verifiers: Vec<Verifier> = Vec::new();
+        for text in common.list("sasl.enabled.mechanisms") {
+            let mechanism: Mechanism =
+                text.parse().map_err(|error| format!("sasl.enabled.mechanisms: {error}"))?;
+            if verifiers.iter().all(|other| other.mechanism != mechanism) {
+                let settings = Settings { mechanism: Some(mechanism), ..common };
+                let method = settings.method(mechanism, file, memory, all_keys);
+                verifiers.push(Verifier {
+                    mechanism,
+                    method: method.map_err(|error| {
+                        format!("{} in sasl.enabled.mechanisms: {error}", mechanism.name())
+                    })?,
+                    max_session_ms: Some(settings.parsed("connections.max.reauth.ms")?).filter(|ms| *ms > 0),
+                });
+            }
+        }
+        if verifiers.is_empty() {
+            return Err("sasl.enabled.mechanisms is empty".to_owned());
+        }
+        Ok(Self {
+            verifiers,
+            max_frame_bytes: common.parsed("sasl.server.max.receive.size")?,
+            timeout: Duration::from_millis(common.parsed("sasl.server.authentication.timeout.ms")?),
+            failure_delay: Duration::from_millis(common.parsed("connection.failed.authentication.delay.ms")?),
+            successes: Default::default(),
+            failures: Default::default(),
+            without_reauthentication: Counter::default(),
+            expired: Counter::default(),
+        })
+    }
+
+    pub(super) fn has_scram(&self) -> bool {
+        self.verifiers.iter().any(|verifier| matches!(verifier.mechanism, Mechanism::Scram(_)))
+    }
+}
+
+/// The properties as one listener, and perhaps one of its mechanisms, sees them.
+#[derive(Clone, Copy)]
+struct Settings<'a> {
+    config: &'a BrokerConfig,
+    listener: &'a str,
+    mechanism: Option<Mechanism>,
+}
+
+impl Settings<'_> {
+    fn get(&self, property: &str) -> Option<ListenerSetting> {
+        let setting =
+            self.config.listener_setting(self.listener, self.mechanism.map(Mechanism::name), property);
+        setting.filter(|setting| !setting.value.is_empty())
+    }
+
+    fn text(&self, property: &str) -> Option<String> {
+        self.get(property).map(|setting| setting.value)
+    }
+
+    fn list(&self, property: &str) -> Vec<String> {
+        let text = self.text(property).unwrap_or_default();
+        text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    fn parsed<T: FromStr<Err: std::fmt::Display>>(&self, property: &str) -> Result<T, String> {
+        let ListenerSetting { name, value, .. } =
+            self.get(property).ok_or_else(|| format!("{property} is empty"))?;
+        value
+            .to_ascii_lowercase()
+            .parse()
+            .map_err(|error| format!("invalid value {value:?} for {name}: {error}"))
+    }
+
+    /// The inline module, else those of the JAAS file's section for the listener, else those of `KafkaServer`.
+    fn modules(&self, mechanism: Mechanism, file: &Sections) -> Result<Vec<Module>, String> {
+        let mut modules = match self.get("sasl.jaas.config") {
+            Some(ListenerSetting { name, value, .. }) if name == self.jaas_property(mechanism) => {
+                vec![jaas::parse_module(&value).map_err(|error| format!("{name}, {error}"))?]
+            }
+            unprefixed => {
+                if let Some(ListenerSetting { name, .. }) = unprefixed {
+                    tracing::warn!(
+                        property = name,
+                        "has no effect, as in Kafka: name it {}",
+                        self.jaas_property(mechanism)
+                    );
+                }
+                let own = file.get(&format!("{}.KafkaServer", self.listener.to_lowercase()));
+                own.or_else(|| file.get("KafkaServer")).cloned().unwrap_or_default()
+            }
+        };
+        modules.iter().try_for_each(Module::check)?;
+        modules.retain(|module| module.is_for(mechanism));
+        Ok(modules)
+    }
+
+    fn jaas_property(&self, mechanism: Mechanism) -> String {
+        format!("listener.name.{}.{}.sasl.jaas.config", self.listener, mechanism.name()).to_lowercase()
+    }
+
+    fn method(
+        &self,
+        mechanism: Mechanism,
+        file: &Sections,
+        memory: &Memory,
+        all_keys: &mut Vec<Arc<Keys>>,
+    ) -> Result<Method, String> {
+        for property in [
+            SERVER_HANDLER,
+            "sasl.client.callback.handler.class",
+            "sasl.login.callback.handler.class",
+            "sasl.login.class",
+            "sasl.oauthbearer.jwt.retriever.class",
+            "sasl.oauthbearer.jwt.validator.class",
+        ] {
+            if let Some(ListenerSetting { name, value, .. }) = self.get(property) {
+                check_class(&value).map_err(|error| format!("{name}: {error}"))?;
+            }
+        }
+        let modules = self.modules(mechanism, file)?;
+        let module = modules.first().ok_or_else(|| {
+            format!(
+                "no {} is configured; set {}, or name a JAAS file with a section KafkaServer in sasl.jaas.config.file",
+                mechanism.login_module(),
+                self.jaas_property(mechanism)
+            )
+        });
+        let listener = self.listener;
+        Ok(match mechanism {
+            Mechanism::Plain => {
+                module?;
+                let accounts = Accounts::of(&modules);
+                if accounts.is_empty() {
+                    tracing::warn!(
+                        listener,
+                        "nobody can log in with PLAIN: its JAAS module has no user_<name> option"
+                    );
+                }
+                Method::Plain(accounts)
+            }
+            Mechanism::Scram(hash) => Method::Scram(hash, scram::random_text()?.into()),
+            Mechanism::OAuthBearer => match self.text(JWKS_URL) {
+                Some(url) => {
+                    let validator = self.validator()?;
+                    let keys = self.keys(&url, module.ok(), memory)?;
+                    all_keys.push(Arc::clone(&keys));
+                    Method::Bearer(validator, Some(keys))
+                }
+                None if self
+                    .text(SERVER_HANDLER)
+                    .is_some_and(|class| !class.contains("UnsecuredValidator")) =>
+                {
+                    return Err(format!("{SERVER_HANDLER} needs {JWKS_URL}"));
+                }
+                None => {
+                    let validator = Validator::unsecured(
+                        module.map_err(|error| format!("{JWKS_URL} is not set, and {error}"))?,
+                    )?;
+                    tracing::warn!(
+                        listener,
+                        "OAUTHBEARER accepts unsecured tokens, so anybody can log in under any name; set {JWKS_URL}"
+                    );
+                    Method::Bearer(validator, None)
+                }
+            },
+            Mechanism::Gssapi => {
+                const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+                let rules = Rules::parse(&self.text(RULES).unwrap_or_default())
+                    .map_err(|error| format!("{RULES}: {error}"))?;
+                Method::Kerberos(Acceptor::new(
+                    module?,
+                    self.text("sasl.kerberos.service.name").as_deref(),
+                    rules,
+                )?)
+            }
+        })
+    }
+
+    fn validator(&self) -> Result<Validator, String> {
+        let (audiences, issuer) =
+            (self.list("sasl.oauthbearer.expected.audience"), self.text("sasl.oauthbearer.expected.issuer"));
+        for (claim, is_missing, waiver) in [
+            ("audience", audiences.is_empty(), "sasl.oauthbearer.allow.unverified.audience"),
+            ("issuer", issuer.is_none(), "sasl.oauthbearer.allow.unverified.issuer"),
+        ] {
+            if is_missing && !self.parsed::<bool>(waiver)? {
+                return Err(format!(
+                    "set sasl.oauthbearer.expected.{claim}, or {waiver}=true to accept tokens of any {claim}"
+                ));
+            }
+        }
+        Ok(Validator {
+            subject_claim: self.required("sasl.oauthbearer.sub.claim.name")?,
+            clock_skew_ms: i64::from(self.parsed::<u32>("sasl.oauthbearer.clock.skew.seconds")?) * 1000,
+            audiences,
+            issuer,
+            ..Validator::default()
+        })
+    }
+
+    fn required(&self, property: &str) -> Result<String, String> {
+        self.text(property).ok_or_else(|| format!("{property} is empty"))
+    }
+
+    fn keys(&self, url: &str, module: Option<&Module>, memory: &Memory) -> Result<Arc<Keys>, String> {
+        let endpoint =
+            Endpoint::new(url, module, JWKS_TIMEOUT).map_err(|error| format!("{JWKS_URL}: {error}"))?;
+        let millis = |property| self.parsed(property).map(Duration::from_millis);
+        let backoff = millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?
+            ..millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?;
+        Ok(Keys::new(endpoint, millis("sasl.oauthbearer.jwks.endpoint.refresh.ms")?, backoff, memory))
+    }
+}

@@ -1,0 +1,198 @@
+//! The connections that have not authenticated yet. Together they hold at most a quarter of the connections' budget, and
+//! they give way to new connections, so that stalled logins cannot keep a client out.
+//!
+//! To make room, the login with the largest frame is closed at once. Otherwise the oldest is closed when it has had
+//! [`GRACE`]; until then the newcomer waits, so that a burst of real clients is queued and not cut off.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use weir_budget::{Budget, BudgetError, Holder, Lease};
+
+use crate::net::registry::Registry;
+use crate::plan::CONNECTION_BYTES;
+use crate::telemetry::Telemetry;
+
+/// A login's future, its entries here and a small response.
+pub(crate) const LOGIN_BYTES: u64 = 3072;
+const FIRST_BYTES: u64 = CONNECTION_BYTES + LOGIN_BYTES;
+/// More than a real client's login takes.
+const LARGE_BYTES: u64 = 128 << 10;
+const GRACE: Duration = Duration::from_secs(2);
+const RETRY_EVERY: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(crate) struct Logins {
+    budget: Budget,
+    limit_bytes: u64,
+    pending: Mutex<Pending>,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    /// The start and the bytes of each login, by connection id and therefore by age.
+    by_age: BTreeMap<u64, (Instant, u64)>,
+    /// Bytes and id of those above [`LARGE_BYTES`].
+    large: BTreeSet<(u64, u64)>,
+    bytes: u64,
+}
+
+impl Pending {
+    fn insert(&mut self, id: u64, since: Instant, bytes: u64) {
+        self.by_age.insert(id, (since, bytes));
+        self.large.extend((bytes > LARGE_BYTES).then_some((bytes, id)));
+        self.bytes += bytes;
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Instant> {
+        let (since, bytes) = self.by_age.remove(&id)?;
+        self.large.remove(&(bytes, id));
+        self.bytes -= bytes;
+        Some(since)
+    }
+
+    /// Removes the login that gives way to one that needs `bytes` in all.
+    fn evict(&mut self, bytes: u64, now: Instant) -> Option<u64> {
+        let largest = self.large.last().filter(|(held, _)| *held > bytes).map(|(_, id)| *id);
+        let oldest =
+            self.by_age.first_key_value().filter(|(_, (since, _))| now.duration_since(*since) >= GRACE);
+        let id = largest.or(oldest.map(|(id, _)| *id))?;
+        self.remove(id).map(|_| id)
+    }
+}
+
+impl Logins {
+    pub(super) fn new(connections: &Budget) -> Arc<Self> {
+        Arc::new(Self {
+            budget: connections.clone(),
+            limit_bytes: connections.limit() / 4,
+            pending: Mutex::default(),
+        })
+    }
+
+    /// The number of logins in progress.
+    pub(crate) fn count(&self) -> usize {
+        self.pending.lock().by_age.len()
+    }
+
+    /// Waits until a new connection neither exceeds the logins' share, if it `is_login`, nor is refused for their sake.
+    pub(crate) async fn admit(&self, is_login: bool, registry: &Registry, telemetry: &Telemetry) {
+        while self.count() > 0 {
+            let is_full = registry.count() >= registry.limit() as usize;
+            let fits = !is_login || self.pending.lock().bytes + FIRST_BYTES <= self.limit_bytes;
+            if fits && !is_full {
+                return;
+            }
+            match self.evict(FIRST_BYTES, registry, telemetry) {
+                // Its slot is free once its task has ended.
+                Some(id) => {
+                    while is_full && registry.peer(id).is_some() {
+                        tokio::time::sleep(Duration::from_millis(1)).await;
+                    }
+                }
+                None => tokio::time::sleep(RETRY_EVERY).await,
+            }
+        }
+    }
+
+    fn evict(&self, bytes: u64, registry: &Registry, telemetry: &Telemetry) -> Option<u64> {
+        let id = self.pending.lock().evict(bytes, Instant::now())?;
+        if let Some(peer) = registry.peer(id) {
+            let what = format_args!(
+                "closed {peer}, connection {id}, which has not authenticated, to make room for others"
+            );
+            telemetry.limit_reached("sasl.server.authentication.timeout.ms", &what);
+        }
+        registry.close(id);
+        Some(id)
+    }
+
+    /// Counts a connection until it has authenticated.
+    pub(crate) fn begin(self: &Arc<Self>, id: u64) -> Login {
+        self.pending.lock().insert(id, Instant::now(), FIRST_BYTES);
+        self.resume(id)
+    }
+
+    /// A re-authentication, which is leased but never gives way.
+    pub(crate) fn resume(self: &Arc<Self>, id: u64) -> Login {
+        Login { logins: Arc::clone(self), id, lease: self.budget.empty_lease(Holder::new("login", id)) }
+    }
+}
+
+/// The memory of one login.
+#[derive(Debug)]
+pub(crate) struct Login {
+    logins: Arc<Logins>,
+    id: u64,
+    lease: Lease,
+}
+
+impl Login {
+    /// Grows the lease to at least `bytes`. It may wait without end, so the caller sets a timeout.
+    pub(crate) async fn cover(
+        &mut self,
+        bytes: u64,
+        registry: &Registry,
+        telemetry: &Telemetry,
+    ) -> Result<(), String> {
+        let (logins, total) = (&self.logins, CONNECTION_BYTES + bytes);
+        if total > logins.limit_bytes {
+            let limit = logins.limit_bytes;
+            return Err(format!(
+                "the login needs {total} bytes, and all logins may take {limit}; raise memory.budget.bytes"
+            ));
+        }
+        while self.lease.bytes() < bytes {
+            if self.count(total) {
+                match self.lease.try_cover(bytes) {
+                    Err(error) if !BudgetError::is_retriable(&error) => return Err(error.to_string()),
+                    Err(_) => {}
+                    Ok(()) => break,
+                }
+            } else if logins.evict(total, registry, telemetry).is_some_and(|id| id != self.id) {
+                continue;
+            }
+            tokio::time::sleep(RETRY_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Raises this login's part of the share to `total`, if that fits.
+    fn count(&self, total: u64) -> bool {
+        let mut pending = self.logins.pending.lock();
+        let Some(&(since, held)) = pending.by_age.get(&self.id).filter(|(_, held)| *held < total) else {
+            return true;
+        };
+        let fits = pending.bytes - held + total <= self.logins.limit_bytes;
+        if fits {
+            pending.remove(self.id);
+            pending.insert(self.id, since, total);
+        }
+        fits
+    }
+}
+
+impl Drop for Login {
+    fn drop(&mut self) {
+        self.logins.pending.lock().remove(self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_login_gives_way_at_once_and_the_oldest_after_its_grace() {
+        let (mut pending, start) = (Pending::default(), Instant::now());
+        for (id, bytes) in [(1, FIRST_BYTES), (2, LARGE_BYTES + 1), (3, 2 * LARGE_BYTES), (4, FIRST_BYTES)] {
+            pending.insert(id, start, bytes);
+        }
+        assert_eq!(pending.evict(3 * LARGE_BYTES, start), None);
+        assert_eq!([(); 3].map(|()| pending.evict(FIRST_BYTES, start)), [Some(3), Some(2), None]);
+        assert_eq!([(); 3].map(|()| pending.evict(FIRST_BYTES, start + GRACE)), [Some(1), Some(4), None]);
+        assert_eq!(pending.bytes, 0);
+    }
+}

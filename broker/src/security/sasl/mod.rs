@@ -1,0 +1,87 @@
+//! SASL on the broker: what each listener accepts, the exchange with one client, and the memory of logins in progress.
+
+mod exchange;
+mod keys;
+mod listener;
+mod logins;
+
+use std::sync::Arc;
+
+use weir_metadata::properties::{BrokerConfig, is_authentication_property};
+use weir_net::sasl::jaas;
+use weir_net::sasl::scram::Hash;
+
+pub(crate) use self::exchange::Exchange;
+use self::keys::Keys;
+pub(crate) use self::listener::{SaslListener, Verifier};
+pub(crate) use self::logins::{LOGIN_BYTES, Login, Logins};
+use crate::plan::Memory;
+
+/// The SASL state of a server.
+#[derive(Debug)]
+pub(crate) struct Sasl {
+    /// By listener index.
+    listeners: Vec<Option<SaslListener>>,
+    keys: Vec<Arc<Keys>>,
+    pub(crate) logins: Arc<Logins>,
+}
+
+impl Sasl {
+    /// Reads JAAS files, key tabs and key sets. An error names the listener and the property or file.
+    pub(crate) async fn new(config: &BrokerConfig, memory: &Memory) -> Result<Self, String> {
+        let mut sasl =
+            Self { listeners: Vec::new(), keys: Vec::new(), logins: Logins::new(&memory.connections) };
+        let bound = &config.listeners().bind;
+        if !bound.iter().any(|listener| listener.security_protocol.uses_sasl()) {
+            return Ok(sasl);
+        }
+        let path = config.written().get("sasl.jaas.config.file").map(|setting| setting.value.trim());
+        let file = jaas::load(path.filter(|path| !path.is_empty()))?.unwrap_or_default();
+        for listener in bound {
+            let built = (listener.security_protocol.uses_sasl())
+                .then(|| SaslListener::new(config, &listener.name, &file, memory, &mut sasl.keys));
+            sasl.listeners
+                .push(built.transpose().map_err(|error| format!("listener {}: {error}", listener.name))?);
+        }
+        for keys in &sasl.keys {
+            keys.load_at_startup().await?;
+        }
+        Ok(sasl)
+    }
+
+    /// The listener with this index, if it uses SASL.
+    pub(crate) fn listener(&self, index: usize) -> Option<&SaslListener> {
+        self.listeners.get(index)?.as_ref()
+    }
+
+    /// The tasks that keep OAuth key sets fresh.
+    pub(crate) fn refreshers(&self) -> impl Iterator<Item = impl Future<Output = ()> + Send + use<>> {
+        self.keys.iter().cloned().map(Keys::refresh_forever)
+    }
+
+    /// Warns of stored state that does not authenticate anybody as its owner may expect.
+    pub(crate) fn review(&self, config: &BrokerConfig, has_scram_users: bool) {
+        let mut listeners = self.listeners.iter().flatten().peekable();
+        if listeners.peek().is_none() {
+            return;
+        }
+        let dynamic = config.dynamic().keys().chain(config.dynamic_default().keys());
+        for property in dynamic.filter(|name| is_authentication_property(name)) {
+            tracing::warn!(
+                property,
+                "this dynamic config has no effect: SASL is configured by the properties file only"
+            );
+        }
+        if !has_scram_users && listeners.any(SaslListener::has_scram) {
+            tracing::warn!(
+                "SCRAM is enabled, but there is no user; if no other login is possible, stop the server and run \
+                 `weir user create NAME --offline server.properties`"
+            );
+        }
+    }
+}
+
+/// The controller's [`ScramKeys`](weir_metadata::controller::ScramKeys).
+pub(crate) fn scram_keys(mechanism: i8, salted_password: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    Hash::from_id(mechanism).map(|hash| hash.keys(salted_password))
+}

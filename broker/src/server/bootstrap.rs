@@ -1,0 +1,44 @@
+//! The first records of a new metadata log: the feature levels and SCRAM users that `kafka-storage format` has put into
+//! `bootstrap.checkpoint`.
+
+use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records};
+use weir_metadata::metadata_version::{self, DEFAULT_LEVEL, FEATURE_NAME};
+use weir_metadata::{MetadataRecord, VersionedRecord};
+use weir_storage::LogDir;
+
+use super::error::ServerError;
+use crate::cluster::quorum;
+
+/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+pub(super) fn records(dir: &LogDir) -> Result<Vec<VersionedRecord>, ServerError> {
+    let Some(image) = quorum::read_bootstrap(dir.disk(), dir.path())? else {
+        return Ok(bootstrap_records(DEFAULT_LEVEL, &[]));
+    };
+    let is_supported = |name: &str, level: i16| {
+        SUPPORTED_FEATURES.iter().any(|it| it.name == name && (it.min_level..=it.max_level).contains(&level))
+    };
+    let mut level = image.features().metadata_version();
+    if !is_supported(FEATURE_NAME, level) {
+        let [asked, used] =
+            [level, DEFAULT_LEVEL].map(|level| metadata_version::name(level).unwrap_or("unknown"));
+        tracing::warn!(
+            "bootstrap.checkpoint asks for {FEATURE_NAME} {level} ({asked}), which is not supported; {used} is used"
+        );
+        level = DEFAULT_LEVEL;
+    }
+    let mut features = Vec::new();
+    for (name, level) in image.features().levels() {
+        match is_supported(name, *level) {
+            true => features.push((name.as_str(), *level)),
+            false => tracing::warn!(
+                "bootstrap.checkpoint asks for {name} {level}, which is not supported; the feature stays off"
+            ),
+        }
+    }
+    let users = image
+        .security()
+        .credentials()
+        .values()
+        .map(|user| MetadataRecord::from((**user).clone()).at_level(level));
+    Ok(bootstrap_records(level, &features).into_iter().chain(users).collect())
+}

@@ -1,0 +1,65 @@
+//! Checks of the properties for authentication and secrets that need no file.
+
+use super::ConfigMap;
+use super::broker_config::{BrokerConfig, Note, NoteLevel, note};
+use super::table::{Scope, lookup};
+use crate::MetadataError;
+
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+
+pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
+    let written = config.written();
+    errors.extend(written.unresolved().map(|name| {
+        MetadataError::Conflict(format!(
+            "{name} refers to a config provider that is not configured; name it in config.providers and set \
+             config.providers.<name>.class"
+        ))
+    }));
+    let built_in = lookup(Scope::Broker, PRINCIPAL_BUILDER).and_then(|row| row.default);
+    for (name, setting) in written.iter() {
+        let value = setting.value.trim();
+        let is_builder = name == PRINCIPAL_BUILDER
+            || (name.starts_with("listener.name.") && name.ends_with(PRINCIPAL_BUILDER));
+        if is_builder && !value.is_empty() && Some(value) != built_in {
+            errors.push(MetadataError::NotServed {
+                name: name.to_owned(),
+                what: format!("the Java class {value}"),
+                remedy: "weir cannot run it; remove the property, and use ssl.principal.mapping.rules or \
+                         sasl.kerberos.principal.to.local.rules"
+                    .to_owned(),
+            });
+        } else if matches!(name, "delegation.token.secret.key" | "delegation.token.master.key")
+            && !value.is_empty()
+        {
+            let text =
+                "delegation tokens are not supported: none can be created, and logins with one are refused";
+            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+        } else if !written.is_provided(name)
+            && value.split("${").skip(1).any(|rest| rest.starts_with(char::is_alphabetic))
+        {
+            let text =
+                "${...} is taken literally; a config provider's reference has the form ${provider:key}";
+            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+        }
+    }
+}
+
+/// Whether `name` is a SASL or principal property, with or without a listener's prefix. They are read from the file only.
+pub fn is_authentication_property(name: &str) -> bool {
+    let is_prefixed =
+        name.starts_with("listener.name.") && (name.contains(".sasl.") || name.ends_with(".reauth.ms"));
+    is_prefixed || name.starts_with("sasl.") || name.ends_with(PRINCIPAL_BUILDER)
+}
+
+/// The names among `configs` that would seem to change who can log in, and would not.
+pub(super) fn ineffective_changes<'a>(broker: &BrokerConfig, configs: &'a ConfigMap) -> Vec<&'a str> {
+    let has_sasl = broker.listeners().bind.iter().any(|listener| listener.security_protocol.uses_sasl());
+    let is_stored = |name: &String, value| {
+        [broker.dynamic(), broker.dynamic_default()].iter().any(|it| it.get(name) == Some(value))
+    };
+    (configs
+        .iter()
+        .filter(|(name, value)| has_sasl && is_authentication_property(name) && !is_stored(name, *value)))
+    .map(|(name, _)| name.as_str())
+    .collect()
+}

@@ -1,0 +1,67 @@
+//! Fuzz entries for the SASL parsers. Each takes any bytes and panics only on a bug.
+
+use super::gssapi::Rules;
+use super::oauthbearer::{KeySet, Message, Validator};
+use super::scram::{self, Hash};
+use super::{jaas, plain};
+
+/// Lines that are each taken for a message of every mechanism. None may authenticate, for there is no account and no key.
+pub fn fuzz_sasl_messages(bytes: &[u8]) {
+    let mut server: Option<scram::Server> = None;
+    let (client, _) =
+        scram::Client::start(Hash::Sha256, "user", "password".into(), false, "nonce".to_owned());
+    for message in bytes.split(|byte| *byte == b'\n').take(2) {
+        assert!(plain::Accounts::default().verify(message).is_err());
+        assert!(server.take().is_none_or(|server| server.finish(message).is_err()));
+        server =
+            scram::Server::start(Hash::Sha256, message, "s", &"key".into(), |_| None).ok().map(|it| it.0);
+        let _ = client.respond(message);
+        if let Ok(message) = Message::parse(message) {
+            let validator = Validator { subject_claim: "sub".to_owned(), ..Validator::default() };
+            assert!(validator.validate(&message, Some(&KeySet::default()), 0).is_err());
+            let _ = validator.validate(&message, None, 0);
+        }
+    }
+}
+
+/// A JAAS module, a JAAS file, a key set, or Kerberos rules.
+pub fn fuzz_sasl_configuration(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let _ = (jaas::parse_module(&text), jaas::parse_sections(&text), KeySet::parse(bytes));
+    if let Some(Ok(rules)) = text.starts_with("RULE").then(|| Rules::parse(&text)) {
+        for principal in ["al@HOME", "kafka/host@OTHER"] {
+            assert!(rules.apply(principal, "HOME").is_none_or(|name| !name.contains('@')));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_corpus_and_seeded_mutations_of_it_cause_no_panic() {
+        let corpus = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus");
+        let mut random = fastrand::Rng::with_seed(17);
+        for (name, entry) in [
+            ("sasl_messages", fuzz_sasl_messages as fn(&[u8])),
+            ("sasl_configuration", fuzz_sasl_configuration),
+        ] {
+            for file in std::fs::read_dir(corpus.join(name)).unwrap() {
+                let seed = std::fs::read(file.unwrap().path()).unwrap();
+                for changes in (0..200).map(|round| round % 4) {
+                    let mut bytes = seed.clone();
+                    for _ in 0..changes {
+                        let (at, from) = (random.usize(..bytes.len()), random.usize(..seed.len()));
+                        match random.u8(..3) {
+                            0 => bytes[at] = random.u8(..),
+                            1 => bytes.insert(at, seed[from]),
+                            _ => bytes.truncate(at + 1),
+                        }
+                    }
+                    entry(&bytes);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! GSSAPI (RFC 4752) with Kerberos 5: a security context, then an exchange in which both sides choose no security layer.
+//!
+//! MIT's library does the Kerberos work. Its calls block: on key tabs, the replay cache and, for a client, the KDC.
+
+#[cfg(feature = "gssapi")]
+mod library;
+#[cfg(not(feature = "gssapi"))]
+#[path = "absent.rs"]
+mod library;
+mod rules;
+
+use self::library::Context;
+pub use self::rules::Rules;
+use super::jaas::Module;
+use super::{Identity, Refusal, Step, system_property};
+
+/// What the library allocates for one exchange, beside copies of its messages.
+pub const CONTEXT_BYTES: usize = 32 << 10;
+/// The mask of security layers with only "none" set, and a maximum message size of 0.
+const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
+
+/// A service's keys and its rules for user names.
+#[derive(Debug)]
+pub struct Acceptor {
+    principal: String,
+    keytab: Option<String>,
+    default_realm: String,
+    rules: Rules,
+}
+
+impl Acceptor {
+    /// Reads a `Krb5LoginModule`, and checks that the library loads and that the key tab has the principal's keys.
+    pub fn new(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, String> {
+        check_configuration_file()?;
+        let principal = module.option("principal").ok_or("Krb5LoginModule needs the option principal")?;
+        let service = principal.split(['/', '@']).next();
+        if let Some(name) = service_name.or(module.option("serviceName")).filter(|name| service != Some(name))
+        {
+            tracing::warn!(
+                "the Kerberos service name is {name:?}, but clients must ask for the principal {principal:?}"
+            );
+        }
+        let keytab = module.option("keyTab").map(str::to_owned);
+        Context::acceptor(principal, keytab.as_deref())
+            .map_err(|error| format!("cannot accept Kerberos logins as {principal:?}: {error}"))?;
+        Ok(Self { principal: principal.to_owned(), keytab, default_realm: library::default_realm(), rules })
+    }
+
+    /// Begins an exchange. The key tab is read each time, so that keys can be rotated.
+    pub fn start(&self) -> Result<Server, Refusal> {
+        let context = Context::acceptor(&self.principal, self.keytab.as_deref()).map_err(Refusal::new)?;
+        Ok(Server { context, phase: Phase::Context })
+    }
+}
+
+/// The library reads `KRB5_CONFIG` or `/etc/krb5.conf`. Another file would mean another default realm, and so other users.
+fn check_configuration_file() -> Result<(), String> {
+    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    match system_property(&options, "java.security.krb5.conf") {
+        Some(path) if path != "/etc/krb5.conf" && std::env::var_os("KRB5_CONFIG").is_none() => Err(format!(
+            "KAFKA_OPTS names the Kerberos configuration {path:?}: set KRB5_CONFIG to that path too"
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Context,
+    /// The server's last context token is on its way.
+    Confirmation,
+    Layer,
+}
+
+/// A server's side of one exchange.
+#[derive(Debug)]
+pub struct Server {
+    context: Context,
+    phase: Phase,
+}
+
+impl Server {
+    /// Responds to a client's message. Input is untrusted.
+    pub fn step(&mut self, acceptor: &Acceptor, message: &[u8]) -> Result<Step, Refusal> {
+        match self.phase {
+            Phase::Context => {
+                let (token, is_established) = self.context.step(message).map_err(Refusal::new)?;
+                if is_established && token.is_empty() {
+                    return self.offer_layer();
+                }
+                self.phase = if is_established { Phase::Confirmation } else { Phase::Context };
+                Ok(Step::Challenge(token))
+            }
+            Phase::Confirmation => self.offer_layer(),
+            Phase::Layer => {
+                let principal = self.context.peer();
+                let choice = self.context.unwrap(message).map_err(|reason| Refusal::of(principal, reason))?;
+                // An authorization id may follow. Kafka ignores it too.
+                if choice.len() < NO_LAYER.len() || choice[0] != NO_LAYER[0] {
+                    return Err(Refusal::of(
+                        principal,
+                        "the client asks for a SASL security layer; use SASL_SSL",
+                    ));
+                }
+                let name = acceptor.rules.apply(principal, &acceptor.default_realm).ok_or_else(|| {
+                    Refusal::of(
+                        principal,
+                        "sasl.kerberos.principal.to.local.rules gives no name for the principal",
+                    )
+                })?;
+                Ok(Step::Done(Identity { name, expires_ms: None }, None))
+            }
+        }
+    }
+
+    fn offer_layer(&mut self) -> Result<Step, Refusal> {
+        self.phase = Phase::Layer;
+        self.context.wrap(&NO_LAYER).map(Step::Challenge).map_err(Refusal::new)
+    }
+}
+
+/// Where a client's tickets come from, and which service it asks for.
+#[derive(Clone, Debug)]
+pub(super) struct Initiator {
+    pub(super) service: String,
+    pub(super) principal: Option<String>,
+    pub(super) keytab: Option<String>,
+    pub(super) ticket_cache: Option<String>,
+}
+
+impl Initiator {
+    /// The client and its first message.
+    pub(super) fn start(&self, host: &str) -> Result<(Client, Vec<u8>), String> {
+        check_configuration_file()?;
+        let mut context = Context::initiator(self, host)?;
+        let (token, is_established) = context.step(&[])?;
+        Ok((Client { context, is_established }, token))
+    }
+}
+
+/// A client's side of one exchange.
+#[derive(Debug)]
+pub(super) struct Client {
+    context: Context,
+    is_established: bool,
+}
+
+impl Client {
+    /// The next message, and whether it is the last. Input is untrusted.
+    pub(super) fn step(&mut self, message: &[u8]) -> Result<(Vec<u8>, bool), String> {
+        if !self.is_established {
+            let token;
+            (token, self.is_established) = self.context.step(message)?;
+            return Ok((token, false));
+        }
+        match self.context.unwrap(message)?.as_slice() {
+            [layers, _, _, _] if layers & NO_LAYER[0] != 0 => Ok((self.context.wrap(&NO_LAYER)?, true)),
+            _ => Err("the server requires a SASL security layer".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! SASL mechanisms for both ends of a connection, and their JAAS configuration. Kafka's framing is the caller's job.
+//!
+//! PLAIN, SCRAM and OAUTHBEARER exchanges are pure: time, nonces and stored credentials are arguments. No error text and
+//! no `Debug` output contains a password or a token.
+
+pub mod client;
+pub mod fuzz;
+pub mod gssapi;
+pub mod jaas;
+pub mod oauthbearer;
+pub mod plain;
+pub mod scram;
+
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+
+use zeroize::Zeroizing;
+
+/// The longest user name, in bytes.
+pub const MAX_NAME_BYTES: usize = 1024;
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    /// RFC 4616.
+    Plain,
+    /// RFC 5802 and 7677.
+    Scram(scram::Hash),
+    /// RFC 7628.
+    OAuthBearer,
+    /// RFC 4752.
+    Gssapi,
+}
+
+impl Mechanism {
+    const ALL: [Self; 5] = [
+        Self::Plain,
+        Self::Scram(scram::Hash::Sha256),
+        Self::Scram(scram::Hash::Sha512),
+        Self::OAuthBearer,
+        Self::Gssapi,
+    ];
+
+    /// The registered name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(scram::Hash::Sha256) => "SCRAM-SHA-256",
+            Self::Scram(scram::Hash::Sha512) => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
+        }
+    }
+
+    /// The JAAS login module that configures it.
+    pub fn login_module(self) -> &'static str {
+        match self {
+            Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+            Self::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
+            Self::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+            Self::Gssapi => "com.sun.security.auth.module.Krb5LoginModule",
+        }
+    }
+}
+
+impl std::str::FromStr for Mechanism {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name.trim()));
+        found.ok_or_else(|| format!("{name:?} is not one of {}", Self::ALL.map(Self::name).join(", ")))
+    }
+}
+
+/// Text that `Debug` hides and that is overwritten when it is dropped.
+#[derive(Clone, Default)]
+pub struct Secret(Zeroizing<String>);
+
+impl Secret {
+    /// The text.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl<T: Into<String>> From<T> for Secret {
+    fn from(text: T) -> Self {
+        Self(Zeroizing::new(text.into()))
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+/// A client that has proven who it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The user's name.
+    pub name: String,
+    /// When its credential expires, in milliseconds since 1970.
+    pub expires_ms: Option<i64>,
+}
+
+/// A server's reaction to an acceptable message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Send this and wait for the next message.
+    Challenge(Vec<u8>),
+    /// The client is authenticated. Some mechanisms end with a message.
+    Done(Identity, Option<Vec<u8>>),
+}
+
+/// Why a server refuses a client. It is for the log: the client is told less.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// What was wrong.
+    pub reason: String,
+    /// The name that the client claimed, truncated. It must be escaped when it is printed.
+    pub user: Option<String>,
+}
+
+impl Refusal {
+    /// A refusal of a client that has not named itself.
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), user: None }
+    }
+
+    /// A refusal of `user`.
+    pub fn of(user: &str, reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), user: Some(user.chars().take(128).collect()) }
+    }
+}
+
+/// Refuses a Java class other than Kafka's own callback handlers, logins, token retrievers and validators, whose work is
+/// built in.
+pub fn check_class(class: &str) -> Result<(), String> {
+    const BUILT_IN: [&str; 20] = [
+        "authenticator.DefaultLogin",
+        "authenticator.SaslClientCallbackHandler",
+        "authenticator.SaslServerCallbackHandler",
+        "kerberos.KerberosClientCallbackHandler",
+        "kerberos.KerberosLogin",
+        "oauthbearer.BrokerJwtValidator",
+        "oauthbearer.ClientCredentialsJwtRetriever",
+        "oauthbearer.ClientJwtValidator",
+        "oauthbearer.DefaultJwtRetriever",
+        "oauthbearer.DefaultJwtValidator",
+        "oauthbearer.FileJwtRetriever",
+        "oauthbearer.OAuthBearerLoginCallbackHandler",
+        "oauthbearer.OAuthBearerValidatorCallbackHandler",
+        "oauthbearer.internals.OAuthBearerRefreshingLogin",
+        "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
+        "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler",
+        "oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+        "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+        "plain.internals.PlainServerCallbackHandler",
+        "scram.internals.ScramServerCallbackHandler",
+    ];
+    match class.strip_prefix("org.apache.kafka.common.security.") {
+        Some(name) if BUILT_IN.contains(&name) => Ok(()),
+        _ => Err(format!("weir cannot run the Java class {class:?}; use one of Kafka's built-in mechanisms")),
+    }
+}
+
+/// The value of `-Dname=value` among JVM options, such as those of `KAFKA_OPTS`. The last one counts.
+pub fn system_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
+    (options.split_whitespace().rev())
+        .find_map(|option| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Reads a file of at most `limit_bytes`.
+fn read_file(path: &Path, limit_bytes: usize) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    (std::fs::File::open(path).and_then(|file| file.take(limit_bytes as u64 + 1).read_to_end(&mut bytes)))
+        .map_err(|error| format!("cannot read {path:?}: {error}"))?;
+    if bytes.len() > limit_bytes {
+        return Err(format!("{path:?} is larger than {limit_bytes} bytes"));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_system_property_of_a_name_counts() {
+        let options = "-Xmx1g -Da.b=1 -Da.b.c=2  -Da.b=/etc/x";
+        assert_eq!(system_property(options, "a.b"), Some("/etc/x"));
+        assert_eq!(system_property(options, "a"), None);
+    }
+
+    #[test]
+    fn a_file_above_the_limit_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "12345").unwrap();
+        assert_eq!(read_file(file.path(), 5).unwrap(), b"12345");
+        assert!(read_file(file.path(), 4).unwrap_err().contains("larger than 4 bytes"));
+    }
+}

@@ -1,0 +1,164 @@
+//! Reads a document of bounded size from a `file:`, `http:` or `https:` URL. Redirects are not followed.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited};
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+
+use crate::sasl::jaas::Module;
+use crate::sasl::read_file;
+
+const MAX_DOCUMENT_BYTES: usize = 256 << 10;
+const HTTP_BUFFER_BYTES: usize = 32 << 10;
+/// What reading and parsing a key set may allocate: the document twice, its parsed form, HTTP, TLS and the system's
+/// certificates.
+pub const FETCH_BYTES: usize = 2 * MAX_DOCUMENT_BYTES + super::jwks::PARSE_BYTES + (512 << 10);
+
+/// Where keys or tokens come from.
+#[derive(Clone)]
+pub struct Endpoint {
+    place: Place,
+    timeout: Duration,
+}
+
+#[derive(Clone)]
+enum Place {
+    File(PathBuf),
+    /// Without TLS settings, the system's certificates are trusted.
+    Http(Uri, Option<Arc<rustls::ClientConfig>>),
+}
+
+/// Why an endpoint gave no document.
+#[derive(Debug)]
+pub(in crate::sasl) struct Failure {
+    pub(in crate::sasl) reason: String,
+    /// The endpoint has refused the request, so that repeating it is useless.
+    pub(in crate::sasl) is_final: bool,
+}
+
+impl Endpoint {
+    /// Parses a URL. As in Kafka, the `ssl.*` options of `module` apply to `https:`. `timeout` covers a whole request.
+    pub fn new(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, String> {
+        if let Some(path) = url.strip_prefix("file:") {
+            let path = path.strip_prefix("//").unwrap_or(path);
+            return Ok(Self { place: Place::File(path.into()), timeout });
+        }
+        let is_valid = |uri: &Uri| {
+            matches!(uri.scheme_str(), Some("http" | "https"))
+                && uri.authority().is_some_and(|it| !it.as_str().contains('@'))
+        };
+        let uri = url
+            .parse()
+            .ok()
+            .filter(is_valid)
+            .ok_or("expected a file:, http: or https: URL without a user name")?;
+        let tls = module.filter(|_| uri.scheme_str() == Some("https")).map(tls_of).transpose()?.flatten();
+        Ok(Self { place: Place::Http(uri, tls), timeout })
+    }
+
+    /// Whether the URL is a `file:` URL.
+    pub fn is_file(&self) -> bool {
+        matches!(self.place, Place::File(_))
+    }
+
+    /// Reads the document.
+    pub async fn get(&self) -> Result<Vec<u8>, String> {
+        self.request(None).await.map_err(|failure| failure.reason)
+    }
+
+    /// Reads the document, or posts a form with an `Authorization` header.
+    pub(super) async fn request(&self, post: Option<(&str, &str)>) -> Result<Vec<u8>, Failure> {
+        let (uri, tls) = match &self.place {
+            Place::File(path) => {
+                return read_file(path, MAX_DOCUMENT_BYTES)
+                    .map_err(|reason| Failure { reason, is_final: true });
+            }
+            Place::Http(uri, tls) => (uri, tls.as_deref()),
+        };
+        let (reason, is_final) = match tokio::time::timeout(self.timeout, exchange(uri, tls, post)).await {
+            Ok(Ok((status, body))) if status.is_success() => return Ok(body),
+            Ok(Ok((status, _))) => {
+                let is_passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+                (format!("HTTP status {status}"), !is_passing)
+            }
+            Ok(Err(error)) => {
+                let causes =
+                    std::iter::successors(Some(&*error as &dyn std::error::Error), |error| error.source());
+                (causes.last().map(ToString::to_string).unwrap_or_default(), false)
+            }
+            Err(_) => (format!("no response within {} ms", self.timeout.as_millis()), false),
+        };
+        Err(Failure { reason: format!("{self:?}: {reason}"), is_final })
+    }
+}
+
+/// Leaves out the query, which may hold a secret.
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.place {
+            Place::File(path) => write!(f, "{path:?}"),
+            Place::Http(uri, _) => f.write_str(uri.to_string().split('?').next().unwrap_or_default()),
+        }
+    }
+}
+
+fn tls_of(module: &Module) -> Result<Option<Arc<rustls::ClientConfig>>, String> {
+    match module.prefixed("ssl.").next() {
+        None => Ok(None),
+        Some((name, _)) => Err(format!("the JAAS option ssl.{name} is not supported")),
+    }
+}
+
+async fn exchange(
+    uri: &Uri,
+    tls: Option<&rustls::ClientConfig>,
+    post: Option<(&str, &str)>,
+) -> Result<(StatusCode, Vec<u8>), Box<dyn std::error::Error + Send + Sync>> {
+    let tls = match tls {
+        Some(tls) => tls.clone(),
+        None => {
+            let mut roots = rustls::RootCertStore::empty();
+            if uri.scheme_str() == Some("https") {
+                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            }
+            #[expect(deprecated, reason = "ring is the project's one source of cryptography")]
+            let provider = rustls::crypto::ring::default_provider();
+            rustls::ClientConfig::builder_with_provider(Arc::new(provider))
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots)
+                .with_no_client_auth()
+        }
+    };
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    let client: Client<_, String> = Client::builder(TokioExecutor::new())
+        .pool_max_idle_per_host(0)
+        .http1_max_buf_size(HTTP_BUFFER_BYTES)
+        .build(connector);
+    let request = Request::builder().uri(uri).header(header::ACCEPT, "application/json");
+    let request = match post {
+        None => request.body(String::new())?,
+        Some((authorization, form)) => request
+            .method("POST")
+            .header(header::AUTHORIZATION, authorization)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(form.to_owned())?,
+    };
+    let (head, body) = client.request(request).await?.into_parts();
+    let (mut body, mut bytes) = (Limited::new(body, MAX_DOCUMENT_BYTES), Vec::new());
+    while let Some(frame) = body.frame().await {
+        match frame {
+            Ok(frame) => bytes.extend(frame.data_ref().into_iter().flatten()),
+            Err(error) if error.is::<http_body_util::LengthLimitError>() => {
+                return Err(format!("the response is larger than {MAX_DOCUMENT_BYTES} bytes").into());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((head.status, bytes))
+}

@@ -1,0 +1,375 @@
+//! SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802) as Kafka uses them: without SASLprep and without channel binding.
+
+use std::fmt;
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ring::rand::{SecureRandom, SystemRandom};
+use ring::{digest, hmac, pbkdf2};
+use subtle::ConstantTimeEq;
+
+use super::{Identity, Refusal, Secret, Step};
+
+/// The iteration counts that Kafka allows.
+pub const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
+/// The longest message of either side.
+const MAX_MESSAGE_BYTES: usize = 8192;
+/// Nonces and salts have the length and the alphabet of Java's.
+const RANDOM_CHARACTERS: usize = 26;
+
+/// The hash function of a SCRAM mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hash {
+    /// SCRAM-SHA-256.
+    Sha256 = 1,
+    /// SCRAM-SHA-512.
+    Sha512 = 2,
+}
+
+impl Hash {
+    /// The mechanism with this number in Kafka's requests and records.
+    pub fn from_id(id: i8) -> Option<Self> {
+        [Self::Sha256, Self::Sha512].into_iter().find(|hash| *hash as i8 == id)
+    }
+
+    fn algorithm(self) -> hmac::Algorithm {
+        match self {
+            Self::Sha256 => hmac::HMAC_SHA256,
+            Self::Sha512 => hmac::HMAC_SHA512,
+        }
+    }
+
+    fn hmac(self, key: &[u8], data: &[u8]) -> Vec<u8> {
+        hmac::sign(&hmac::Key::new(self.algorithm(), key), data).as_ref().to_vec()
+    }
+
+    fn digest(self, data: &[u8]) -> Vec<u8> {
+        digest::digest(self.algorithm().digest_algorithm(), data).as_ref().to_vec()
+    }
+
+    /// `SaltedPassword`, which the admin API carries.
+    pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        let algorithm = match self {
+            Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
+            Self::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
+        };
+        let mut salted = vec![0; self.algorithm().digest_algorithm().output_len()];
+        pbkdf2::derive(
+            algorithm,
+            NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN),
+            salt,
+            password,
+            &mut salted,
+        );
+        salted
+    }
+
+    /// `StoredKey` and `ServerKey`, which a server stores.
+    pub fn keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        (self.digest(&self.hmac(salted_password, b"Client Key")), self.hmac(salted_password, b"Server Key"))
+    }
+}
+
+/// A nonce or a salt from the system's secure random source.
+pub fn random_text() -> Result<String, String> {
+    let mut bytes = [0; RANDOM_CHARACTERS];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system's random source failed")?;
+    Ok(base36(&bytes))
+}
+
+fn base36(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .take(RANDOM_CHARACTERS)
+        .filter_map(|byte| char::from_digit(u32::from(byte % 36), 36))
+        .collect()
+}
+
+/// What a server stores of a password.
+#[derive(Clone)]
+pub struct Credential {
+    /// The salt.
+    pub salt: Vec<u8>,
+    /// The iteration count.
+    pub iterations: u32,
+    /// `StoredKey`.
+    pub stored_key: Vec<u8>,
+    /// `ServerKey`.
+    pub server_key: Vec<u8>,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credential").field("iterations", &self.iterations).finish_non_exhaustive()
+    }
+}
+
+/// A server that has sent its first message.
+#[derive(Debug)]
+pub struct Server {
+    hash: Hash,
+    name: String,
+    /// `None` for an unknown user, whose exchange looks like any other until it fails.
+    credential: Option<Credential>,
+    header: String,
+    client_nonce_bytes: usize,
+    nonce: String,
+    /// The start of `AuthMessage`.
+    transcript: String,
+}
+
+impl Server {
+    /// Responds to a client's first message. An unknown user's salt is derived from `decoy_key`, so that it is the same in
+    /// every attempt. Input is untrusted.
+    pub fn start(
+        hash: Hash,
+        message: &[u8],
+        server_nonce: &str,
+        decoy_key: &Secret,
+        lookup: impl FnOnce(&str) -> Option<Credential>,
+    ) -> Result<(Self, Vec<u8>), Refusal> {
+        let malformed = || Refusal::new("malformed first SCRAM message");
+        let message = text(message).ok_or_else(malformed)?;
+        let (authorization_id, bare) =
+            message.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(malformed)?;
+        let mut fields = bare.split(',');
+        let name = field(&mut fields, "n=").and_then(unescape).ok_or_else(malformed)?;
+        let client_nonce = field(&mut fields, "r=").filter(|nonce| is_nonce(nonce)).ok_or_else(malformed)?;
+        if !authorization_id.is_empty()
+            && authorization_id.strip_prefix("a=").and_then(unescape).as_ref() != Some(&name)
+        {
+            return Err(Refusal::of(&name, "the authorization id differs from the user name"));
+        }
+        if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
+            return Err(Refusal::of(&name, "delegation tokens are not supported"));
+        }
+        let credential = lookup(&name);
+        let decoy = base36(&hash.hmac(decoy_key.expose().as_bytes(), name.as_bytes()));
+        let (salt, iterations) = credential
+            .as_ref()
+            .map_or((decoy.as_bytes(), *ITERATIONS.start()), |it| (it.salt.as_slice(), it.iterations));
+        let nonce = [client_nonce, server_nonce].concat();
+        let first = format!("r={nonce},s={},i={iterations}", BASE64.encode(salt));
+        let server = Self {
+            hash,
+            name,
+            credential,
+            header: BASE64.encode(&message[..message.len() - bare.len()]),
+            client_nonce_bytes: client_nonce.len(),
+            nonce,
+            transcript: [bare, &first].join(","),
+        };
+        Ok((server, first.into_bytes()))
+    }
+
+    /// Checks a client's final message. Input is untrusted.
+    pub fn finish(self, message: &[u8]) -> Result<Step, Refusal> {
+        let refuse = |reason: &str| Refusal::of(&self.name, reason);
+        let malformed = || refuse("malformed final SCRAM message");
+        let (signed, proof) = text(message).and_then(|text| text.rsplit_once(",p=")).ok_or_else(malformed)?;
+        let proof = BASE64.decode(proof).map_err(|_| malformed())?;
+        let mut fields = signed.split(',');
+        if field(&mut fields, "c=") != Some(&self.header) {
+            return Err(refuse("the channel binding differs from the first SCRAM message"));
+        }
+        let nonce = field(&mut fields, "r=").ok_or_else(malformed)?;
+        // librdkafka before 2.6.1 puts its own nonce in front of the combined one.
+        if nonce != self.nonce
+            && nonce.strip_prefix(&self.nonce[..self.client_nonce_bytes]) != Some(&self.nonce)
+        {
+            return Err(refuse("wrong SCRAM nonce"));
+        }
+        let transcript = [&self.transcript, signed].join(",");
+        let stored_key = self.credential.as_ref().map_or(&[][..], |it| &it.stored_key);
+        let signature = self.hash.hmac(stored_key, transcript.as_bytes());
+        let matches: bool = self.hash.digest(&xor(&proof, &signature)).ct_eq(stored_key).into();
+        let credential = self.credential.as_ref().ok_or_else(|| refuse("unknown user"))?;
+        if !matches || proof.len() != signature.len() {
+            return Err(refuse("wrong password"));
+        }
+        let verifier = BASE64.encode(self.hash.hmac(&credential.server_key, transcript.as_bytes()));
+        Ok(Step::Done(
+            Identity { name: self.name, expires_ms: None },
+            Some(format!("v={verifier}").into_bytes()),
+        ))
+    }
+}
+
+/// A client's side of one exchange.
+#[derive(Debug)]
+pub(super) struct Client {
+    hash: Hash,
+    password: Secret,
+    nonce: String,
+    bare: String,
+}
+
+impl Client {
+    /// The client and its first message. With `is_token` the name is the id of a delegation token.
+    pub(super) fn start(
+        hash: Hash,
+        name: &str,
+        password: Secret,
+        is_token: bool,
+        nonce: String,
+    ) -> (Self, Vec<u8>) {
+        let name = name.replace('=', "=3D").replace(',', "=2C");
+        let bare = format!("n={name},r={nonce}{}", if is_token { ",tokenauth=true" } else { "" });
+        let first = format!("n,,{bare}").into_bytes();
+        (Self { hash, password, nonce, bare }, first)
+    }
+
+    /// The final message, and the server's only valid response to it. Input is untrusted.
+    pub(super) fn respond(&self, message: &[u8]) -> Result<(Vec<u8>, Secret), String> {
+        let malformed = "the server's first SCRAM message is malformed";
+        let first = text(message).ok_or(malformed)?;
+        let mut fields = first.split(',');
+        let nonce = field(&mut fields, "r=").filter(|nonce| is_nonce(nonce)).ok_or(malformed)?;
+        let salt = field(&mut fields, "s=").and_then(|salt| BASE64.decode(salt).ok()).ok_or(malformed)?;
+        let iterations: u32 =
+            field(&mut fields, "i=").and_then(|count| count.parse().ok()).ok_or(malformed)?;
+        if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
+            return Err("the server's SCRAM nonce does not extend the client's".to_owned());
+        }
+        if !ITERATIONS.contains(&iterations) {
+            return Err(format!(
+                "the server asks for {iterations} SCRAM iterations, outside of {ITERATIONS:?}"
+            ));
+        }
+        let hash = self.hash;
+        let salted = hash.salted_password(self.password.expose().as_bytes(), &salt, iterations);
+        let (stored_key, server_key) = hash.keys(&salted);
+        let signed = format!("c=biws,r={nonce}");
+        let transcript = [&self.bare, first, &signed].join(",");
+        let proof = xor(&hash.hmac(&salted, b"Client Key"), &hash.hmac(&stored_key, transcript.as_bytes()));
+        let verifier = format!("v={}", BASE64.encode(hash.hmac(&server_key, transcript.as_bytes())));
+        Ok((format!("{signed},p={}", BASE64.encode(proof)).into_bytes(), verifier.into()))
+    }
+}
+
+/// Checks that the server knows the password too. Input is untrusted.
+pub(super) fn check_verifier(expected: &Secret, message: &[u8]) -> Result<(), String> {
+    let given = message.split(|byte| *byte == b',').next().unwrap_or_default();
+    if given.ct_eq(expected.expose().as_bytes()).into() {
+        Ok(())
+    } else {
+        Err("the server's SCRAM signature is wrong: it does not know this user's credential".to_owned())
+    }
+}
+
+fn text(message: &[u8]) -> Option<&str> {
+    std::str::from_utf8(message).ok().filter(|text| text.len() <= MAX_MESSAGE_BYTES)
+}
+
+fn field<'a>(fields: &mut impl Iterator<Item = &'a str>, prefix: &str) -> Option<&'a str> {
+    fields.next()?.strip_prefix(prefix)
+}
+
+fn is_nonce(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Decodes a `saslname`.
+pub(super) fn unescape(name: &str) -> Option<String> {
+    let is_escaped = name.split('=').skip(1).all(|rest| rest.starts_with("2C") || rest.starts_with("3D"));
+    (is_escaped && !name.is_empty()).then(|| name.replace("=2C", ",").replace("=3D", "="))
+}
+
+fn xor(a: &[u8], b: &[u8]) -> Vec<u8> {
+    a.iter().zip(b).map(|(a, b)| a ^ b).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn credential(hash: Hash, password: &str, salt: &[u8]) -> Credential {
+        let (stored_key, server_key) = hash.keys(&hash.salted_password(password.as_bytes(), salt, 4096));
+        Credential { salt: salt.to_vec(), iterations: 4096, stored_key, server_key }
+    }
+
+    fn start(first: &[u8], stored: Option<Credential>) -> Result<(Server, Vec<u8>), Refusal> {
+        Server::start(Hash::Sha256, first, "SERVER", &"key".into(), |_| stored)
+    }
+
+    #[test]
+    fn both_sides_reproduce_the_example_of_rfc_7677() {
+        let stored = credential(Hash::Sha256, "pencil", &BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap());
+        let (client, first) =
+            Client::start(Hash::Sha256, "user", "pencil".into(), false, "rOprNGfwEbeRWgbNEkqO".into());
+        let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+        let (server, challenge) =
+            Server::start(Hash::Sha256, &first, nonce, &"".into(), |_| Some(stored)).unwrap();
+        let (last, verifier) = client.respond(&challenge).unwrap();
+        assert!(last.ends_with(b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
+        let Ok(Step::Done(_, Some(response))) = server.finish(&last) else { panic!() };
+        assert_eq!(response, b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
+        check_verifier(&verifier, &response).unwrap();
+        assert!(check_verifier(&verifier, b"").is_err());
+    }
+
+    #[test]
+    fn exactly_two_forms_of_the_nonce_are_accepted() {
+        let hash = Hash::Sha256;
+        let salted = hash.salted_password(b"p", b"salt", 4096);
+        for (nonce, is_valid) in
+            [("cSERVER", true), ("ccSERVER", true), ("xcSERVER", false), ("cccSERVER", false), ("c", false)]
+        {
+            let stored = credential(hash, "p", b"salt");
+            let (server, _) = start(b"n,,n=a=2Cb,r=c", Some(stored.clone())).unwrap();
+            let transcript = format!("{},c=biws,r={nonce}", server.transcript);
+            let proof = xor(
+                &hash.hmac(&salted, b"Client Key"),
+                &hash.hmac(&stored.stored_key, transcript.as_bytes()),
+            );
+            let step = server.finish(format!("c=biws,r={nonce},p={}", BASE64.encode(proof)).as_bytes());
+            assert_eq!(
+                matches!(step, Ok(Step::Done(Identity { name, .. }, _)) if name == "a,b"),
+                is_valid,
+                "{nonce}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_unknown_user_fails_in_the_same_round_as_a_wrong_password() {
+        let (client, first) = Client::start(Hash::Sha256, "al", "wrong".into(), false, "c".into());
+        assert_eq!(start(&first, None).unwrap().1, start(&first, None).unwrap().1);
+        for (stored, reason) in
+            [(None, "unknown user"), (Some(credential(Hash::Sha256, "p", b"s")), "wrong password")]
+        {
+            let (server, challenge) = start(&first, stored).unwrap();
+            assert_eq!(server.finish(&client.respond(&challenge).unwrap().0).unwrap_err().reason, reason);
+        }
+    }
+
+    #[test]
+    fn malformed_first_messages_are_refused() {
+        let long = format!("n,,n=u,r={}", "x".repeat(MAX_MESSAGE_BYTES));
+        for first in [
+            "n,,a",
+            "n,,",
+            "n,,n=u,r",
+            "y,,n=u,r=c",
+            "n,a=v,n=u,r=c",
+            "n,,n=u=,r=c",
+            "n,,n=u,r=c,tokenauth=true",
+            &long,
+        ] {
+            assert!(start(first.as_bytes(), None).is_err(), "{first}");
+        }
+        assert!(start(b"n,a=u,n=u,r=c,x=y", None).is_ok());
+    }
+
+    #[test]
+    fn a_client_refuses_a_foreign_nonce_and_weak_or_endless_hashing() {
+        let (client, _) = Client::start(Hash::Sha512, "u", "p".into(), false, "c".into());
+        for first in
+            ["r=xs,s=cw==,i=4096", "r=c,s=cw==,i=4096", "r=cs,s=cw==,i=1", "r=cs,s=cw==,i=2000000000"]
+        {
+            assert!(client.respond(first.as_bytes()).is_err(), "{first}");
+        }
+    }
+}

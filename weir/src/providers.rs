@@ -1,0 +1,136 @@
+//! Kafka's three config providers: environment variables, properties files, and directories with a file for each value.
+//!
+//! A reference that cannot be resolved is an error. Kafka would leave its text in place, as a path or a password.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+use weir_metadata::properties::{PropertySet, Reference, keys};
+
+use crate::commands::connection::read_text;
+
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+enum Provider {
+    /// With `allowlist.pattern`.
+    Environment(Option<Regex>),
+    File(AllowedPaths),
+    Directory(AllowedPaths),
+}
+
+/// `allowed.paths`; without any, all are allowed.
+struct AllowedPaths(Vec<PathBuf>);
+
+/// Replaces the references to the providers of `config.providers` in all values.
+pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
+    let names = properties.get(keys::CONFIG_PROVIDERS.name).map(|it| it.value.clone()).unwrap_or_default();
+    let providers: BTreeMap<&str, Provider> = list(&names)
+        .map(|name| Ok((name, Provider::new(name, properties)?)))
+        .collect::<Result<_, String>>()?;
+    for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
+        let lookup = |reference: &Reference<'_>| match providers.get(reference.provider) {
+            Some(provider) => provider.get(reference),
+            // Its text is not repeated: it may be part of a literal password.
+            None => {
+                Err("it has a reference ${provider:...} whose provider is not in config.providers".to_owned())
+            }
+        };
+        properties.resolve(&name, lookup).map_err(|error| format!("cannot resolve {name}: {error}"))?;
+    }
+    Ok(())
+}
+
+fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+impl Provider {
+    fn new(name: &str, properties: &PropertySet) -> Result<Self, String> {
+        let prefix = format!("config.providers.{name}");
+        let get = |suffix: &str| properties.get(&format!("{prefix}.{suffix}")).map(|it| it.value.trim());
+        let paths = || {
+            let real = |path| {
+                real_path(Path::new(path)).map_err(|error| format!("{prefix}.param.allowed.paths: {error}"))
+            };
+            list(get("param.allowed.paths").unwrap_or_default())
+                .map(real)
+                .collect::<Result<_, _>>()
+                .map(AllowedPaths)
+        };
+        let class = get("class")
+            .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
+        match class.strip_prefix(PACKAGE) {
+            Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
+                .map(|pattern| Regex::new(&format!("^(?:{pattern})$")))
+                .transpose()
+                .map(Self::Environment)
+                .map_err(|_| {
+                    format!(
+                        "{prefix}.param.allowlist.pattern is not a regular expression without look-around"
+                    )
+                }),
+            Some("FileConfigProvider") => paths().map(Self::File),
+            Some("DirectoryConfigProvider") => paths().map(Self::Directory),
+            _ => Err(format!(
+                "{prefix}.class: weir cannot run the Java class {class:?}; use {PACKAGE}EnvVarConfigProvider, \
+                 FileConfigProvider or DirectoryConfigProvider"
+            )),
+        }
+    }
+
+    fn get(&self, &Reference { path, key, .. }: &Reference<'_>) -> Result<String, String> {
+        match self {
+            Self::Environment(_) if !path.is_empty() => {
+                Err("an environment variable is written ${provider:NAME}".to_owned())
+            }
+            Self::Environment(Some(allowed)) if !allowed.is_match(key) => {
+                Err(format!("{key:?} does not match allowlist.pattern"))
+            }
+            Self::Environment(_) => std::env::var(key)
+                .map_err(|_| format!("the environment variable {key:?} is not set, or not UTF-8")),
+            _ if path.is_empty() => Err("a file's value is written ${provider:path:key}".to_owned()),
+            Self::Directory(_) if key.contains('/') => {
+                Err(format!("{key:?} is not the name of a file in {path:?}"))
+            }
+            Self::Directory(allowed) => allowed.read(&Path::new(path).join(key)),
+            Self::File(allowed) => {
+                let file = PropertySet::parse(escaped(&allowed.read(Path::new(path))?).as_bytes());
+                let file = file.map_err(|error| format!("{path:?}: {error}"))?;
+                file.get(key)
+                    .map(|it| it.value.clone())
+                    .ok_or_else(|| format!("{path:?} has no property {key:?}"))
+            }
+        }
+    }
+}
+
+impl AllowedPaths {
+    /// Links and `..` are resolved first, so that they cannot lead outside.
+    fn read(&self, path: &Path) -> Result<String, String> {
+        if !self.0.is_empty() {
+            let real = real_path(path)?;
+            if !self.0.iter().any(|allowed| real.starts_with(allowed)) {
+                return Err(format!("{path:?} is outside of allowed.paths"));
+            }
+        }
+        String::from_utf8(read_text(path, MAX_FILE_BYTES)?).map_err(|_| format!("{path:?} is not UTF-8"))
+    }
+}
+
+fn real_path(path: &Path) -> Result<PathBuf, String> {
+    path.canonicalize().map_err(|error| format!("cannot read {path:?}: {error}"))
+}
+
+/// The provider's files are UTF-8, unlike other properties files.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for unit in text.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ ..128) => escaped.push(byte.into()),
+            _ => escaped.push_str(&format!("\\u{unit:04x}")),
+        }
+    }
+    escaped
+}
