@@ -50,6 +50,7 @@ entries! {
     weir_protocol::fuzz::fuzz_uuid_text,
     weir_protocol::records::fuzz::fuzz_record_batch,
     weir_protocol::records::fuzz::fuzz_control_record,
+    weir_tier::store::fuzz_store_config,
     weir_storage::fuzz::fuzz_offset_index,
     weir_storage::fuzz::fuzz_time_index,
     weir_storage::fuzz::fuzz_transaction_index,

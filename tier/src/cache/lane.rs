@@ -270,7 +270,10 @@ impl Lane {
     fn read_ahead_end(&self, claim: &Claim, ask: &Ask, from: u64, share: u64) -> u64 {
         let (Some(size_bytes), true) = (ask.size_bytes, ask.is_sequential) else { return 0 };
         let distance = (ask.want_end - ask.need.start).max(claim.served_bytes.saturating_mul(4));
-        (from + distance.min(share).min(MAX_READ_AHEAD_BYTES)).min(size_bytes).div_ceil(self.shape.unit_bytes)
+        // The next batches are probably of this one's size, and a part of one is of no use.
+        let distance =
+            distance.min(share).min(MAX_READ_AHEAD_BYTES).next_multiple_of(ask.need.end - ask.need.start);
+        (from + distance).min(size_bytes).div_ceil(self.shape.unit_bytes)
     }
 
     fn new_claim(&mut self, ask: &Ask, now: Instant) -> Claim {

@@ -18,6 +18,8 @@ mod config;
 mod driver;
 mod lane;
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod tests;
 
 use std::fmt;

@@ -199,6 +199,19 @@ pub fn redact_url(url: &str) -> String {
     format!("{scheme}{user}{place}{}", query.map_or(String::new(), |_| format!("?{HIDDEN}")))
 }
 
+/// A URL on the first line, and an option as `name=value` on each further one.
+#[doc(hidden)]
+pub fn fuzz_store_config(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (url, options) = text.split_once('\n').unwrap_or((&text, ""));
+    let options = options.lines().filter_map(|line| line.split_once('='));
+    let options = options.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    if let Ok(config) = StoreConfig::parse(url, &options, &|_| None) {
+        assert!(config.path.is_absolute() && !config.authority.contains('@'), "{config}");
+        config.redact(&text);
+    }
+}
+
 impl fmt::Display for StoreConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}{}", self.kind.scheme(), self.authority, self.path.display())

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
@@ -27,6 +28,9 @@ const WRITE_WINDOW_BYTES: u64 = 1 << 20;
 /// Each acknowledgement costs the DataNodes a sync, so an upload borrows this much more while the pool has it.
 const EXTRA_LEASE_BYTES: u64 = 8 << 20;
 const EXTRA_WINDOW_BYTES: u64 = EXTRA_LEASE_BYTES / 4 * 3;
+
+/// After this long without an acknowledgement the library ends a pipeline.
+const PIPELINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Hdfs {
     client: Client,
@@ -69,8 +73,10 @@ impl Backend for Hdfs {
         let write = async {
             // A deletion also ends the lease of an earlier attempt, which would refuse the new file.
             self.client.delete(&partial, false).await.map_err(failure)?;
-            let mut writer = self.client.create(&partial, WriteOptions::default()).await.map_err(failure)?;
-            copy(source, &mut writer, attempt).await?;
+            let writer = self.client.create(&partial, WriteOptions::default()).await.map_err(failure)?;
+            tokio::spawn(write_and_close(source.clone(), writer, attempt.clone()))
+                .await
+                .map_err(Failure::unavailable)??;
             self.client.rename(&partial, &path, true).await.map_err(failure)
         };
         write
@@ -115,6 +121,25 @@ impl Backend for Hdfs {
     }
 }
 
+/// A writer that is only dropped keeps its pipeline and its queues. So this task outlives a cancelled upload, with its slot and
+/// its lease, until the file is closed or the library has had time to give the pipeline up.
+async fn write_and_close(source: Source, mut writer: FileWriter, attempt: Attempt) -> Result<(), Failure> {
+    let mut work = pin!(async {
+        let copied = copy(&source, &mut writer, &attempt).await;
+        if copied.is_err() {
+            let _ = writer.close().await;
+        }
+        copied
+    });
+    loop {
+        let was_cancelled = attempt.check();
+        match tokio::time::timeout(PIPELINE_TIMEOUT, &mut work).await {
+            Ok(result) => return result,
+            Err(_) => was_cancelled?,
+        }
+    }
+}
+
 /// Writes the file and closes it, which syncs its last block.
 async fn copy(source: &Source, writer: &mut FileWriter, attempt: &Attempt) -> Result<(), Failure> {
     let (budget, mut done) = (attempt.budget(), 0);
@@ -128,6 +153,7 @@ async fn copy(source: &Source, writer: &mut FileWriter, attempt: &Attempt) -> Re
         let window_bytes = WRITE_WINDOW_BYTES + extra.as_ref().map_or(0, |_| EXTRA_WINDOW_BYTES);
         let end = (done + window_bytes).min(source.length());
         while done < end {
+            attempt.check()?;
             let written = writer.write_bytes(source.window(done)?).await.map_err(failure)? as u64;
             attempt.progress(written);
             done += written;

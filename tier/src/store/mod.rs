@@ -41,7 +41,7 @@ use attempt::Class;
 use backend::Backend;
 pub use backend::Source;
 pub(crate) use backend::{CacheFile, Fetched};
-pub use config::{StoreConfig, redact_url};
+pub use config::{StoreConfig, fuzz_store_config, redact_url};
 use error::Failure;
 pub use error::{ConfigError, ErrorKind, StoreError};
 pub use kind::StoreKind;

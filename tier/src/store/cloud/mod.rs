@@ -5,6 +5,8 @@
 
 mod clients;
 mod http;
+#[cfg(all(test, feature = "s3", feature = "azure", feature = "gcs"))]
+mod tests;
 
 use std::ops::Range;
 use std::sync::Arc;

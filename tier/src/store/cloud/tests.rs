@@ -1,0 +1,151 @@
+//! Options and credentials of the cloud stores, and their requests as a scripted server on loopback sees them.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use weir_budget::Budget;
+
+use crate::store::tests::{config, source_of};
+use crate::store::{ErrorKind, Store, StoreConfig, is_secret_option};
+
+const SECRET: &str = "c2VjcmV0LXNlY3JldC1zZWNyZXQ=";
+
+fn open(config: &StoreConfig) -> Result<Store, String> {
+    Store::open(config, Budget::root("remote", config.kind().reserve_bytes()))
+        .map_err(|error| error.to_string())
+}
+
+/// Gives one response to each connection. Returns its URL, and the header and the body of each request.
+fn serve(responses: Vec<String>) -> (String, Receiver<(String, Vec<u8>)>) {
+    let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for response in responses {
+            let (mut reader, mut head) = (BufReader::new(listener.accept().unwrap().0), String::new());
+            while reader.read_line(&mut head).unwrap() > 2 {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = vec![0; length.unwrap_or(0)];
+            reader.read_exact(&mut body).unwrap();
+            let _ = sender.send((head, body));
+            let _ = reader.into_inner().write_all(response.as_bytes());
+        }
+    });
+    (url, requests)
+}
+
+fn response(status: &str, headers: &str, body: &str) -> String {
+    let common = "connection: close\r\netag: \"1\"\r\nlast-modified: Tue, 15 Nov 1994 12:45:26 GMT";
+    format!("HTTP/1.1 {status}\r\n{common}\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
+}
+
+/// An S3, an Azure and a GCS store at `endpoint`, with static credentials.
+fn stores(endpoint: &str) -> [Store; 3] {
+    let key = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
+    let sas = format!("sv=1&sig={SECRET}");
+    let s3 = [("s3.endpoint.url", endpoint), ("aws.access.key.id", "id"), ("aws.secret.access.key", SECRET)];
+    let azure = [("azure.endpoint.url", endpoint), ("azure.account.name", "weir"), ("azure.sas.token", &sas)];
+    let gcs = [("gcs.endpoint.url", endpoint), ("gcs.credentials.json", key)];
+    [("s3://tier/p", &s3[..]), ("az://tier/p", &azure), ("gs://tier/p", &gcs)].map(|(url, options)| {
+        open(&config(url, &[options, &[("request.retries", "0")]].concat(), &[]).unwrap()).unwrap()
+    })
+}
+
+#[test]
+fn options_are_checked_and_a_wrong_one_gets_advice() {
+    for (name, value, expected) in [
+        ("s3.regoin", "x", "did you mean rsm.config.s3.region?"),
+        ("AWS_ACCESS_KEY_ID", "x", "did you mean rsm.config.aws.access.key.id?"),
+        ("storage.s3.bucket.name", "x", "put the location into remote.log.storage.url"),
+        ("encryption.enabled", "true", "is not an option of s3:// stores"),
+        ("hdfs.user", "x", "is not an option of s3:// stores"),
+        ("request.retries", "21", "must be a number from 0 to 20"),
+        ("s3.path.style.access.enabled", "yes", "must be true or false"),
+        ("s3.endpoint.url", "http://user:hunter2@127.0.0.1", "without a user, password or query"),
+        ("aws.session.token", "a\nhunter2", "control characters"),
+    ] {
+        let error = config("s3://tier", &[(name, value)], &[]).unwrap_err().to_string();
+        assert!(error.contains(name) && error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+    assert!(config("s3://tier", &[("s3.region", "a"), ("storage.s3.region", "b")], &[]).is_err());
+    assert!(config("s3://minio:9000/tier", &[], &[]).unwrap_err().to_string().contains("must name a bucket"));
+    assert!(
+        is_secret_option("storage.aws.secret.access.key")
+            && is_secret_option("typo")
+            && !is_secret_option("s3.region")
+    );
+}
+
+#[test]
+fn options_come_before_the_environment_and_credentials_are_not_mixed() {
+    let env = [("AWS_REGION", "env"), ("AWS_ACCESS_KEY_ID", "env"), ("AWS_SESSION_TOKEN", SECRET)];
+    let from_env = config("s3://tier", &[("storage.s3.region", "option")], &env).unwrap();
+    assert_eq!(
+        (from_env.get("s3.region"), from_env.get("aws.session.token")),
+        (Some("option"), Some(SECRET))
+    );
+    assert_eq!(format!("{from_env:?}"), "StoreConfig(s3://tier/)");
+    let own = config("s3://tier", &[("aws.access.key.id", "option")], &env).unwrap();
+    assert_eq!((own.get("s3.region"), own.get("aws.session.token")), (Some("env"), None));
+}
+
+#[test]
+fn a_store_without_complete_credentials_is_not_opened() {
+    let (endpoint, _) = serve(Vec::new());
+    let (s3, azure) = (("s3.endpoint.url", &*endpoint), ("azure.endpoint.url", &*endpoint));
+    for (url, options, expected) in [
+        ("s3://tier", &[s3][..], "no credentials"),
+        ("s3://tier", &[s3, ("aws.session.token", "x")], "no credentials"),
+        ("s3://tier", &[s3, ("aws.access.key.id", "x")], "must be set together"),
+        ("s3://tier", &[s3, ("aws.role.arn", "x")], "must be set together"),
+        ("az://tier", &[azure, ("azure.account.name", "weir"), ("azure.client.id", "x")], "no credentials"),
+        ("az://tier", &[azure, ("azure.account.name", "weir"), ("azure.client.secret", "x")], "cannot open"),
+        ("gs://tier", &[("gcs.endpoint.url", &endpoint)], "no credentials"),
+    ] {
+        let error = open(&config(url, options, &[]).unwrap()).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_upload_sends_the_bytes_of_its_file_in_one_request() {
+    let (endpoint, requests) = serve(vec![response("200 OK", "", ""); 6]);
+    let bytes: Vec<u8> = (0..251).cycle().take(3 << 20).collect();
+    for store in stores(&endpoint) {
+        for length in [(2 << 20) + 5, 0] {
+            store.upload("x", source_of(&bytes, 7, length)).await.unwrap();
+            let (head, body) = requests.recv().unwrap();
+            assert!(head.starts_with("PUT /tier/p") && head.contains("content-length"), "{head}");
+            assert!(body == bytes[7..7 + length as usize], "{store:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn responses_are_classified_and_no_error_shows_a_secret() {
+    let range = |total: u64| format!("content-range: bytes 0-3/{total}\r\n");
+    let cut = response("206 Partial Content", &range(10), "abcd").replace("abcd", "ab");
+    let script = [
+        (response("206 Partial Content", &range(10), "abcd"), None),
+        (response("206 Partial Content", &range(9), "abcd"), Some(ErrorKind::Corrupt)),
+        (response("206 Partial Content", &range(10), "abcde"), Some(ErrorKind::Unavailable)),
+        (cut, Some(ErrorKind::Unavailable)),
+        (response("200 OK", "", "0123456789"), Some(ErrorKind::Unavailable)),
+        (response("404 Not Found", "", "<Code>NoSuchKey</Code>"), Some(ErrorKind::NotFound)),
+        (response("404 Not Found", "", "<Code>NoSuchBucket</Code>"), Some(ErrorKind::Unavailable)),
+        (response("403 Forbidden", "", &format!("<Sent>{SECRET}</Sent>")), Some(ErrorKind::Unavailable)),
+        (response("400 Bad Request", "", &"x".repeat(1 << 20)), Some(ErrorKind::Unavailable)),
+        (String::new(), Some(ErrorKind::Unavailable)),
+    ];
+    let (endpoint, _requests) =
+        serve(script.iter().cycle().take(2 * script.len()).map(|it| it.0.clone()).collect());
+    let dir = tempfile::tempdir().unwrap();
+    for store in &stores(&endpoint)[..2] {
+        for (_, expected) in &script {
+            let error = store.fetch("x", 0..4, 10, dir.path().into()).await.err();
+            assert_eq!(error.as_ref().map(|error| error.kind()), *expected, "{error:?}");
+            let text = format!("{error:?}");
+            assert!(!text.contains(SECRET.trim_end_matches('=')) && text.len() < 600, "{text}");
+        }
+    }
+}
