@@ -10,7 +10,7 @@ source "$root/tests/install.sh"
 home=$dir/tier
 mkdir -p "$home"
 
-for tool in java mvn npm; do
+for tool in java mvn npm gcc; do
   command -v "$tool" >/dev/null || die "$tool is missing: run tests/setup.sh first"
 done
 
@@ -52,6 +52,13 @@ echo '{"private": true, "dependencies": {"azurite": "3.35.0"}}' > "$home/azurite
 if ! done_with tier-azurite "$home/azurite/package.json" || [ ! -d "$home/azurite/node_modules" ]; then
   quietly Azurite npm install --prefix "$home/azurite" --ignore-scripts --silent --no-audit --no-fund --no-package-lock
   mark_done tier-azurite "$home/azurite/package.json"
+fi
+
+inputs=("$root/bench/tier_reader.c" "$root"/bench/*.h)
+if ! done_with tier-reader "${inputs[@]}" || [ ! -x "$dir/bin/tier_reader" ]; then
+  say "compiling bench/tier_reader.c"
+  gcc -O2 -Wall -Wextra -Werror -Wno-unused-function -o "$dir/bin/tier_reader" "${inputs[0]}" -lpthread
+  mark_done tier-reader "${inputs[@]}"
 fi
 
 say "remote stores are ready in $home"

@@ -17,7 +17,7 @@ import urllib.request
 import xml.etree.ElementTree as ET
 from pathlib import Path
 
-from brokers import INTEROP, die_with_parent, free_port
+from brokers import DIE_WITH_PARENT, INTEROP, free_port
 from kit import check, wait_until
 
 HOME = INTEROP / "tier"
@@ -42,8 +42,8 @@ class Store:
     def launch(self, needs, command, environment=None):
         check(needs.exists(), f"{needs} is missing: run tests/tier/setup.sh")
         with open(self.dir / "store.log", "ab") as log:
-            return subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.dir,
-                                    env={**os.environ, **(environment or {})}, preexec_fn=die_with_parent)
+            return subprocess.Popen([*DIE_WITH_PARENT, *map(str, command)], stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.dir,
+                                    env={**os.environ, **(environment or {})})
 
     def wait_ready(self, probe):
         def is_ready():
@@ -83,21 +83,20 @@ class Directory(Store):
 
 
 class Minio(Store):
-    """With `certificates`, a directory that has public.crt and private.key, it serves HTTPS only."""
+    """If `certs` in its directory has public.crt and private.key at a start, it serves HTTPS only."""
 
-    def __init__(self, directory, certificates=None):
+    def __init__(self, directory):
         super().__init__(directory)
-        self.port, self.secret, self.certificates = free_port(), secrets.token_hex(16), certificates
+        self.port, self.secret = free_port(), secrets.token_hex(16)
         self.start()
-        if not certificates:
-            self.wait_ready(lambda: self.request("PUT", "") is not None)
+        self.wait_ready(lambda: self.request("PUT", "") is not None)
 
     def start(self):
         minio = HOME / "minio" / "bin" / "minio"
         environment = {"MINIO_ROOT_USER": "weirtest", "MINIO_ROOT_PASSWORD": self.secret, "MINIO_UPDATE": "off",
                        "MINIO_CALLHOME_ENABLE": "off", "MINIO_BROWSER": "off"}
         self.processes.append(self.launch(minio, [minio, "server", "--quiet", "--address", f"127.0.0.1:{self.port}", "--certs-dir",
-                                                  self.certificates or self.dir / "certs", self.dir / "data"], environment))
+                                                  self.dir / "certs", self.dir / "data"], environment))
 
     def properties(self, port=None):
         """`port`: of a proxy in front of it."""
@@ -174,10 +173,13 @@ class Hdfs(Store):
         (self.dir / "core-site.xml").write_text("<configuration/>\n")
         settings = {"fs.defaultFS": f"hdfs://127.0.0.1:{self.port}", "hadoop.tmp.dir": self.dir / "data", "dfs.replication": 1,
                     "dfs.namenode.http-address": self.web, "dfs.datanode.hostname": "127.0.0.1", "dfs.permissions.enabled": "false",
-                    "dfs.datanode.http.internal-proxy.port": free_port(), "dfs.blocksize": 32 << 20,
+                    "dfs.datanode.http.internal-proxy.port": free_port(), "dfs.blocksize": 32 << 20, "dfs.namenode.safemode.extension": 0,
                     **{f"dfs.datanode.{name}": f"127.0.0.1:{free_port()}" for name in ("address", "ipc.address", "http.address")}}
         self.options = [f"-D{name}={value}" for name, value in settings.items()]
         check(self.java("namenode.NameNode", "-format", "-nonInteractive").wait() == 0, "format of HDFS:", self.tail())
+        self.start()
+
+    def start(self):
         self.processes += [self.java("namenode.NameNode"), self.java("datanode.DataNode")]
         state = f"http://{self.web}/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState"
         self.wait_ready(lambda: any(bean["NumLiveDataNodes"] for bean in json.loads(http("GET", state))["beans"]))
