@@ -30,6 +30,7 @@ use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
 use crate::security::sasl::Sasl;
+use crate::security::tls::Tls;
 use crate::telemetry::Telemetry;
 
 /// A listener as clients know it.
@@ -55,6 +56,8 @@ pub(crate) struct Broker {
     pub(crate) socket_buffers: Arc<SocketBuffers>,
     pub(crate) pool: ChunkPool,
     pub(crate) window_pool: ChunkPool,
+    /// `None` without a TLS listener.
+    pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) authorizer: Authorizer,
     pub(crate) executor: Executor,

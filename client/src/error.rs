@@ -39,6 +39,15 @@ pub enum Error {
         /// The system's error.
         cause: Arc<io::Error>,
     },
+    /// One end rejected the other in the TLS handshake. Another attempt would fail too.
+    #[error("TLS handshake with {address} failed: {reason}")]
+    #[non_exhaustive]
+    Tls {
+        /// The broker's host and port.
+        address: Arc<str>,
+        /// What was rejected, and what to check.
+        reason: String,
+    },
     /// The peer sent something that is not a valid Kafka response.
     #[error("invalid response from {address}: {reason}")]
     #[non_exhaustive]

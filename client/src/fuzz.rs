@@ -17,7 +17,8 @@ pub fn fuzz_properties(bytes: &[u8]) {
             assert!(!error.to_string().contains(char::is_control), "{error:?}");
         }
     }
-    if let Ok(addresses) = crate::cluster::parse_bootstrap(&consumer.client.bootstrap_servers) {
-        assert_eq!(crate::cluster::parse_bootstrap(&addresses.join(",")).ok(), Some(addresses));
+    let protocol = consumer.client.security_protocol;
+    if let Ok(addresses) = crate::cluster::parse_bootstrap(&consumer.client.bootstrap_servers, protocol) {
+        assert_eq!(crate::cluster::parse_bootstrap(&addresses.join(","), protocol).ok(), Some(addresses));
     }
 }

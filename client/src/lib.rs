@@ -12,6 +12,8 @@ mod group;
 mod guide;
 mod partition;
 mod producer;
+#[doc(hidden)]
+pub mod raw;
 mod storage;
 
 pub use admin::{

@@ -14,6 +14,7 @@ mod receive;
 pub mod sasl;
 mod sniff;
 mod sockopt;
+pub mod tls;
 mod transport;
 
 pub use buffers::SocketBuffers;

@@ -143,7 +143,7 @@ impl ConnectionState {
     }
 
     /// False while a request is processed, and when the awaited bytes have arrived but were not read yet.
-    fn waits_for_peer(&self) -> bool {
+    pub(crate) fn waits_for_peer(&self) -> bool {
         self.transport().is_some_and(|transport| match self.awaited.load(Ordering::Acquire) {
             0 => transport.is_send_blocked(),
             awaited => !transport.has_arrived(awaited as usize),
@@ -169,7 +169,7 @@ impl ConnectionState {
         }
         let Some(socket) = self.transport() else { return false };
         self.given_up.store(true, Ordering::Relaxed);
-        socket.shutdown_read().is_ok()
+        socket.shutdown(rustix::net::Shutdown::Read).is_ok()
     }
 
     /// Notes a window of progress on what the lease is for.

@@ -22,6 +22,25 @@ pub(crate) fn set(socket: &impl AsFd, level: c_int, name: c_int, value: usize) -
 
 /// Kernel memory in the receive queue and in the send queue: `r` and `w` of `ss -m`. Zero if the kernel does not tell.
 pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {
+    let [receive, _, _, _, _, send] = memory_info(socket);
+    [receive, send]
+}
+
+/// The send buffer's size less what is queued in it. Zero if the kernel does not tell.
+pub(crate) fn free_send_bytes(socket: &impl AsFd) -> usize {
+    let [_, _, _, size, _, queued] = memory_info(socket);
+    size.saturating_sub(queued) as usize
+}
+
+/// Whether the socket is writable or has failed. If not, the kernel will signal when it is, as after a failed send.
+pub(crate) fn is_writable(socket: &impl AsFd) -> bool {
+    let mut entry = libc::pollfd { fd: socket.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
+    // SAFETY: the pointer is that of one live `pollfd`.
+    unsafe { libc::poll(&raw mut entry, 1, 0) != 0 }
+}
+
+/// The first fields of `SO_MEMINFO` (sock_diag(7)).
+fn memory_info(socket: &impl AsFd) -> [u32; 6] {
     let mut info = [0_u32; 6];
     let (descriptor, mut length) = (socket.as_fd().as_raw_fd(), size_of_val(&info) as socklen_t);
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `info`.
@@ -34,6 +53,5 @@ pub(crate) fn queued_bytes(socket: &impl AsFd) -> [u32; 2] {
             &mut length,
         )
     };
-    let [receive, _, _, _, _, send] = info;
-    [receive, send]
+    info
 }

@@ -1,18 +1,22 @@
 //! The byte stream of a connection: reads, writes and file ranges. Nothing above it touches the socket.
+//!
+//! After a TLS handshake the same calls carry the session's plaintext.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustix::net::{RecvFlags, SendFlags};
+use rustix::net::{RecvFlags, SendFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use crate::buffers::{BULK_BYTES, Buffers, Direction, SocketBuffers};
 use crate::progress::ConnectionState;
+use crate::tls::Session;
 use crate::{arrival, sockopt};
 
 /// Most bytes of a file handed to one `sendfile` call.
@@ -27,17 +31,29 @@ pub struct Transport {
     stream: TcpStream,
     send_blocked: AtomicBool,
     buffers: Option<Buffers>,
+    tls: OnceLock<Box<AssertUnwindSafe<Session>>>,
 }
 
 impl Transport {
-    /// Unencrypted TCP.
+    /// TCP, which is unencrypted until a handshake of [`crate::tls`] has run on it.
     pub fn plaintext(stream: TcpStream) -> Self {
-        Transport { stream, send_blocked: AtomicBool::new(false), buffers: None }
+        Transport { stream, send_blocked: AtomicBool::new(false), buffers: None, tls: OnceLock::new() }
+    }
+
+    /// Everything from now on passes through `session`.
+    pub(crate) fn secure(&self, session: Session) {
+        assert!(self.tls.set(Box::new(AssertUnwindSafe(session))).is_ok(), "a connection has one handshake");
+    }
+
+    /// For how long a TLS session has held a partial, unread or unsent record without progress.
+    pub fn tls_stalled_for(&self) -> Option<Duration> {
+        self.tls.get()?.stalled_for()
     }
 
     /// Sizes the socket's buffers from `total` instead of leaving them to the kernel.
-    pub fn with_buffers(self, total: &Arc<SocketBuffers>) -> Self {
-        Transport { buffers: Some(Buffers::new(total, &self.stream)), ..self }
+    pub fn with_buffers(mut self, total: &Arc<SocketBuffers>) -> Self {
+        self.buffers = Some(Buffers::new(total, &self.stream));
+        self
     }
 
     /// Moves the socket's buffers toward their share of the total. Call it a few times a second.
@@ -64,14 +80,41 @@ impl Transport {
     }
 
     pub(crate) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(tls) = self.tls.get()
+            && ready!(tls.poll_buffered(context))?
+        {
+            return Poll::Ready(Ok(()));
+        }
         self.stream.poll_read_ready(context)
     }
 
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.tls.get() {
+            Some(tls) => tls.try_read(self, &mut [IoSliceMut::new(buffer)]),
+            None => self.read_socket(buffer),
+        }
+    }
+
+    /// Waits for the socket's first byte without reading it. False if the peer closes instead.
+    pub(crate) async fn has_first_byte(&self) -> bool {
+        matches!(self.stream.peek(&mut [0]).await, Ok(1..))
+    }
+
+    /// Copies the socket's own bytes without reading them.
+    pub(crate) fn peek_socket(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream
+            .try_io(Interest::READABLE, || Ok(rustix::net::recv(&self.stream, buffer, RecvFlags::PEEK)?.0))
+    }
+
+    /// Reads the socket's own bytes, which are encrypted under TLS.
+    pub(crate) fn read_socket(&self, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_with(buffer.len(), || Ok(rustix::net::recv(&self.stream, buffer, RecvFlags::empty())?.0))
     }
 
     pub(crate) fn try_read_vectored(&self, slices: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        if let Some(tls) = self.tls.get() {
+            return tls.try_read(self, slices);
+        }
         let capacity = slices.iter().map(|slice| slice.len()).sum();
         self.read_with(capacity, || Ok(rustix::io::readv(&self.stream, slices)?))
     }
@@ -82,12 +125,17 @@ impl Transport {
 
     /// Whether `bytes` bytes can be read without waiting.
     pub(crate) fn has_arrived(&self, bytes: usize) -> bool {
-        arrival::has_arrived(&self.stream, bytes)
+        arrival::has_arrived(&self.stream, self.missing(bytes))
+    }
+
+    /// What the socket must hold so that `bytes` bytes can be read.
+    fn missing(&self, bytes: usize) -> usize {
+        self.tls.get().map_or(bytes, |tls| tls.missing(bytes))
     }
 
     /// Waits up to `timeout` for `bytes` bytes, without reading them.
     pub(crate) fn await_arrival(&self, bytes: usize, timeout: Duration) -> impl Future<Output = ()> {
-        arrival::wait_for(&self.stream, bytes, timeout)
+        arrival::wait_for(&self.stream, self.missing(bytes), timeout)
     }
 
     /// Returns when the read side has closed; a little later if unread bytes precede the end. Cancel-safe.
@@ -101,8 +149,8 @@ impl Transport {
         }
     }
 
-    pub(crate) fn shutdown_read(&self) -> io::Result<()> {
-        Ok(rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Read)?)
+    pub(crate) fn shutdown(&self, how: Shutdown) -> io::Result<()> {
+        Ok(rustix::net::shutdown(&self.stream, how)?)
     }
 
     /// Whether a send waits for the peer to read.
@@ -118,13 +166,34 @@ impl Transport {
         ready
     }
 
-    /// Sends as much of `bytes` as the socket takes without a wait.
+    /// Sends the socket's own bytes, which are encrypted under TLS.
+    pub(crate) fn send_socket(&self, bytes: &[u8], flags: SendFlags) -> io::Result<usize> {
+        let flags = flags | SendFlags::NOSIGNAL;
+        self.stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, flags)?))
+    }
+
+    /// The free space of the send buffer. `WouldBlock` if that is less than `enough` and the socket is not writable.
+    pub(crate) fn send_capacity(&self, enough: usize) -> io::Result<usize> {
+        self.stream.try_io(Interest::WRITABLE, || match sockopt::free_send_bytes(&self.stream) {
+            free if free >= enough || sockopt::is_writable(&self.stream) => Ok(free),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        })
+    }
+
+    fn send_some(&self, bytes: &[u8], more: bool) -> io::Result<usize> {
+        match self.tls.get() {
+            Some(tls) => tls.try_send(self, bytes.len(), more, |window| {
+                window.copy_from_slice(&bytes[..window.len()]);
+                Ok(window.len())
+            }),
+            None => self.send_socket(bytes, if more { SendFlags::MORE } else { SendFlags::empty() }),
+        }
+    }
+
+    /// Sends as much of `bytes` as the socket takes without a wait. The next send must begin with the rest.
     pub fn try_send(&self, bytes: &[u8]) -> io::Result<usize> {
         self.transfer(Direction::Send, bytes.len());
-        match self
-            .stream
-            .try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)?))
-        {
+        match self.send_some(bytes, false) {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 Ok(0)
             }
@@ -136,11 +205,8 @@ impl Transport {
     /// Not cancel-safe: a cancelled send leaves half a frame on the wire, so the connection must end.
     pub async fn send_bytes(&self, state: &ConnectionState, mut bytes: &[u8], more: bool) -> io::Result<()> {
         self.transfer(Direction::Send, bytes.len());
-        let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         while !bytes.is_empty() {
-            let sent =
-                self.stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, flags)?));
-            match sent {
+            match self.send_some(bytes, more) {
                 Ok(count) => {
                     bytes = &bytes[count..];
                     state.progressed_if_holding();
@@ -159,10 +225,21 @@ impl Transport {
         const MAX_PARTS: usize = 1024;
         self.transfer(Direction::Send, parts.iter().map(|part| part.len()).sum());
         while !parts.is_empty() {
-            let sent = self.stream.try_io(Interest::WRITABLE, || {
-                let (window, mut control) = (&parts[..parts.len().min(MAX_PARTS)], Default::default());
-                Ok(rustix::net::sendmsg(&self.stream, window, &mut control, SendFlags::NOSIGNAL)?)
-            });
+            let some = &parts[..parts.len().min(MAX_PARTS)];
+            let sent = match self.tls.get() {
+                Some(tls) => {
+                    let length = some.iter().map(|part| part.len()).sum();
+                    tls.try_send(self, length, false, |mut window| window.write_vectored(some))
+                }
+                None => self.stream.try_io(Interest::WRITABLE, || {
+                    Ok(rustix::net::sendmsg(
+                        &self.stream,
+                        some,
+                        &mut Default::default(),
+                        SendFlags::NOSIGNAL,
+                    )?)
+                }),
+            };
             match sent {
                 Ok(count) => IoSlice::advance_slices(&mut parts, count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
@@ -173,7 +250,7 @@ impl Transport {
         Ok(())
     }
 
-    /// Sends `length` bytes of `file` from `position` on without copying them into this process.
+    /// Sends `length` bytes of `file` from `position` on; without TLS, they are not copied into this process.
     /// Fails with `UnexpectedEof` when the file is shorter. Not cancel-safe, like [`Transport::send_bytes`].
     pub async fn send_file(
         &self,
@@ -187,9 +264,14 @@ impl Transport {
         let end = position + length;
         while offset < end {
             let window = (end - offset).min(SEND_WINDOW_BYTES as u64) as usize;
-            let sent = self.stream.try_io(Interest::WRITABLE, || {
-                Ok(rustix::fs::sendfile(self.stream.as_fd(), file, Some(&mut offset), window)?)
-            });
+            let sent = match self.tls.get() {
+                Some(tls) => tls
+                    .try_send(self, window, false, |window| Ok(rustix::io::pread(file, window, offset)?))
+                    .inspect(|count| offset += *count as u64),
+                None => self.stream.try_io(Interest::WRITABLE, || {
+                    Ok(rustix::fs::sendfile(self.stream.as_fd(), file, Some(&mut offset), window)?)
+                }),
+            };
             match sent {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(_) => {
@@ -207,6 +289,14 @@ impl Transport {
     #[cfg(test)]
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.stream
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        if let Some(tls) = self.tls.get() {
+            tls.close(self);
+        }
     }
 }
 

@@ -356,7 +356,7 @@ fn a_start_that_cannot_work_is_refused_with_the_place_to_look_at() {
     let text = refused(&newer, &[]);
     assert!(text.contains("belongs to node 8") && text.contains("node.id is 1"), "{text}");
 
-    for setting in ["listeners=SSL://127.0.0.1:0", "authorizer.class.name=x", "zookeeper.connect=z:2181"] {
+    for setting in ["authorizer.class.name=x", "zookeeper.connect=z:2181"] {
         let text = refused(&dir.path().join("b"), &[setting]);
         assert!(text.contains(setting.split('=').next().unwrap()), "{setting}: {text}");
         assert!(!dir.path().join("b").exists(), "nothing is made by a start that is refused");

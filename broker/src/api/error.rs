@@ -17,7 +17,7 @@ pub(crate) enum ConnectionError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Not Kafka's protocol.
-    #[error("the peer speaks {0}, not the Kafka protocol")]
+    #[error("the peer speaks {0}, not the Kafka protocol; check its port and its security.protocol")]
     Foreign(&'static str),
     /// The size prefix is out of range.
     #[error("a frame of {size} bytes is outside of 1..={limit} (socket.request.max.bytes)")]

@@ -15,6 +15,7 @@ mod own_metrics;
 pub(crate) mod process;
 mod sasl_metrics;
 mod text;
+mod tls_metrics;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

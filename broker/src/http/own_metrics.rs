@@ -19,6 +19,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     pool(page, broker).await?;
     memory(page, broker).await?;
     connections_and_limits(page, broker).await?;
+    super::tls_metrics::render(page, broker).await?;
     requests(page, broker).await?;
     spool(page, broker).await?;
     authorization(page, broker).await?;

@@ -37,11 +37,20 @@ pub struct Budgets {
     pub http: Budget,
 }
 
+/// The budgets of a server with a TLS listener.
+#[derive(Clone, Debug)]
+pub(crate) struct TlsBudgets {
+    pub(crate) sessions: Budget,
+    pub(crate) buffers: Budget,
+    pub(crate) handshakes: Budget,
+}
+
 /// [`Budgets`], the budgets for long-lived state, and the pool behind them.
 #[derive(Debug)]
 pub(crate) struct Memory {
     pub(super) budgets: Budgets,
     pub(crate) pool: Pool,
+    pub(crate) tls: Option<TlsBudgets>,
     pub(crate) connections: Budget,
     pub(crate) partitions: Budget,
     pub(crate) segments: Budget,
@@ -80,6 +89,11 @@ impl Memory {
         Ok(Memory {
             budgets,
             pool,
+            tls: uses.get(&Use::Tls).map(|sessions| TlsBudgets {
+                sessions: sessions.clone(),
+                buffers: uses[&Use::TlsBuffers].clone(),
+                handshakes: uses[&Use::TlsHandshakes].clone(),
+            }),
             connections: uses[&Use::Connections].clone(),
             partitions: uses[&Use::Partitions].clone(),
             segments: uses[&Use::Segments].clone(),

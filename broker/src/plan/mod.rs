@@ -12,13 +12,15 @@ mod uses;
 use std::collections::BTreeMap;
 
 use weir_budget::{Budget, BudgetError, Lifetime, Plan, PlanError, Pool};
+use weir_net::tls::TLS_WINDOW_BYTES;
 
 pub use self::charges::{
     CONNECTION_BYTES, FILE_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
     WAITING_BYTES,
 };
 pub use self::memory::Budgets;
-pub(crate) use self::memory::Memory;
+pub(crate) use self::memory::{Memory, TlsBudgets};
+pub(crate) use self::uses::Feature;
 use self::uses::{USES, Use};
 
 const KIB: u64 = 1 << 10;
@@ -168,16 +170,22 @@ impl Layout {
     /// Divides the budget. Fails, naming the property to change and a budget that is enough, when the reserves or the caps
     /// do not fit.
     pub fn new(inputs: &PlanInputs) -> Result<Layout, PlanError> {
-        Self::of(inputs).map_err(|error| PlanError { enough: Self::enough(inputs, error.needed), ..error })
+        Self::with_features(inputs, &[])
+    }
+
+    /// Like [`Layout::new`], with the uses of `features` too.
+    pub(crate) fn with_features(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
+        Self::of(inputs, features)
+            .map_err(|error| PlanError { enough: Self::enough(inputs, features, error.needed), ..error })
     }
 
     /// A budget of whole mebibytes from `needed` bytes on in which the same properties fit. Some terms grow with the
     /// budget, so that what a smaller one lacked is less than what it takes.
-    fn enough(inputs: &PlanInputs, needed: u64) -> u64 {
+    fn enough(inputs: &PlanInputs, features: &[Feature], needed: u64) -> u64 {
         let mut budget_bytes = needed;
         loop {
             budget_bytes = budget_bytes.checked_next_multiple_of(MIB).unwrap_or(u64::MAX);
-            match Self::of(&PlanInputs { budget_bytes, ..inputs.clone() }) {
+            match Self::of(&PlanInputs { budget_bytes, ..inputs.clone() }, features) {
                 Err(error) if budget_bytes < u64::MAX => {
                     budget_bytes = error.needed.max(budget_bytes.saturating_add(1));
                 }
@@ -186,7 +194,7 @@ impl Layout {
         }
     }
 
-    fn of(inputs: &PlanInputs) -> Result<Layout, PlanError> {
+    fn of(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
         let budget = inputs.budget_bytes;
         let threads = inputs.threads();
         let mut plan = Plan::new(budget);
@@ -211,16 +219,24 @@ impl Layout {
         );
         let open_files = (budget / 128 / FILE_BYTES).clamp(64, 4096);
         plan.add("files", open_files * FILE_BYTES, format!("{open_files} × {FILE_BYTES} B"), BUDGET);
+        if features.contains(&Feature::Tls) {
+            let (count, each) = (
+                (threads.workers + threads.blocking) as u64,
+                TLS_WINDOW_BYTES.next_multiple_of(32 << 10) as u64,
+            );
+            plan.add("tls windows", count * each, format!("{count} threads × {} KiB", each / KIB), BUDGET);
+        }
         let capped_bytes = inputs.check_caps(&plan)?;
 
         let scale = KIB * (budget / (128 * MIB)).clamp(1, 16);
-        let reserves: u64 = USES.iter().map(|row| row.reserve_kib * scale).sum();
+        let rows = || USES.iter().filter(|row| row.key.feature().is_none_or(|it| features.contains(&it)));
+        let reserves: u64 = rows().map(|row| row.reserve_kib * scale).sum();
         let pool_bytes = budget.saturating_sub(plan.sum() + reserves).max(MIN_POOL_BYTES);
         // An eighth stays for requests, unless the operator's caps ask for more state.
         let state_bytes =
             (pool_bytes / 8 * 7).max(capped_bytes.saturating_add(capped_bytes / 4)).min(pool_bytes);
         let (mut uses, mut counts) = (BTreeMap::new(), BTreeMap::new());
-        for row in USES {
+        for row in rows() {
             let reserve_bytes = row.reserve_kib * scale;
             let mut limit_bytes = reserve_bytes + pool_bytes / 8 * row.pool_eighths;
             let (property, unit_bytes) = row.key.cap().unwrap_or((BUDGET, 1));

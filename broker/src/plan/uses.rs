@@ -27,7 +27,16 @@ pub(super) enum Use {
     Windows,
     Small,
     Streams,
+    Tls,
+    TlsBuffers,
+    TlsHandshakes,
     Cache,
+}
+
+/// Something that the properties turn on. While it is off, its uses are not in the plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Tls,
 }
 
 pub(super) struct Row {
@@ -72,10 +81,21 @@ pub(super) const USES: &[Row] = &[
     row(Use::Windows,     "windows",     Transient,  256, 1, "64 KiB read windows"),
     row(Use::Small,       "small",       Transient,  512, 1, "requests up to 1 KiB"),
     row(Use::Streams,     "streams",     Transient,  128, 2, "produce requests between batches"),
+    row(Use::Tls,           "tls",            State,      256, 6, "TLS sessions and certificates"),
+    row(Use::TlsBuffers,    "tls buffers",    Transient,  256, 4, "partial and unsent TLS records"),
+    row(Use::TlsHandshakes, "tls handshakes", Transient, 1280, 2, "TLS handshakes"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 
 impl Use {
+    /// The feature without which it does not exist.
+    pub(super) fn feature(self) -> Option<Feature> {
+        match self {
+            Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
+            _ => None,
+        }
+    }
+
     /// The property that can cap it, and the bytes of one unit of that property.
     pub(super) fn cap(self) -> Option<(&'static str, u64)> {
         Some(match self {

@@ -3,3 +3,4 @@
 pub(crate) mod authorizer;
 
 pub(crate) mod sasl;
+pub(crate) mod tls;

@@ -58,7 +58,13 @@ fn accept(broker: &Arc<Broker>, stream: TcpStream, peer: SocketAddr, index: usiz
             let what = format_args!("refused {peer}: {refused}");
             match refused {
                 Refused::PerAddress(_) => broker.telemetry.limit_reached(refused.property(), &what),
-                _ => broker.telemetry.state_refused(refused.property(), &what),
+                _ => {
+                    broker.telemetry.state_refused(refused.property(), &what);
+                    // So that the client's next attempt finds a place.
+                    if let Some(tls) = &broker.tls {
+                        tls.acceptor.evict_stalled();
+                    }
+                }
             }
             return;
         }

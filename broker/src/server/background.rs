@@ -65,6 +65,9 @@ async fn reap(broker: Arc<Broker>) {
         let mut contended = Holding::contended(&broker.budgets);
         contended.extend(broker.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")));
         broker.registry.reap(&broker.telemetry, &contended, max_idle, stall);
+        if let Some(tls) = &broker.tls {
+            tls.close_stalled(&broker.registry, &broker.telemetry, stall);
+        }
     }
 }
 

@@ -11,14 +11,14 @@ use weir_storage::LogManagerConfig;
 
 use super::descriptors::{Descriptors, MIN_FILES};
 use crate::net::registry::ConnectionLimits;
-use crate::plan::{Layout, PlanInputs};
+use crate::plan::{Feature, Layout, PlanInputs};
 
 /// The memory plan of a server with this configuration.
 ///
 /// # Errors
 /// When it does not fit in `memory.budget.bytes`; the error names the property to change.
 pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
-    let mut layout = Layout::new(&PlanInputs {
+    let inputs = PlanInputs {
         budget_bytes: config.memory_budget_bytes(),
         max_connections: written_connections(config),
         max_partitions: written(config, keys::MAX_PARTITIONS),
@@ -30,7 +30,12 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
         message_max_bytes: 0,
         decompression_bytes: 0,
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
-    })?;
+    };
+    let mut features = Vec::new();
+    if config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
+        features.push(Feature::Tls);
+    }
+    let mut layout = Layout::with_features(&inputs, &features)?;
     if let Some(bytes) = written(config, keys::SOCKET_BUFFERS_MAX_BYTES) {
         layout.socket_buffer_bytes = bytes;
     }

@@ -40,13 +40,18 @@ pub(crate) fn metadata_dir<'a>(logs: &'a LogManager, config: &BrokerConfig) -> &
     found.unwrap_or(&logs.dirs()[0])
 }
 
+/// Whether no directory is formatted.
+pub(super) fn is_first_start(paths: &[PathBuf]) -> bool {
+    !paths.iter().any(|path| path.join(META_PROPERTIES).exists())
+}
+
 /// Refuses a first start that may be none: where no directory is formatted and formatting must be asked for, and where a
 /// disk that the system knows of is not mounted. Nothing tells an emptied directory from a new one but these.
 pub(crate) fn refuse_doubtful_first_start(
     paths: &[PathBuf],
     config: &BrokerConfig,
 ) -> Result<(), ServerError> {
-    if paths.iter().any(|path| path.join(META_PROPERTIES).exists()) {
+    if !is_first_start(paths) {
         return Ok(());
     }
     let named = || paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");

@@ -62,6 +62,9 @@ pub enum ServerError {
         /// What the system says.
         error: std::io::Error,
     },
+    /// The stores or the settings of a TLS listener cannot be used.
+    #[error("{0}")]
+    Tls(String),
     /// The HTTP side cannot be opened.
     #[error(
         "cannot listen on http.listener = {address}: {error}; name another address, or leave the property empty for none"

@@ -18,6 +18,7 @@ mod pressure;
 mod publisher;
 mod recovery;
 mod registration;
+mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -118,6 +119,7 @@ impl Server {
         let sasl = Sasl::new(&config, &budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(&config);
         directories::refuse_doubtful_first_start(&paths, &config)?;
+        tls::check_first_start(&paths, &config)?;
         let logs = LogManager::lock_with_budgets(
             &Disk::new(),
             &paths,
@@ -135,6 +137,7 @@ impl Server {
         let mut metadata_log = open_metadata_log(&logs, &config, &identity, was_clean)?;
         let charge = MetadataCharge::new(&budgets.partitions, &budgets.metadata);
         check_fits(&layout, metadata_log.image(), &charge)?;
+        let (tls, config) = tls::load(config, metadata_log.image(), &layout, &budgets)?;
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
@@ -206,6 +209,7 @@ impl Server {
             budgets,
             pool,
             window_pool,
+            tls,
             topics,
             controller: controller_handle,
             broker_epoch,
@@ -244,6 +248,9 @@ impl Server {
         tasks.extend(
             broker.sasl.refreshers().map(|task| broker.failure.watch("the refresh of OAuth keys", task)),
         );
+        if let Some(tls) = broker.tls.clone() {
+            tasks.push(broker.failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
+        }
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         if let Some(socket) = http_socket {
             tracing::info!(address = %display_address(&socket), "serving /, /metrics, /memory and /health");

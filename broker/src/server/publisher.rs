@@ -175,6 +175,9 @@ impl Broker {
         self.registry.set_limits(connection_limits(&config, &self.layout));
         self.logs.set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
         self.config.store(Arc::new(config));
+        if let Some(tls) = &self.tls {
+            tls.reload(&self.config);
+        }
         for topic in self.topics.all() {
             self.follow_topic_configs(image, &topic.name);
         }

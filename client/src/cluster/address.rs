@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Error, Result};
+use crate::{Error, Result, SecurityProtocol};
 
 const DEFAULT_PORT: u16 = 9092;
 
@@ -14,16 +14,27 @@ pub(crate) fn address_of(host: &str, port: i32) -> Address {
     if host.clone().any(|c| c == ':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }.into()
 }
 
-pub(crate) fn parse_bootstrap(list: &str) -> Result<Vec<Address>> {
+/// A scheme that asks for more security than `protocol` gives is an error.
+pub(crate) fn parse_bootstrap(list: &str, protocol: SecurityProtocol) -> Result<Vec<Address>> {
     let invalid = |reason: String| Error::config("bootstrap.servers", reason);
     let mut addresses = Vec::new();
     for entry in list.split([',', ' ']).map(str::trim).filter(|entry| !entry.is_empty()) {
         let (scheme, rest) = entry.split_once("://").unwrap_or(("PLAINTEXT", entry));
-        if ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "http", "https"]
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(scheme))
-        {
-            return Err(invalid(format!("{entry:?} asks for {scheme}; only PLAINTEXT is supported")));
+        let is_met = match scheme.to_ascii_uppercase().as_str() {
+            "SSL" => protocol.uses_tls(),
+            "SASL_PLAINTEXT" => protocol.uses_sasl(),
+            "SASL_SSL" => protocol.uses_tls() && protocol.uses_sasl(),
+            "HTTP" | "HTTPS" => {
+                return Err(invalid(format!(
+                    "{entry:?} is a URL; give host:port, as in PLAINTEXT://host:9092"
+                )));
+            }
+            _ => true,
+        };
+        if !is_met {
+            return Err(invalid(format!(
+                "{entry:?} asks for {scheme}; set security.protocol, whose default is PLAINTEXT"
+            )));
         }
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !rest.ends_with(']') => (host, port.parse().ok()),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpStream;
 use weir_budget::{Budget, ChunkPool, Holder};
+use weir_net::tls::ClientTls;
 use weir_net::{
     ConnectionState, Frame, FrameError, ReceiveError, Receiver, SMALL_BYTES, Transport, WINDOW_BYTES,
 };
@@ -81,6 +82,7 @@ impl Connection {
         address: &Address,
         config: &ClientConfig,
         memory: &ConnectionMemory,
+        tls: Option<&ClientTls>,
     ) -> Result<Self> {
         let (stream, peer) = connect(address, config).await.map_err(|cause| failed(address, cause))?;
         let state = Arc::new(ConnectionState::new(0, peer, 0));
@@ -90,6 +92,9 @@ impl Connection {
             memory.windows.clone(),
             memory.chunks.clone(),
         );
+        if let Some(tls) = tls {
+            Box::pin(super::tls::handshake(tls, address, &receiver)).await?;
+        }
         let writer = RequestWriter {
             address: address.clone(),
             transport: receiver.transport.clone(),
@@ -103,10 +108,13 @@ impl Connection {
         let mut connection = Self { writer, reader };
         connection.negotiate().await.map_err(|error| match error {
             Error::Connection { cause, .. } if is_hangup(&cause) => {
-                let hint = "it was closed before the first response; the port may expect TLS or not be a Kafka listener";
+                let hint = match tls {
+                    Some(_) => "it was closed after the TLS handshake; the broker may not accept the client's certificate",
+                    None => "it was closed before the first response; the port may expect TLS or not be a Kafka listener",
+                };
                 failed(address, io::Error::new(cause.kind(), hint))
             }
-            error => error,
+            error => super::tls::final_if_rejected(error),
         })?;
         Ok(connection)
     }
@@ -226,7 +234,7 @@ impl ResponseReader {
             weir_net::foreign_protocol(prefix.to_be_bytes()).filter(|_| sent.key == ApiKey::ApiVersions)
         {
             let hint = if protocol.contains("TLS") {
-                "only PLAINTEXT listeners are supported"
+                "set security.protocol to SSL or SASL_SSL"
             } else {
                 "check the port"
             };
@@ -269,6 +277,9 @@ impl ResponseReader {
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, DecodeError>,
     ) -> Result<T> {
         let size = self.body_size(sent).await?;
+        if size as u64 > self.control.limit() {
+            return Err(self.too_large(sent, size));
+        }
         let most = size
             .saturating_mul(DECODED_BYTES_PER_BYTE)
             .max(4 * SMALL_BYTES)

@@ -9,6 +9,7 @@ mod connection;
 mod list_offsets;
 mod metadata;
 mod retry;
+mod tls;
 
 use std::collections::HashMap;
 use std::io;
@@ -41,6 +42,7 @@ pub(crate) struct Cluster(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     config: ClientConfig,
+    tls: Option<weir_net::tls::ClientTls>,
     bootstrap: Vec<Address>,
     memory: ConnectionMemory,
     metadata: Mutex<Arc<Metadata>>,
@@ -53,7 +55,8 @@ impl Cluster {
     pub(crate) fn new(config: ClientConfig) -> Result<Self> {
         config.validate()?;
         Ok(Self(Arc::new(Inner {
-            bootstrap: parse_bootstrap(&config.bootstrap_servers)?,
+            tls: tls::load(&config)?,
+            bootstrap: parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?,
             memory: ConnectionMemory::new(&config),
             config,
             metadata: Mutex::default(),
@@ -141,8 +144,8 @@ impl Cluster {
 
     /// Opens a connection for the caller's own use.
     pub(crate) async fn open(&self, address: &Address) -> Result<Connection> {
-        let Inner { config, memory, .. } = &*self.0;
-        timeout(config.connect_timeout, Connection::open(address, config, memory)).await.unwrap_or_else(|_| {
+        let Inner { config, memory, tls, .. } = &*self.0;
+        timeout(config.connect_timeout, Connection::open(address, config, memory, tls.as_ref())).await.unwrap_or_else(|_| {
             let ms = config.connect_timeout.as_millis();
             let cause = format!("no response within {ms} ms; the host may be down, or the port may not be a Kafka listener");
             Err(connection::failed(address, io::Error::new(io::ErrorKind::TimedOut, cause)))

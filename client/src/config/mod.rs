@@ -11,22 +11,23 @@ use crate::{Error, Result};
 
 /// Declares a configuration. Each row gives a builder method, a property name and a default. A row whose argument is
 /// converted names that type in brackets. With `extends ClientConfig`, the common properties apply too.
-/// `with` adds an optional field that is not a property.
+/// `with` adds an optional field that is not a property. `families` adds fields that each take a family of properties.
 macro_rules! options {
     ($(#[$meta:meta])* $config:ident $(extends $common:ident)? {
         $($(#[$doc:meta])* $name:literal $field:ident: $type:ty $([$argument:ty])? = $default:expr,)*
-    } $(with { $extra:ident: $extra_type:ty })?) => {
+    } $(with { $extra:ident: $extra_type:ty })? $(families { $($family:ident: $family_type:ty,)* })?) => {
         $(#[$meta])*
         #[derive(Debug, Clone)]
         pub struct $config {
             $(pub(crate) client: $common,)?
             $(pub(crate) $field: $type,)*
             $(pub(crate) $extra: Option<$extra_type>,)?
+            $($(pub(crate) $family: $family_type,)*)?
         }
 
         impl Default for $config {
             fn default() -> Self {
-                Self { $(client: $common::default(),)? $($field: $default,)* $($extra: None,)? }
+                Self { $(client: $common::default(),)? $($field: $default,)* $($extra: None,)? $($($family: Default::default(),)*)? }
             }
         }
 
@@ -49,6 +50,7 @@ macro_rules! options {
             pub fn set(&mut self, name: &str, value: &str) -> $crate::Result<&mut Self> {
                 match name {
                     $($name => self.$field = $crate::config::parse($name, value)?,)*
+                    $($(_ if self.$family.set(name, name, value) => {})*)?
                     _ => $crate::config::options!(@fallback self name value $($common)?)?,
                 }
                 Ok(self)
@@ -107,6 +109,8 @@ options! {
         "send.buffer.bytes" send_buffer_bytes: Option<usize> [usize] = None,
         /// Whether connections use TLS, SASL or both. Default: neither.
         "security.protocol" security_protocol: SecurityProtocol = SecurityProtocol::Plaintext,
+    } families {
+        tls: weir_net::tls::TlsSettings,
     }
 }
 
@@ -119,9 +123,6 @@ impl ClientConfig {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
-        if self.security_protocol.uses_tls() {
-            return Err(Error::config("security.protocol", "TLS is not supported; use PLAINTEXT"));
-        }
         if self.client_id.len() > weir_protocol::wire::MAX_STRING_BYTES {
             return Err(Error::config("client.id", "it is longer than 32767 bytes"));
         }

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use super::change_check::ChangeCheck;
 use super::check;
 use super::file::PropertySet;
 use super::keys::{self, Key};
@@ -100,6 +102,7 @@ impl Default for Ceilings {
 #[derive(Clone)]
 struct Inner {
     ceilings: Ceilings,
+    change_check: Option<ChangeCheck>,
     written: PropertySet,
     dynamic: ConfigMap,
     dynamic_default: ConfigMap,
@@ -206,6 +209,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: Ceilings::default(),
+                change_check: None,
                 written: written.clone(),
                 dynamic: ConfigMap::new(),
                 dynamic_default: ConfigMap::new(),
@@ -254,6 +258,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: self.inner.ceilings,
+                change_check: self.inner.change_check.clone(),
                 written: self.inner.written.clone(),
                 dynamic: dynamic.clone(),
                 dynamic_default: dynamic_default.clone(),
@@ -289,6 +294,21 @@ impl BrokerConfig {
     /// The same properties on a server whose memory plan has room for this much.
     pub fn with_ceilings(&self, ceilings: Ceilings) -> Self {
         Self { inner: Arc::new(Inner { ceilings, ..(*self.inner).clone() }) }
+    }
+
+    /// The same properties, but a change of this broker's dynamic configs must also pass `check`, which takes the current and
+    /// the proposed configuration.
+    pub fn with_change_check(
+        &self,
+        check: impl Fn(&Self, &Self) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        let change_check = Some(ChangeCheck(AssertUnwindSafe(Arc::new(check))));
+        Self { inner: Arc::new(Inner { change_check, ..(*self.inner).clone() }) }
+    }
+
+    pub(super) fn check_change(&self, dynamic: &ConfigMap) -> Result<(), MetadataError> {
+        let Some(ChangeCheck(check)) = &self.inner.change_check else { return Ok(()) };
+        check.0(self, &self.with_dynamic(self.dynamic_default(), dynamic).0).map_err(MetadataError::Conflict)
     }
 
     /// What the memory plan has room for.
@@ -504,7 +524,7 @@ mod tests {
         assert!(text("num.partition").unwrap().contains("did you mean num.partitions?"));
         assert!(text("retention.ms").unwrap().contains("the broker property is log.retention.ms"));
         assert!(text("rsm.config.bucket").unwrap().contains("remote log storage"));
-        assert!(text("listener.name.plaintext.ssl.keystore.type").unwrap().contains("TLS"));
+        assert_eq!(text("listener.name.plaintext.ssl.keystore.type"), None);
         assert!(text("listener.name.plaintext.max.connections").unwrap().contains("all listeners"));
     }
 

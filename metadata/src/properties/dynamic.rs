@@ -169,8 +169,9 @@ pub fn validate_broker_configs(
         let mut own = those(|row| row.change == Change::PerBroker);
         own.extend(configs.keys().map(String::as_str).filter(|name| name.starts_with("listener.name.")));
         refuse(own, "Cannot update these configs at default cluster level, broker id must be specified")?;
+        return Ok(());
     }
-    Ok(())
+    broker.check_change(configs)
 }
 
 /// Configs of groups for which the broker has a least or a largest value, in the order in which Kafka looks at them.

@@ -163,15 +163,6 @@ impl Listeners {
                     .to_owned(),
             ));
         }
-        // TLS is not supported.
-        for listener in bind.iter().filter(|listener| listener.security_protocol.uses_tls()) {
-            errors.push(MetadataError::NotServed {
-                name: "listeners".to_owned(),
-                what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
-                remedy: "TLS is not supported; map it to PLAINTEXT in listener.security.protocol.map"
-                    .to_owned(),
-            });
-        }
         let explicit = advertised.is_some();
         let advertised: Vec<Listener> = advertised
             .unwrap_or_else(|| bind.clone())
@@ -362,7 +353,6 @@ mod tests {
             let errors = resolve(text).unwrap_err();
             assert!(errors.iter().any(|error| error.contains(part)), "{text}: {errors:?}");
         };
-        fails("listeners=SSL://:9092", "SSL on the listener SSL");
         fails(
             "listeners=SASL_PLAINTEXT://:9092\nsecurity.inter.broker.protocol=SASL_PLAINTEXT",
             "SASL_PLAINTEXT",

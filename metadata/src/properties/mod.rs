@@ -7,6 +7,7 @@
 mod authentication;
 mod authorization;
 mod broker_config;
+mod change_check;
 mod check;
 mod describe;
 mod dynamic;

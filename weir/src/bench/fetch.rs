@@ -9,27 +9,25 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use weir_client::OffsetSpec;
+use weir_client::raw::Fetcher;
+use weir_client::{ClientConfig, OffsetSpec};
 use weir_protocol::messages::k01_fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::records::BatchHeader;
 
-use super::target::{CLIENT_ID, Target};
+use super::target::Target;
 use super::{Lane, Lanes, Report};
 use crate::load::LoadError;
-use crate::load::client::Client;
 
-/// The version that is sent: the last that names topics by name.
-const VERSION: i16 = 12;
 /// Longest wait for data at the broker.
 const MAX_WAIT_MS: i32 = 500;
 /// What an answer may have beside its records; the first batch may be larger than the fetch size.
-const BESIDE_BYTES: u32 = 8 << 20;
+const BESIDE_BYTES: usize = 8 << 20;
 
 /// How to fetch.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchOptions {
-    pub(crate) bootstrap: String,
+    pub(crate) client: ClientConfig,
     pub(crate) topic: String,
     pub(crate) consumers: usize,
     /// Most bytes of records in one answer.
@@ -79,8 +77,8 @@ pub(crate) async fn fetch(options: &FetchOptions) -> Result<Report, String> {
 }
 
 /// One connection for each consumer and each broker that leads some of its partitions.
-async fn connect(options: &FetchOptions) -> Result<Vec<(Client, Vec<Position>)>, String> {
-    let target = Target::open(&options.bootstrap, &options.topic, None).await?;
+async fn connect(options: &FetchOptions) -> Result<Vec<(Fetcher, Vec<Position>)>, String> {
+    let target = Target::open(&options.client, &options.topic, None).await?;
     let (starts, ends) =
         (target.offsets(OffsetSpec::Earliest).await?, target.offsets(OffsetSpec::Latest).await?);
     let brokers = target.admin.describe_cluster().await.map_err(|error| error.to_string())?.brokers;
@@ -89,14 +87,17 @@ async fn connect(options: &FetchOptions) -> Result<Vec<(Client, Vec<Position>)>,
         let index = partition.partition;
         let leader = (brokers.iter().find(|broker| Some(broker.id) == partition.leader))
             .ok_or_else(|| format!("{}-{index} has no leader", options.topic))?;
-        let address = (leader.host.as_str(), u16::try_from(leader.port).unwrap_or(0));
+        let address = (leader.host.as_str(), leader.port);
         led.entry(address).or_default().push(Position { index, start, next: start, end });
     }
+    // A response is held as it was received and as it was decoded.
+    let config =
+        options.client.clone().control_memory(3 * (options.fetch_size_bytes as usize + BESIDE_BYTES));
     let mut consumers = Vec::new();
     for ((host, port), positions) in led {
         for consumer in 0..options.consumers.min(positions.len()) {
-            let client = Client::connect((host, port), CLIENT_ID).await;
-            let client = client.map_err(|error| format!("cannot connect to {host}:{port}: {error}"))?;
+            let client =
+                Fetcher::connect(config.clone(), host, port).await.map_err(|error| error.to_string())?;
             consumers.push((
                 client,
                 positions.iter().skip(consumer).step_by(options.consumers).cloned().collect(),
@@ -108,12 +109,11 @@ async fn connect(options: &FetchOptions) -> Result<Vec<(Client, Vec<Position>)>,
 
 async fn run(
     lane: &Lane,
-    mut client: Client,
+    client: Fetcher,
     mut positions: Vec<Position>,
     options: &FetchOptions,
     is_over: impl Fn() -> bool,
-) -> Result<(), LoadError> {
-    client.take_answers_of((options.fetch_size_bytes as u32).saturating_add(BESIDE_BYTES));
+) -> Result<(), String> {
     while !is_over() {
         if positions.iter().all(|position| position.next >= position.end) {
             let is_empty = positions.iter().all(|position| position.start >= position.end);
@@ -123,9 +123,10 @@ async fn run(
             positions.iter_mut().for_each(|position| position.next = position.start);
         }
         let began = Instant::now();
-        let answer = ask(&mut client, &positions, options).await?;
+        let answer = ask(&client, &positions, options).await.map_err(|error| error.to_string())?;
         lane.note(|latencies| latencies.note(began.elapsed()));
-        let (records, bytes) = take(answer, &mut positions, &options.topic)?;
+        let (records, bytes) =
+            take(answer, &mut positions, &options.topic).map_err(|error| error.to_string())?;
         lane.done(records, bytes, bytes);
         // Whoever was served first shall not be it for ever.
         positions.rotate_left(1);
@@ -134,10 +135,10 @@ async fn run(
 }
 
 async fn ask(
-    client: &mut Client,
+    client: &Fetcher,
     positions: &[Position],
     options: &FetchOptions,
-) -> Result<FetchResponse, LoadError> {
+) -> weir_client::Result<FetchResponse> {
     let unread = positions.iter().filter(|position| position.next < position.end);
     let partitions = unread.map(|position| FetchPartition {
         partition: position.index,
@@ -157,7 +158,7 @@ async fn ask(
         }],
         ..FetchRequest::default()
     };
-    client.call(ApiKey::Fetch, VERSION, |w| request.encode(w, VERSION), FetchResponse::decode).await
+    client.fetch(&request).await
 }
 
 /// Counts what came, by the headers of its batches, and moves the positions on.

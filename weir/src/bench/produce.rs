@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_client::{Acks, Codec, Delivery, OffsetSpec, Producer, ProducerConfig, ProducerRecord};
 
-use super::target::{Target, client_config};
+use super::target::Target;
 use super::{Lane, Lanes, Report};
 
 /// What a batch of one record takes beside its value, at most.
@@ -24,7 +24,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How to produce.
 #[derive(Clone, Debug)]
 pub(crate) struct ProduceOptions {
-    pub(crate) bootstrap: String,
+    pub(crate) client: weir_client::ClientConfig,
     pub(crate) topic: String,
     /// Partitions of the topic if it has to be created.
     pub(crate) partitions: i32,
@@ -45,7 +45,7 @@ pub(crate) struct ProduceOptions {
 impl ProduceOptions {
     fn config(&self) -> ProducerConfig {
         let largest_bytes = self.batch_size_bytes.max(self.record_size_bytes) + FRAMING_BYTES;
-        ProducerConfig::from(client_config(&self.bootstrap))
+        ProducerConfig::from(self.client.clone())
             .batch_size(self.batch_size_bytes)
             .max_request_size(largest_bytes.max(1 << 20))
             // A batch may take an eighth.
@@ -68,7 +68,7 @@ impl ProduceOptions {
 /// # Errors
 /// When the topic or a broker cannot be reached. What fails later is in the report.
 pub(crate) async fn produce(options: &ProduceOptions) -> Result<Report, String> {
-    let target = Target::open(&options.bootstrap, &options.topic, Some(options.partitions)).await?;
+    let target = Target::open(&options.client, &options.topic, Some(options.partitions)).await?;
     let ends_before: i64 = target.offsets(OffsetSpec::Latest).await?.iter().sum();
     let mut producers = Vec::new();
     for _ in 0..options.producers {

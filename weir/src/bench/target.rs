@@ -5,13 +5,6 @@ use weir_client::{
     TopicPartition,
 };
 
-/// The `client.id` of all connections.
-pub(super) const CLIENT_ID: &str = "weir-bench";
-
-pub(super) fn client_config(bootstrap: &str) -> ClientConfig {
-    ClientConfig::new(bootstrap).client_id(CLIENT_ID)
-}
-
 /// A topic that exists.
 pub(super) struct Target {
     pub(super) admin: Admin,
@@ -21,8 +14,12 @@ pub(super) struct Target {
 
 impl Target {
     /// A missing topic is created with `create` partitions, or is an error.
-    pub(super) async fn open(bootstrap: &str, topic: &str, create: Option<i32>) -> Result<Self, String> {
-        let admin = Admin::connect(client_config(bootstrap)).await.map_err(|error| error.to_string())?;
+    pub(super) async fn open(
+        client: &ClientConfig,
+        topic: &str,
+        create: Option<i32>,
+    ) -> Result<Self, String> {
+        let admin = Admin::connect(client.clone()).await.map_err(|error| error.to_string())?;
         let mut described = admin.describe_topic(topic).await;
         if described.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
         {

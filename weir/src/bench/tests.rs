@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_broker::Server;
-use weir_client::{Acks, Codec};
+use weir_client::{Acks, ClientConfig, Codec};
 
 use crate::load::tests::server;
 
@@ -11,7 +11,7 @@ use super::{FetchOptions, ProduceOptions, fetch, produce};
 
 fn producing(server: &Server) -> ProduceOptions {
     ProduceOptions {
-        bootstrap: server.addresses()[0].to_string(),
+        client: ClientConfig::new(server.addresses()[0].to_string()),
         topic: "bench".to_string(),
         partitions: 3,
         producers: 2,
@@ -29,7 +29,7 @@ fn producing(server: &Server) -> ProduceOptions {
 
 fn fetching(server: &Server) -> FetchOptions {
     FetchOptions {
-        bootstrap: server.addresses()[0].to_string(),
+        client: ClientConfig::new(server.addresses()[0].to_string()),
         topic: "bench".to_string(),
         consumers: 2,
         fetch_size_bytes: 1 << 20,
@@ -107,12 +107,12 @@ async fn what_is_refused_is_told() {
     assert_eq!((report.records, report.errors), (0, 3), "{report:?}");
     let fault = report.fault().unwrap();
     assert!(fault.contains("MESSAGE_TOO_LARGE") && fault.contains("max.message.bytes"), "{fault}");
-    let options = producing(&server);
+    let (options, address) = (producing(&server), server.addresses()[0].to_string());
     server.stop().await.unwrap();
     let gone = produce(&options).await.unwrap_err();
-    assert!(gone.contains(&options.bootstrap) && gone.contains("refused"), "{gone}");
+    assert!(gone.contains(&address) && gone.contains("refused"), "{gone}");
     for bootstrap in ["localhost:x", " , "] {
-        let invalid = produce(&ProduceOptions { bootstrap: bootstrap.to_owned(), ..options.clone() })
+        let invalid = produce(&ProduceOptions { client: ClientConfig::new(bootstrap), ..options.clone() })
             .await
             .unwrap_err();
         assert!(invalid.starts_with("invalid bootstrap.servers"), "{invalid}");

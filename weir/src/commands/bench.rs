@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use weir_client::{Acks, Codec};
+use weir_client::{Acks, ClientConfig, Codec};
 
+use super::connection::ClientProperties;
 use super::print;
 use crate::bench::{self, FetchOptions, ProduceOptions};
 
@@ -26,15 +27,26 @@ enum Command {
 /// Whom to measure, and how to tell it.
 #[derive(Debug, Args)]
 struct Target {
-    /// The brokers to begin with, of weir or of Kafka
-    #[arg(long, visible_alias = "bootstrap", default_value = "127.0.0.1:9092", value_name = "HOST:PORT,…")]
-    bootstrap_server: String,
+    /// Bootstrap servers, of weir or of Kafka [default: 127.0.0.1:9092]
+    #[arg(long, visible_alias = "bootstrap", value_name = "HOST:PORT,…")]
+    bootstrap_server: Option<String>,
+    #[command(flatten)]
+    properties: ClientProperties,
     /// The topic
     #[arg(long, default_value = "weir-bench")]
     topic: String,
     /// Print text for people or JSON for programs; progress goes to standard error
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
+}
+
+impl Target {
+    fn client(&self) -> Result<ClientConfig, String> {
+        let mut config = ClientConfig::new("127.0.0.1:9092").client_id("weir-bench");
+        self.properties
+            .apply(self.bootstrap_server.as_deref(), |name, value| config.set(name, value).map(drop))?;
+        Ok(config)
+    }
 }
 
 #[derive(Debug, Args)]
@@ -135,11 +147,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         .map_err(|error| format!("cannot start the runtime: {error}"))?;
     let (report, format) = match &arguments.command {
         Command::Produce(produce) => {
-            let options = produce_options(produce);
+            let options = produce_options(produce, produce.target.client()?);
             (runtime.block_on(bench::produce(&options))?, &produce.target.format)
         }
         Command::Fetch(fetch) => {
-            let options = fetch_options(fetch);
+            let options = fetch_options(fetch, fetch.target.client()?);
             (runtime.block_on(bench::fetch(&options))?, &fetch.target.format)
         }
     };
@@ -150,11 +162,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     report.fault().map_or(Ok(()), Err)
 }
 
-fn produce_options(arguments: &ProduceArguments) -> ProduceOptions {
+fn produce_options(arguments: &ProduceArguments, client: ClientConfig) -> ProduceOptions {
     let rate = Some(arguments.throughput).filter(|rate| *rate > 0.0);
     let seconds = arguments.seconds.or(if arguments.num_records.is_none() { Some(10) } else { None });
     ProduceOptions {
-        bootstrap: arguments.target.bootstrap_server.clone(),
+        client,
         topic: arguments.target.topic.clone(),
         partitions: arguments.partitions,
         producers: arguments.producers as usize,
@@ -174,9 +186,9 @@ fn produce_options(arguments: &ProduceArguments) -> ProduceOptions {
     }
 }
 
-fn fetch_options(arguments: &FetchArguments) -> FetchOptions {
+fn fetch_options(arguments: &FetchArguments, client: ClientConfig) -> FetchOptions {
     FetchOptions {
-        bootstrap: arguments.target.bootstrap_server.clone(),
+        client,
         topic: arguments.target.topic.clone(),
         consumers: arguments.consumers as usize,
         fetch_size_bytes: arguments.fetch_size,

@@ -26,6 +26,13 @@ pub(crate) struct ConnectionArgs {
         help_heading = "Connection"
     )]
     bootstrap_server: Option<String>,
+    #[command(flatten)]
+    properties: ClientProperties,
+}
+
+/// Client properties from a file and from the command line.
+#[derive(Debug, Args)]
+pub(crate) struct ClientProperties {
     /// A Java properties file with client properties
     #[arg(long, aliases = ["consumer.config", "producer.config"], value_name = "FILE", help_heading = "Connection")]
     command_config: Option<PathBuf>,
@@ -42,6 +49,13 @@ pub(crate) struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
+    /// See [`ClientProperties::apply`].
+    pub(crate) fn apply(&self, set: impl FnMut(&str, &str) -> weir_client::Result<()>) -> Result<(), String> {
+        self.properties.apply(self.bootstrap_server.as_deref(), set)
+    }
+}
+
+impl ClientProperties {
     /// Passes each property to `set`, as in `apply(|name, value| config.set(name, value).map(drop))`. `--bootstrap-server`
     /// overrides `-X`, which overrides the file.
     ///
@@ -49,14 +63,14 @@ impl ConnectionArgs {
     /// security.
     pub(crate) fn apply(
         &self,
+        bootstrap_server: Option<&str>,
         mut set: impl FnMut(&str, &str) -> weir_client::Result<()>,
     ) -> Result<(), String> {
         let mut properties = match &self.command_config {
             Some(path) => read_properties(path)?,
             None => Vec::new(),
         };
-        let bootstrap =
-            self.bootstrap_server.clone().map(|servers| ("bootstrap.servers".to_owned(), servers));
+        let bootstrap = bootstrap_server.map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned()));
         for (name, value) in self.command_property.iter().cloned().chain(bootstrap) {
             properties.retain(|(earlier, _)| *earlier != name);
             properties.push((name, value));
@@ -66,9 +80,7 @@ impl ConnectionArgs {
             match set(name, value) {
                 Ok(()) => {}
                 Err(Error::UnknownProperty(_)) if concerns_security(name) => {
-                    return Err(format!(
-                        "property {name:?} is not supported: this version has no TLS or SASL"
-                    ));
+                    return Err(format!("property {name:?} concerns security and is not supported"));
                 }
                 Err(Error::UnknownProperty(_)) => unknown.push(name),
                 Err(error) => return Err(error.to_string()),

@@ -31,6 +31,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     for note in loaded.notes.iter().filter(|note| note.level == NoteLevel::Warning) {
         let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&note.to_string()));
     }
+    for warning in weir_broker::check_tls(&loaded.config)? {
+        let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&warning));
+    }
     let layout = weir_broker::plan_of(&loaded.config).map_err(|error| error.to_string())?;
     if arguments.format == "json" {
         let terms: Vec<_> = layout

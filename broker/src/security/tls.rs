@@ -1,0 +1,320 @@
+//! The TLS listeners: their current certificates, the handshake of a new connection, and rotation.
+//!
+//! Invariant: a listener always has a configuration that loaded. One that fails to load leaves the previous one in use.
+
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use weir_budget::{Budget, Holder, Lease};
+use weir_metadata::properties::{BrokerConfig, Listener, keys};
+use weir_net::Receiver;
+use weir_net::tls::{Acceptor, Certificate, HandshakeLimits, ServerTls, TlsError, TlsMemory, TlsSettings};
+
+use crate::net::registry::Registry;
+use crate::plan::{Layout, TlsBudgets};
+use crate::runtime::now_ms;
+use crate::telemetry::Telemetry;
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A failed reload is repeated after this even without a change: a certificate can become valid, and memory free.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+const EXPIRY_WARNING_SECONDS: i64 = 7 * 24 * 3600;
+const EXPIRY_WARNING_EVERY: Duration = Duration::from_secs(6 * 3600);
+/// The copies of a store while it is decoded.
+const LOADING_BYTES_PER_BYTE: u64 = 8;
+
+/// Loads the stores of every TLS listener, as startup does. Returns warnings.
+///
+/// # Errors
+/// The listener, the property, the file and the cause.
+pub fn check_tls(config: &BrokerConfig) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
+    for listener in config.listeners().bind.iter().filter(|it| it.security_protocol.uses_tls()) {
+        let tls = ServerTls::load(&settings(config, listener)).map_err(|error| about(listener, error))?;
+        warnings.extend(warnings_of(config, listener, &tls));
+    }
+    Ok(warnings)
+}
+
+fn about(listener: &Listener, what: impl std::fmt::Display) -> String {
+    format!("listener {}: {what}", listener.name)
+}
+
+fn settings(config: &BrokerConfig, listener: &Listener) -> TlsSettings {
+    let mut settings = TlsSettings::default();
+    for property in TlsSettings::PROPERTIES {
+        if let Some(setting) = config.listener_setting(&listener.name, None, property)
+            && !is_ignored(listener, &setting.name)
+        {
+            settings.set(property, &setting.name, &setting.value);
+        }
+    }
+    settings
+}
+
+/// Kafka's rule (KIP-684): a SASL_SSL listener asks for client certificates only by its own prefixed property.
+fn is_ignored(listener: &Listener, name: &str) -> bool {
+    listener.security_protocol.uses_sasl() && name == "ssl.client.auth"
+}
+
+fn warnings_of(config: &BrokerConfig, listener: &Listener, tls: &ServerTls) -> Vec<String> {
+    let client_auth = config.listener_setting(&listener.name, None, "ssl.client.auth");
+    let ignored = client_auth.filter(|it| is_ignored(listener, &it.name) && it.value != "none").map(|_| {
+        let name = listener.name.to_lowercase();
+        format!("ssl.client.auth does not apply to SASL_SSL, as in Kafka; set listener.name.{name}.ssl.client.auth")
+    });
+    tls.warnings().iter().map(ToString::to_string).chain(ignored).map(|text| about(listener, text)).collect()
+}
+
+/// What a configuration is loaded from. Files are told apart by inode, size and change time, so links may be replaced.
+#[derive(PartialEq)]
+struct Source {
+    settings: TlsSettings,
+    files: Vec<Option<(u64, u64, i64, i64)>>,
+}
+
+impl Source {
+    fn of(config: &BrokerConfig, listener: &Listener) -> Self {
+        let settings = settings(config, listener);
+        let stamp =
+            |path| std::fs::metadata(path).ok().map(|it| (it.len(), it.ino(), it.ctime(), it.ctime_nsec()));
+        Source { files: settings.files().map(stamp).collect(), settings }
+    }
+
+    fn load(&self, listener: &Listener, budget: &Budget) -> Result<Loaded, String> {
+        let no_memory = |error| {
+            about(listener, format_args!("no memory for its stores: {error}; raise memory.budget.bytes"))
+        };
+        // A larger file is refused after this much.
+        let file_bytes: u64 = self.files.iter().flatten().map(|(size, ..)| (*size).min(1 << 20)).sum();
+        let holder = Holder::new("tls stores", 0);
+        let mut lease = budget.try_lease(LOADING_BYTES_PER_BYTE * file_bytes, holder).map_err(no_memory)?;
+        let tls = ServerTls::load(&self.settings).map_err(|error| about(listener, error))?;
+        lease.try_resize(tls.heap_bytes()).map_err(no_memory)?;
+        Ok(Loaded { tls, _lease: lease })
+    }
+}
+
+struct Loaded {
+    tls: ServerTls,
+    _lease: Lease,
+}
+
+/// The last attempt to load.
+struct Attempt {
+    source: Source,
+    at: Instant,
+    warned_of_expiry: Option<Instant>,
+}
+
+/// A listener that uses TLS.
+pub(crate) struct TlsListener {
+    pub(crate) listener: Listener,
+    current: ArcSwap<Loaded>,
+    attempt: Mutex<Attempt>,
+    /// The last reload failed.
+    pub(crate) is_stale: AtomicBool,
+    pub(crate) succeeded: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    /// Handshakes that timed out or were evicted.
+    pub(crate) stalled: AtomicU64,
+}
+
+impl TlsListener {
+    pub(crate) fn certificate(&self) -> Certificate {
+        self.current.load().tls.certificate().clone()
+    }
+
+    fn announce(&self, config: &BrokerConfig) {
+        let tls = &self.current.load().tls;
+        let (listener, certificate) = (&self.listener.name, tls.certificate());
+        tracing::info!(listener, subject = ?certificate.subject, expires = certificate.expiry(), "TLS certificate loaded");
+        for warning in warnings_of(config, &self.listener, tls) {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    fn reload(&self, config: &ArcSwap<BrokerConfig>, budget: &Budget) {
+        let mut attempt = self.attempt.lock();
+        let config = config.load_full();
+        let source = Source::of(&config, &self.listener);
+        let is_changed = source != attempt.source;
+        if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
+            let loaded = source.load(&self.listener, budget);
+            (attempt.source, attempt.at) = (source, Instant::now());
+            self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
+            match loaded {
+                Ok(loaded) => {
+                    self.current.store(Arc::new(loaded));
+                    self.announce(&config);
+                }
+                Err(error) if is_changed => {
+                    tracing::warn!("keeping the previous TLS configuration of {error}")
+                }
+                Err(_) => {}
+            }
+        }
+        let certificate = self.certificate();
+        if certificate.not_after - now_ms() / 1000 < EXPIRY_WARNING_SECONDS
+            && attempt.warned_of_expiry.is_none_or(|at| at.elapsed() >= EXPIRY_WARNING_EVERY)
+        {
+            attempt.warned_of_expiry = Some(Instant::now());
+            let listener = &self.listener.name;
+            tracing::warn!(listener, "the TLS certificate expires on {}; replace it", certificate.expiry());
+        }
+    }
+}
+
+/// The TLS side of a server with at least one such listener.
+pub(crate) struct Tls {
+    /// By the listener's index.
+    listeners: Vec<Option<TlsListener>>,
+    pub(crate) acceptor: Acceptor,
+    budgets: TlsBudgets,
+}
+
+impl Tls {
+    /// Loads the stores, which blocks.
+    pub(crate) fn load(config: &BrokerConfig, layout: &Layout, budgets: &TlsBudgets) -> Result<Self, String> {
+        let load = |listener: &Listener| {
+            let source = Source::of(config, listener);
+            let loaded = TlsListener {
+                listener: listener.clone(),
+                current: ArcSwap::from_pointee(source.load(listener, &budgets.sessions)?),
+                attempt: Mutex::new(Attempt { source, at: Instant::now(), warned_of_expiry: None }),
+                is_stale: AtomicBool::new(false),
+                succeeded: AtomicU64::new(0),
+                failed: AtomicU64::new(0),
+                stalled: AtomicU64::new(0),
+            };
+            loaded.announce(config);
+            Ok(loaded)
+        };
+        let listeners = config.listeners().bind.iter();
+        let listeners = listeners.map(|it| it.security_protocol.uses_tls().then(|| load(it)).transpose());
+        let limits = HandshakeLimits {
+            count: (layout.counts.connections / 2) as usize,
+            threads: layout.threads.workers.div_ceil(2),
+            timeout: HANDSHAKE_TIMEOUT,
+        };
+        let memory = TlsMemory::new(budgets.sessions.clone(), budgets.buffers.clone());
+        Ok(Tls {
+            listeners: listeners.collect::<Result<_, String>>()?,
+            acceptor: Acceptor::new(memory, budgets.handshakes.clone(), limits),
+            budgets: budgets.clone(),
+        })
+    }
+
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = &TlsListener> {
+        self.listeners.iter().flatten()
+    }
+
+    /// Loads again whatever has changed, in the properties or in a file. It blocks.
+    pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>) {
+        self.listeners().for_each(|listener| listener.reload(config, &self.budgets.sessions));
+    }
+
+    /// Refuses a dynamic change from `current` to `proposed` that would not load. It blocks.
+    pub(crate) fn check_change(&self, current: &BrokerConfig, proposed: &BrokerConfig) -> Result<(), String> {
+        for it in self.listeners() {
+            let source = Source::of(proposed, &it.listener);
+            if source.settings != settings(current, &it.listener) {
+                let new = source.load(&it.listener, &self.budgets.sessions)?;
+                let replaces = new.tls.check_replaces(&it.current.load().tls, &source.settings);
+                replaces.map_err(|error| about(&it.listener, error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the handshake if the connection's listener uses TLS. Returns whether the connection may go on.
+    pub(crate) async fn handshake(
+        &self,
+        receiver: &Receiver,
+        registry: &Registry,
+        telemetry: &Telemetry,
+    ) -> bool {
+        let state = &receiver.state;
+        let Some(Some(it)) = self.listeners.get(state.listener) else { return true };
+        let loaded = it.current.load_full();
+        let outcome = self.acceptor.accept(&loaded.tls, receiver).await;
+        let (listener, peer) = (&it.listener.name, state.peer);
+        let out_of_memory = |error: &dyn std::fmt::Display| {
+            it.failed.fetch_add(1, Ordering::Relaxed);
+            telemetry.state_refused(keys::MEMORY_BUDGET_BYTES.name, &format_args!("refused {peer}: {error}"));
+        };
+        match outcome {
+            Ok(principal) => {
+                // On SASL_SSL, SASL names the principal.
+                let is_named = !it.listener.security_protocol.uses_sasl();
+                if is_named && let Err(refused) = registry.authenticate(state, principal) {
+                    out_of_memory(&refused);
+                    return false;
+                }
+                it.succeeded.fetch_add(1, Ordering::Relaxed);
+                return true;
+            }
+            // A load balancer's health check.
+            Err(TlsError::Silent) => {}
+            Err(error @ TlsError::Memory(_)) => out_of_memory(&error),
+            Err(error) => {
+                let is_stalled = matches!(error, TlsError::TimedOut(_) | TlsError::Evicted);
+                (if is_stalled { &it.stalled } else { &it.failed }).fetch_add(1, Ordering::Relaxed);
+                if let Some(unsaid) = telemetry.client_log.allow() {
+                    let hint = match error {
+                        TlsError::NotTls(_) => {
+                            format!(
+                                "; its security.protocol must be {}",
+                                it.listener.security_protocol.name()
+                            )
+                        }
+                        _ => String::new(),
+                    };
+                    tracing::warn!(connection = state.id, %peer, listener, unsaid, "TLS handshake failed: {error}{hint}");
+                }
+            }
+        }
+        false
+    }
+
+    /// While others wait for memory for a record, closes the connections that have held one for `timeout` without progress.
+    pub(crate) fn close_stalled(&self, registry: &Registry, telemetry: &Telemetry, timeout: Duration) {
+        if !self.budgets.buffers.has_waiters() {
+            return;
+        }
+        for state in registry.states() {
+            if state.transport().and_then(|it| it.tls_stalled_for()).is_some_and(|stalled| stalled >= timeout)
+            {
+                let (id, peer, ms) = (state.id, state.peer, timeout.as_millis());
+                let what = format_args!(
+                    "closed {peer}, connection {id}, which held a TLS record for {ms} ms while others wait"
+                );
+                telemetry.limit_reached(keys::RECEIVE_STALL_TIMEOUT_MS.name, &what);
+                registry.close(id);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size_of_handshake<'a, F>(
+        _: impl Fn(&'a Tls, &'a Receiver, &'a Registry, &'a Telemetry) -> F,
+    ) -> usize {
+        size_of::<F>()
+    }
+
+    #[test]
+    fn a_handshake_before_its_admission_fits_in_the_buffer_that_its_connection_does_not_use_yet() {
+        /// Its entry in the acceptor's half-full tree.
+        const ENTRY_BYTES: usize = 96;
+        let future = size_of_handshake(Tls::handshake);
+        assert!(future + ENTRY_BYTES <= weir_net::SMALL_BYTES, "{future}");
+    }
+}

@@ -1,0 +1,51 @@
+//! Starts the TLS listeners and keeps their certificates current.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::BrokerConfig;
+
+use super::directories::is_first_start;
+use super::error::ServerError;
+use crate::broker::Broker;
+use crate::plan::{Layout, Memory};
+use crate::security::tls::{Tls, check_tls};
+
+/// How often the stores' files are checked for a change.
+const RELOAD_EVERY: Duration = Duration::from_secs(2);
+
+/// Checks the stores before a directory is created. On a later start, dynamic configs may name other stores.
+pub(super) fn check_first_start(paths: &[PathBuf], config: &BrokerConfig) -> Result<(), ServerError> {
+    if is_first_start(paths) { check_tls(config).map(drop).map_err(ServerError::Tls) } else { Ok(()) }
+}
+
+/// Loads the stores that the file and the dynamic configs name. The returned configuration refuses dynamic changes that
+/// would not load.
+pub(super) fn load(
+    config: BrokerConfig,
+    image: &MetadataImage,
+    layout: &Layout,
+    memory: &Memory,
+) -> Result<(Option<Arc<Tls>>, BrokerConfig), ServerError> {
+    let Some(budgets) = &memory.tls else { return Ok((None, config)) };
+    let (stored, _) =
+        config.with_dynamic(&image.configs().broker_default(), &image.configs().broker(config.node_id()));
+    let tls = Arc::new(Tls::load(&stored, layout, budgets).map_err(ServerError::Tls)?);
+    let checker = Arc::clone(&tls);
+    Ok((
+        Some(tls),
+        config.with_change_check(move |current, proposed| checker.check_change(current, proposed)),
+    ))
+}
+
+/// Runs until it is aborted.
+pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
+    loop {
+        let (broker, tls) = (Arc::clone(&broker), Arc::clone(&tls));
+        // After a panic, which is logged, the previous configuration stays.
+        let _ = tokio::task::spawn_blocking(move || tls.reload(&broker.config)).await;
+        tokio::time::sleep(RELOAD_EVERY).await;
+    }
+}

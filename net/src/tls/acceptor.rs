@@ -1,0 +1,246 @@
+//! Admits a server's handshakes within limits on their memory, number, duration and CPU time.
+//!
+//! A handshake takes no memory before its first byte. It then waits in arrival order, with its bytes still in the kernel.
+//! Whoever lacks memory evicts the oldest handshakes that wait for their peers, so stalled ones cannot keep new ones out.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rustix::net::Shutdown;
+use rustls::server::UnbufferedServerConnection;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use weir_budget::{Budget, BudgetError, Holder, Lease};
+
+use super::config::ServerTls;
+use super::engine::Engine;
+use super::error::TlsError;
+use super::handshake::{self, Throttle};
+use super::session::{Session, TlsMemory};
+use crate::{ConnectionState, Principal, Receiver};
+
+/// rustls's state and the future of an admitted handshake, beside what either end has sent.
+const BASE_BYTES: u64 = 8 * 1024;
+/// What rustls keeps of each byte received: the input itself, the transcript and certificates.
+const KEPT_PER_BYTE: u64 = 4;
+/// Parsing makes a list entry of as few as two bytes.
+const PARSED_PER_BYTE: u64 = 24;
+/// Key exchange, signatures and the copies of a flight, beside its certificates.
+const COMPUTE_BYTES: u64 = 16 * 1024;
+/// Left free by admission, so that admitted handshakes can finish.
+const HEADROOM_BYTES: u64 = 256 * 1024;
+/// A handshake that has run this long and waits for its peer can be evicted.
+const STALLED: Duration = Duration::from_secs(1);
+/// The same for a newcomer that has itself waited for [`STALLED`].
+const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
+/// Evictions before the next look at the budget.
+const EVICTED_AT_ONCE: usize = 16;
+const RETRY_EVERY: Duration = Duration::from_millis(2);
+/// How long an admitted handshake waits for more memory. It holds some meanwhile, so others may be waiting for it.
+const GROWTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a rejected peer gets to read the alert; closing with unread bytes would reset the connection.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Limits on the handshakes of all listeners together.
+#[derive(Debug, Clone, Copy)]
+pub struct HandshakeLimits {
+    /// With this many in progress, each new one evicts stalled ones.
+    pub count: usize,
+    /// How many may compute at once.
+    pub threads: usize,
+    /// How long one may take.
+    pub timeout: Duration,
+}
+
+#[derive(Debug)]
+struct Entry {
+    state: Arc<ConnectionState>,
+    /// When it was accepted, then when it was admitted.
+    since: Instant,
+    is_admitted: bool,
+}
+
+/// The handshakes in progress.
+#[derive(Debug)]
+pub struct Acceptor {
+    memory: TlsMemory,
+    budget: Budget,
+    limits: HandshakeLimits,
+    /// By connection id, so the oldest comes first.
+    pending: Mutex<BTreeMap<u64, Entry>>,
+    /// Held by the one newcomer that looks for memory.
+    entrance: Semaphore,
+    turns: Semaphore,
+}
+
+/// A handshake's place in `pending`, and its memory.
+struct Ticket<'a> {
+    acceptor: &'a Acceptor,
+    id: u64,
+    /// What it holds before the peer's bytes.
+    base_bytes: u64,
+    lease: Option<Lease>,
+}
+
+impl Acceptor {
+    /// Handshakes are leased from `budget`, which needs 1 MiB for the largest one.
+    pub fn new(memory: TlsMemory, budget: Budget, limits: HandshakeLimits) -> Self {
+        let (entrance, turns) = (Semaphore::new(1), Semaphore::new(limits.threads.max(1)));
+        Acceptor { memory, budget, limits, pending: Mutex::default(), entrance, turns }
+    }
+
+    /// The number of handshakes in progress.
+    pub fn pending(&self) -> usize {
+        self.pending.lock().len()
+    }
+
+    /// Closes a few of the oldest stalled handshakes, for a caller that needs their connections' places.
+    pub fn evict_stalled(&self) {
+        self.evict(STALLED_IN_OVERLOAD, 2, false);
+    }
+
+    fn evict(&self, age: Duration, count: usize, needs_memory: bool) {
+        let (mut pending, now) = (self.pending.lock(), Instant::now());
+        let is_stalled = |_: &u64, entry: &mut Entry| {
+            (entry.is_admitted || !needs_memory) && now - entry.since >= age && entry.state.waits_for_peer()
+        };
+        for (_, entry) in pending.extract_if(.., is_stalled).take(count) {
+            let _ = entry.state.transport().map(|transport| transport.shutdown(Shutdown::Both));
+        }
+    }
+
+    /// Runs the server's handshake on a new connection, whose id must be unique. Returns the principal of the peer's
+    /// certificate, or `User:ANONYMOUS`. Not cancel-safe: the connection must end.
+    ///
+    /// The future is small enough for the buffers that the connection does not use yet.
+    pub async fn accept(&self, tls: &ServerTls, receiver: &Receiver) -> Result<Principal, TlsError> {
+        if self.pending() >= self.limits.count {
+            self.evict_stalled();
+        }
+        let id = receiver.state.id;
+        let entry = Entry { state: Arc::clone(&receiver.state), since: Instant::now(), is_admitted: false };
+        self.pending.lock().insert(id, entry);
+        let mut ticket =
+            Ticket { acceptor: self, id, base_bytes: BASE_BYTES + 2 * tls.flight_bytes, lease: None };
+        let outcome = timeout(self.limits.timeout, async {
+            ticket.admit(receiver).await?;
+            Box::pin(ticket.shake_hands(tls, receiver)).await
+        })
+        .await;
+        match (outcome, self.pending.lock().remove(&id)) {
+            (_, None) => Err(TlsError::Evicted),
+            (Err(_), _) => Err(TlsError::TimedOut(self.limits.timeout.as_millis())),
+            (Ok(outcome), _) => outcome,
+        }
+    }
+}
+
+impl Ticket<'_> {
+    async fn admit(&mut self, receiver: &Receiver) -> Result<(), TlsError> {
+        let awaited = receiver.state.awaits(1);
+        if !receiver.transport.has_first_byte().await {
+            return Err(TlsError::Silent);
+        }
+        drop(awaited);
+        let (acceptor, began) = (self.acceptor, Instant::now());
+        let _entrance = acceptor.entrance.acquire().await;
+        // Newcomers enter no faster than they can be processed, so admitted handshakes never queue behind many of them.
+        drop(acceptor.turns.acquire().await);
+        while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
+            || self.cover(self.base_bytes).is_err()
+        {
+            let age = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
+            acceptor.evict(age, EVICTED_AT_ONCE, true);
+            sleep(RETRY_EVERY).await;
+        }
+        if let Some(entry) = acceptor.pending.lock().get_mut(&self.id) {
+            (entry.since, entry.is_admitted) = (Instant::now(), true);
+        }
+        Ok(())
+    }
+
+    async fn shake_hands(&mut self, tls: &ServerTls, receiver: &Receiver) -> Result<Principal, TlsError> {
+        let mut engine = Box::new(Engine::Server(UnbufferedServerConnection::new(Arc::clone(&tls.config))?));
+        if let Err(error) = handshake::run(&mut engine, receiver, self).await {
+            if matches!(error, TlsError::Rejected(_)) && receiver.transport.shutdown(Shutdown::Write).is_ok()
+            {
+                let drain = async { while let Ok(1..) = handshake::read(receiver, &mut [0; 512]).await {} };
+                let _ = timeout(LINGER, drain).await;
+            }
+            return Err(error);
+        }
+        let leaf = engine.common().peer_certificates().and_then(<[_]>::first);
+        let principal = leaf.map_or(Ok(Principal::ANONYMOUS), |leaf| tls.principal_of(leaf));
+        receiver.transport.secure(Session::new(engine, &self.acceptor.memory, self.id)?);
+        principal
+    }
+
+    fn cover(&mut self, bytes: u64) -> Result<(), BudgetError> {
+        let holder = Holder::new("tls handshake", self.id);
+        self.lease.get_or_insert_with(|| self.acceptor.budget.empty_lease(holder)).try_cover(bytes)
+    }
+
+    async fn cover_or_evict(&mut self, bytes: u64) -> Result<(), BudgetError> {
+        let began = Instant::now();
+        loop {
+            match self.cover(bytes) {
+                Err(error) if error.is_retriable() && began.elapsed() < GROWTH_TIMEOUT => {}
+                done => return done,
+            }
+            self.acceptor.evict(STALLED_IN_OVERLOAD, EVICTED_AT_ONCE, true);
+            sleep(RETRY_EVERY).await;
+        }
+    }
+}
+
+impl Throttle for Ticket<'_> {
+    /// The JDK's limit for one handshake message.
+    const MAX_RECEIVED_BYTES: usize = 32 * 1024;
+
+    async fn grow(&mut self, received: usize) -> Result<(), TlsError> {
+        Ok(self.cover_or_evict(self.base_bytes + KEPT_PER_BYTE * received as u64).await?)
+    }
+
+    async fn compute<T>(&mut self, input: usize, work: impl FnOnce() -> T + Send) -> Result<T, TlsError> {
+        let (acceptor, kept) = (self.acceptor, self.lease.as_ref().map_or(0, Lease::bytes));
+        let needed = kept + self.base_bytes + COMPUTE_BYTES + PARSED_PER_BYTE * input as u64;
+        let _turn = loop {
+            let turn = acceptor.turns.acquire().await;
+            if self.cover(needed).is_ok() {
+                break turn;
+            }
+            drop(turn);
+            self.cover_or_evict(needed).await?;
+        };
+        // With the turn held, so that only `threads` handshakes are ever ahead of another task that is ready.
+        requeue().await;
+        let outcome = work();
+        if let Some(lease) = &mut self.lease {
+            lease.shrink_to(kept);
+        }
+        Ok(outcome)
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.acceptor.pending.lock().remove(&self.id);
+    }
+}
+
+/// Goes to the end of the queue of ready tasks, on any executor.
+async fn requeue() {
+    let mut has_waited = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

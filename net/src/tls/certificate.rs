@@ -1,0 +1,127 @@
+//! What weir reads from an X.509 certificate: its names and its validity. Input is untrusted.
+
+use std::fmt::Write;
+
+use x509_parser::der_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::prelude::{ASN1Time, AttributeTypeAndValue, GeneralName, X509Name};
+
+/// The attribute types that RFC 2253 has keywords for.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// A certificate's names and validity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Certificate {
+    /// The subject in RFC 2253 form, as Java's `X500Principal` spells it.
+    pub subject: String,
+    /// The end of its validity, in seconds since 1970.
+    pub not_after: i64,
+    pub(super) not_before: i64,
+    pub(super) alternative_names: Vec<String>,
+    /// The common name, which Java takes for the host name if there is no DNS name.
+    pub(super) fallback_host: Option<String>,
+    pub(super) public_key: Vec<u8>,
+    pub(super) is_version_1: bool,
+}
+
+impl Certificate {
+    pub(super) fn parse(der: &[u8]) -> Result<Self, String> {
+        let (_, it) = x509_parser::parse_x509_certificate(der)
+            .map_err(|error| format!("invalid certificate: {error}"))?;
+        let names = it.subject_alternative_name().map_err(|error| format!("invalid certificate: {error}"))?;
+        let names = names.map_or(&[][..], |names| &names.value.general_names[..]);
+        let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
+        let common_name = it.subject().iter_common_name().last().and_then(|name| text_of(name.attr_value()));
+        Ok(Certificate {
+            subject: rfc2253(it.subject()),
+            not_after: it.validity().not_after.timestamp(),
+            not_before: it.validity().not_before.timestamp(),
+            alternative_names: names.iter().map(ToString::to_string).collect(),
+            fallback_host: common_name.filter(|_| !has_dns_name),
+            public_key: it.public_key().raw.to_vec(),
+            is_version_1: it.version().0 == 0,
+        })
+    }
+
+    /// The end of its validity, for people.
+    pub fn expiry(&self) -> String {
+        date(self.not_after)
+    }
+
+    /// Says why it is not valid at `now`, in seconds since 1970.
+    pub(super) fn check_validity(&self, now: i64) -> Result<(), String> {
+        match now {
+            _ if now > self.not_after => {
+                Err(format!("the certificate {:?} expired on {}", self.subject, self.expiry()))
+            }
+            _ if now < self.not_before => Err(format!(
+                "the certificate {:?} is not valid before {}",
+                self.subject,
+                date(self.not_before)
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn date(seconds: i64) -> String {
+    ASN1Time::from_timestamp(seconds)
+        .map_or_else(|_| seconds.to_string(), |time| time.to_datetime().date().to_string())
+}
+
+fn rfc2253(name: &X509Name<'_>) -> String {
+    let mut parts: Vec<_> =
+        name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
+    parts.reverse();
+    parts.join(",")
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let oid = attribute.attr_type().to_id_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    let mut out = format!("{}=", keyword.unwrap_or(&oid));
+    let Some(text) = keyword.and_then(|_| text_of(attribute.attr_value())) else {
+        out.push('#');
+        for byte in attribute.attr_value().to_der_vec().unwrap_or_default() {
+            let _ = write!(out, "{byte:02x}");
+        }
+        return out;
+    };
+    let blanks = [' ', '\r'];
+    let inner = text.len() - text.trim_start_matches(blanks).len()..text.trim_end_matches(blanks).len();
+    for (position, c) in text.char_indices() {
+        match c {
+            '\0' => out.push_str("\\00"),
+            _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&position) => out.extend(['\\', c]),
+            _ => out.push(c),
+        }
+    }
+    out
+}
+
+/// `None` for other types and for invalid text, which are shown in hex, so that no two names look alike.
+fn text_of(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            String::from_utf8(value.data.to_vec()).ok()
+        }
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => match value.data.as_chunks() {
+            (units, []) => {
+                char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}

@@ -1,0 +1,127 @@
+//! The handshake of either end. It reads record by record, so that whatever follows it is still in the socket.
+
+use std::future::poll_fn;
+use std::io;
+
+use super::engine::{Engine, HEADER_BYTES, RECORD_BYTES, record_bytes};
+use super::error::TlsError;
+use crate::{Receiver, foreign_protocol};
+
+/// The input grows by this much at a time, whatever size a header declares.
+const READ_BYTES: usize = 2048;
+
+/// What limits a handshake's memory and CPU time.
+pub(super) trait Throttle: Send {
+    /// The most that the peer may send.
+    const MAX_RECEIVED_BYTES: usize;
+
+    /// Waits until the handshake may hold `received` bytes of the peer's.
+    fn grow(&mut self, received: usize) -> impl Future<Output = Result<(), TlsError>> + Send;
+
+    /// Runs `work`, which processes `input` bytes, when there are memory and CPU time for it.
+    fn compute<T>(
+        &mut self,
+        input: usize,
+        work: impl FnOnce() -> T + Send,
+    ) -> impl Future<Output = Result<T, TlsError>> + Send;
+}
+
+/// A client chooses how many connections it opens, so it only limits what a broker sends.
+pub(super) struct Unthrottled;
+
+impl Throttle for Unthrottled {
+    const MAX_RECEIVED_BYTES: usize = 128 * 1024;
+
+    async fn grow(&mut self, _: usize) -> Result<(), TlsError> {
+        Ok(())
+    }
+
+    async fn compute<T>(&mut self, _: usize, work: impl FnOnce() -> T + Send) -> Result<T, TlsError> {
+        Ok(work())
+    }
+}
+
+/// Runs the handshake to its end. The peer's bytes are untrusted.
+pub(super) async fn run<T: Throttle>(
+    engine: &mut Engine,
+    receiver: &Receiver,
+    throttle: &mut T,
+) -> Result<(), TlsError> {
+    let (mut input, mut received) = (Vec::new(), 0);
+    if matches!(engine, Engine::Server(_)) {
+        read_record(receiver, &mut input, &mut received, throttle).await?;
+    }
+    loop {
+        let mut output = Vec::new();
+        // No single record both ends the handshake and carries plaintext.
+        let processed =
+            throttle.compute(input.len(), || engine.process(&mut input, &mut output, &mut |_| {})).await?;
+        let sent = receiver.transport.send_bytes(&receiver.state, &output, false).await;
+        drop(output);
+        let processed = processed?;
+        // After a failed send the next read finds the peer's alert, if there is one.
+        if !engine.common().is_handshaking() {
+            sent?;
+        }
+        input = input.split_off(processed.consumed);
+        match engine.common().is_handshaking() {
+            _ if processed.is_closed => return Err(TlsError::Closed),
+            true => read_record(receiver, &mut input, &mut received, throttle).await?,
+            false if input.is_empty() => return Ok(()),
+            false => return Err(TlsError::Rejected("the TLS handshake ends within a message".to_owned())),
+        }
+    }
+}
+
+/// Appends one record to `input`. `received` counts all bytes of the handshake.
+async fn read_record<T: Throttle>(
+    receiver: &Receiver,
+    input: &mut Vec<u8>,
+    received: &mut usize,
+    throttle: &mut T,
+) -> Result<(), TlsError> {
+    let start = input.len();
+    loop {
+        let record = &input[start..];
+        let size = record_bytes(record);
+        if let [a, b, c, d, _] = *record
+            && (!(20..=23).contains(&a) || b != 3 || size > RECORD_BYTES)
+        {
+            return Err(match *received {
+                HEADER_BYTES => TlsError::NotTls(foreign_protocol([a, b, c, d]).unwrap_or("plaintext")),
+                _ => TlsError::Rejected("the peer sent an invalid TLS record".to_owned()),
+            });
+        }
+        let wanted = (size - record.len()).min(READ_BYTES);
+        if wanted == 0 {
+            return Ok(());
+        }
+        if *received + wanted > T::MAX_RECEIVED_BYTES {
+            let limit = T::MAX_RECEIVED_BYTES;
+            return Err(TlsError::Rejected(format!("the peer's TLS handshake exceeds {limit} bytes")));
+        }
+        throttle.grow(*received + wanted).await?;
+        let end = input.len();
+        input.reserve_exact(wanted);
+        input.resize(end + wanted, 0);
+        let count = read(receiver, &mut input[end..]).await?;
+        if count == 0 {
+            return Err(if *received == 0 { TlsError::Silent } else { TlsError::Closed });
+        }
+        input.truncate(end + count);
+        *received += count;
+    }
+}
+
+/// Reads from the socket; 0 at its end.
+pub(super) async fn read(receiver: &Receiver, buffer: &mut [u8]) -> io::Result<usize> {
+    let _awaited = receiver.state.awaits(1);
+    loop {
+        poll_fn(|context| receiver.transport.poll_readable(context)).await?;
+        match receiver.transport.read_socket(buffer) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(0),
+            read => return read,
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! An established session: decrypts what the socket has and encrypts what it can take, several records per system call.
+//!
+//! Both happen in a window that is held only during the call. Between calls a session holds, under leases:
+//! - at most one incoming record, partial or not yet read, because no read asks the socket for more than its caller takes;
+//! - outgoing records that the socket did not take. That is rare, because only what fits in its buffer is encrypted.
+//!
+//! A read that gets no lease still takes the complete records that fit its caller's buffer, so small requests never wait.
+
+use std::io::{self, IoSliceMut};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+use std::{fmt, mem};
+
+use parking_lot::Mutex;
+use rustix::net::SendFlags;
+use weir_budget::{Budget, ChunkPool, Holder, Lease, LeaseFuture};
+
+use super::engine::{Engine, PLAINTEXT_BYTES, RECORD_BYTES, record_bytes, whole_records};
+use super::error::{TlsError, explain};
+use crate::transport::Transport;
+
+/// An idle session: rustls's state and keys. The peer's certificates are charged in addition.
+pub const SESSION_BYTES: u64 = 5 * 1024;
+/// One incoming record in up to two allocations.
+const INCOMING_BYTES: u64 = 24 * 1024;
+/// The most plaintext in one send.
+const SEND_BYTES: usize = 8 * PLAINTEXT_BYTES;
+/// Plaintext begins here in the window. Its records are written from the window's start, and never catch up with it.
+const PLAINTEXT_START: usize = PLAINTEXT_BYTES + 1024;
+/// A window; each thread uses at most one at a time.
+pub const TLS_WINDOW_BYTES: usize = PLAINTEXT_START + SEND_BYTES;
+/// A send up to this size does not ask the socket for its free space first.
+const SMALL_SEND_BYTES: usize = 4096;
+/// Reads of the socket in one call, so that records without plaintext cannot occupy a thread.
+const MAX_READS: usize = 16;
+
+/// The memory that sessions share.
+#[derive(Debug, Clone)]
+pub struct TlsMemory {
+    sessions: Budget,
+    buffers: Budget,
+    windows: ChunkPool,
+}
+
+impl TlsMemory {
+    /// Sessions are leased from `sessions`, and records that wait from `buffers`. The caller accounts for
+    /// [`TLS_WINDOW_BYTES`] per thread.
+    pub fn new(sessions: Budget, buffers: Budget) -> Self {
+        TlsMemory { sessions, buffers, windows: ChunkPool::of(TLS_WINDOW_BYTES) }
+    }
+}
+
+pub(crate) struct Session {
+    state: Mutex<State>,
+    memory: TlsMemory,
+    connection: u64,
+    _lease: Lease,
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").finish_non_exhaustive()
+    }
+}
+
+struct State {
+    engine: Box<Engine>,
+    /// Received bytes that rustls has not consumed: fragments of a handshake message, then a partial record.
+    partial: Vec<u8>,
+    /// Where that record begins in `partial`.
+    boundary: usize,
+    /// Plaintext that the last read had no capacity for, from `taken` on.
+    decrypted: Vec<u8>,
+    taken: usize,
+    incoming: Option<Lease>,
+    /// The wait for `incoming`.
+    starved: Option<LeaseFuture>,
+    /// Records that the socket has not taken.
+    unsent: Vec<u8>,
+    /// The plaintext bytes in them, which are reported as sent when they have left.
+    accepted: usize,
+    outgoing: Option<Lease>,
+    /// While a buffer is held: when it last made a record's worth of progress, and the bytes since.
+    progress: Option<(Instant, usize)>,
+    is_closed: bool,
+    failure: Option<String>,
+}
+
+/// The buffers of a read.
+struct Destination<'a, 'b> {
+    slices: &'a mut [IoSliceMut<'b>],
+    capacity: usize,
+    filled: usize,
+}
+
+impl Destination<'_, '_> {
+    /// Returns how much of `bytes` it took.
+    fn put(&mut self, bytes: &[u8]) -> usize {
+        let count = bytes.len().min(self.capacity);
+        let mut rest = &bytes[..count];
+        while !rest.is_empty() {
+            let part = rest.len().min(self.slices[0].len());
+            self.slices[0][..part].copy_from_slice(&rest[..part]);
+            IoSliceMut::advance_slices(&mut self.slices, part);
+            rest = &rest[part..];
+        }
+        self.capacity -= count;
+        self.filled += count;
+        count
+    }
+}
+
+impl Session {
+    /// Takes over from a finished handshake.
+    pub(super) fn new(engine: Box<Engine>, memory: &TlsMemory, connection: u64) -> Result<Self, TlsError> {
+        let certificates = engine.common().peer_certificates().unwrap_or_default();
+        let extra: usize = certificates.iter().map(|it| 64 + it.len() * 5 / 4).sum();
+        let holder = Holder::new("tls session", connection);
+        let _lease = memory.sessions.try_lease(SESSION_BYTES + extra as u64, holder)?;
+        let state = State {
+            engine,
+            partial: Vec::new(),
+            boundary: 0,
+            decrypted: Vec::new(),
+            taken: 0,
+            incoming: None,
+            starved: None,
+            unsent: Vec::new(),
+            accepted: 0,
+            outgoing: None,
+            progress: None,
+            is_closed: false,
+            failure: None,
+        };
+        Ok(Session { state: Mutex::new(state), memory: memory.clone(), connection, _lease })
+    }
+
+    fn holder(&self) -> Holder {
+        Holder::new("tls record", self.connection)
+    }
+
+    /// `Ready(true)` if a read can return something without the socket, and `Pending` while it needs memory.
+    pub(crate) fn poll_buffered(&self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let state = &mut *self.state.lock();
+        if let Some(waiting) = &mut state.starved {
+            let lease = ready!(Pin::new(waiting).poll(context));
+            state.starved = None;
+            state.incoming = Some(lease.map_err(TlsError::from)?);
+            state.progress.get_or_insert_with(|| (Instant::now(), 0));
+        }
+        Poll::Ready(Ok(!state.decrypted.is_empty() || state.is_closed || state.failure.is_some()))
+    }
+
+    /// How many bytes the socket must still deliver before `bytes` can be read, not counting the records' overhead.
+    pub(crate) fn missing(&self, bytes: usize) -> usize {
+        // A session that is running or waits for memory does not wait for its peer.
+        let Some(state) = self.state.try_lock().filter(|state| state.starved.is_none()) else { return 0 };
+        match bytes.saturating_sub(state.decrypted.len() - state.taken) {
+            0 => 0,
+            missing => missing.saturating_sub(state.partial.len()).max(1),
+        }
+    }
+
+    /// For how long it has held a buffer without progress.
+    pub(crate) fn stalled_for(&self) -> Option<Duration> {
+        self.state.try_lock()?.progress.map(|(since, _)| since.elapsed())
+    }
+
+    /// Reads plaintext like a non-blocking socket. `WouldBlock` does not imply that the socket is drained.
+    pub(crate) fn try_read(&self, socket: &Transport, slices: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        let state = &mut *self.state.lock();
+        let capacity = slices.iter().map(|slice| slice.len()).sum();
+        let mut out = Destination { slices, capacity, filled: 0 };
+        state.taken += out.put(&state.decrypted[state.taken..]);
+        if state.taken == state.decrypted.len() {
+            (state.decrypted, state.taken) = (Vec::new(), 0);
+        }
+        let received = self.receive(state, socket, &mut out);
+        if let Err(error) = self.settle(state, out.filled) {
+            state.failure = Some(error.to_string());
+        }
+        if out.filled > 0 {
+            return Ok(out.filled);
+        }
+        state.check()?;
+        received?;
+        if state.is_closed || capacity == 0 { Ok(0) } else { Err(io::ErrorKind::WouldBlock.into()) }
+    }
+
+    fn receive(
+        &self,
+        state: &mut State,
+        socket: &Transport,
+        out: &mut Destination<'_, '_>,
+    ) -> io::Result<()> {
+        let mut window = None;
+        for _ in 0..MAX_READS {
+            // Splitting a record for the last bytes of a buffer is not worth two more system calls.
+            let is_full = out.capacity < if out.filled == 0 { 1 } else { PLAINTEXT_BYTES };
+            if is_full || state.is_closed || state.failure.is_some() {
+                break;
+            }
+            let window = window.get_or_insert_with(|| self.memory.windows.take());
+            if state.incoming.is_none() {
+                state.incoming = self.memory.buffers.try_lease(INCOMING_BYTES, self.holder()).ok();
+            }
+            let held = state.partial.len();
+            let mut wanted = out.capacity.saturating_sub(held).min(TLS_WINDOW_BYTES - held);
+            if state.incoming.is_some() {
+                let record = &state.partial[state.boundary..];
+                wanted =
+                    wanted.max(record_bytes(record).min(RECORD_BYTES).saturating_sub(record.len())).max(1);
+                state.starved = None;
+            } else if let peeked @ 1.. = socket.peek_socket(&mut window[..wanted])? {
+                wanted = whole_records(&window[..peeked]);
+                if wanted == 0 {
+                    if out.filled == 0 && state.starved.is_none() {
+                        state.starved = Some(self.memory.buffers.lease(INCOMING_BYTES, self.holder()));
+                    }
+                    break;
+                }
+            }
+            let count = socket.read_socket(&mut window[held..held + wanted])?;
+            window[..held].copy_from_slice(&mem::take(&mut state.partial));
+            state.is_closed = count == 0;
+            state.decrypt(&mut window[..held + count], socket, out);
+            if count < wanted {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the leases match the buffers, and notes that `moved` bytes have passed.
+    fn settle(&self, state: &mut State, moved: usize) -> Result<(), TlsError> {
+        if state.partial.is_empty() && state.decrypted.is_empty() {
+            state.incoming = None;
+        } else if state.incoming.is_none() {
+            state.incoming = Some(self.memory.buffers.try_lease(INCOMING_BYTES, self.holder())?);
+        }
+        match (state.unsent.capacity() as u64 * 5 / 4, &mut state.outgoing) {
+            (0, outgoing) => *outgoing = None,
+            (bytes, Some(lease)) => lease.try_cover(bytes)?,
+            (bytes, outgoing) => *outgoing = Some(self.memory.buffers.try_lease(bytes, self.holder())?),
+        }
+        state.progress = match state.progress {
+            _ if state.incoming.is_none() && state.outgoing.is_none() => None,
+            Some((since, bytes)) if bytes + moved < PLAINTEXT_BYTES => Some((since, bytes + moved)),
+            _ => Some((Instant::now(), 0)),
+        };
+        Ok(())
+    }
+
+    /// Sends up to `length` bytes like a non-blocking socket. `fill` writes the first of them into its argument and returns
+    /// their number. After `WouldBlock` the next call must offer the same bytes, which may be encrypted already.
+    pub(crate) fn try_send(
+        &self,
+        socket: &Transport,
+        length: usize,
+        more: bool,
+        fill: impl FnOnce(&mut [u8]) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let state = &mut *self.state.lock();
+        state.check()?;
+        let sent = state.flush(socket).and_then(|()| {
+            if state.accepted == 0 && length > 0 {
+                self.encrypt_and_send(state, socket, length, more, fill)?;
+            }
+            Ok(mem::take(&mut state.accepted))
+        });
+        if let Err(error) = &sent
+            && matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+            && state.decrypted.is_empty()
+        {
+            // The peer may have said why it closed.
+            let mut nowhere = [0];
+            let slices = &mut [IoSliceMut::new(&mut nowhere)];
+            let _ = self.receive(state, socket, &mut Destination { slices, capacity: 1, filled: 0 });
+            state.decrypted = Vec::new();
+            state.check()?;
+            state.failure = Some(error.to_string());
+        }
+        self.settle(state, *sent.as_ref().unwrap_or(&0))?;
+        sent
+    }
+
+    fn encrypt_and_send(
+        &self,
+        state: &mut State,
+        socket: &Transport,
+        length: usize,
+        more: bool,
+        fill: impl FnOnce(&mut [u8]) -> io::Result<usize>,
+    ) -> io::Result<()> {
+        let mut count = length.min(SEND_BYTES);
+        if count > SMALL_SEND_BYTES {
+            // An eighth is left for the kernel's own memory per packet.
+            let free = socket.send_capacity(2 * PLAINTEXT_BYTES)? / 8 * 7;
+            count = count.min(if free < PLAINTEXT_BYTES {
+                free.max(SMALL_SEND_BYTES)
+            } else {
+                free - free % PLAINTEXT_BYTES
+            });
+        }
+        let mut window = self.memory.windows.take();
+        let count = fill(&mut window[PLAINTEXT_START..PLAINTEXT_START + count])?;
+        let mut written = 0;
+        for start in (0..count).step_by(PLAINTEXT_BYTES) {
+            let (records, plaintext) = window.split_at_mut(PLAINTEXT_START + start);
+            let plaintext = &plaintext[..PLAINTEXT_BYTES.min(count - start)];
+            let encrypted =
+                state.engine.encrypt(&mut state.partial, Some(plaintext), &mut records[written..]);
+            written += encrypted.map_err(TlsError::from)?;
+        }
+        state.accepted = count;
+        // Bytes that the kernel holds back must not be what keeps the socket from becoming writable.
+        let flags = if more && length <= SMALL_SEND_BYTES { SendFlags::MORE } else { SendFlags::empty() };
+        let sent = match socket.send_socket(&window[..written], flags) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => 0,
+            sent => sent?,
+        };
+        state.unsent = window[sent..written].to_vec();
+        state.flush(socket)
+    }
+
+    /// Sends close_notify if the socket takes it at once.
+    pub(crate) fn close(&self, socket: &Transport) {
+        let (state, mut alert) = (&mut *self.state.lock(), [0; 128]);
+        if state.failure.is_none()
+            && state.unsent.is_empty()
+            && !std::thread::panicking()
+            && let Ok(count) = state.engine.encrypt(&mut state.partial, None, &mut alert)
+        {
+            let _ = socket.send_socket(&alert[..count], SendFlags::empty());
+        }
+    }
+}
+
+impl State {
+    fn check(&self) -> Result<(), TlsError> {
+        self.failure.clone().map_or(Ok(()), |reason| Err(TlsError::Rejected(reason)))
+    }
+
+    /// Decrypts the complete records of `input`, which begins with the former `partial`, and keeps the rest.
+    fn decrypt(&mut self, input: &mut [u8], socket: &Transport, out: &mut Destination<'_, '_>) {
+        // Before rustls sees them: it overwrites headers when it joins fragments.
+        let boundary = self.boundary + whole_records(&input[self.boundary..]);
+        self.boundary = 0;
+        let processed = self.engine.process(input, &mut self.unsent, &mut |plaintext| {
+            let rest = &plaintext[out.put(plaintext)..];
+            self.decrypted.reserve_exact(rest.len());
+            self.decrypted.extend_from_slice(rest);
+        });
+        match processed {
+            Ok(processed) if processed.is_closed => self.is_closed = true,
+            Ok(processed) if input.len() - processed.consumed > RECORD_BYTES => {
+                self.failure =
+                    Some(format!("a message after the TLS handshake exceeds {RECORD_BYTES} bytes"));
+            }
+            Ok(processed) => {
+                self.partial = input[processed.consumed..].to_vec();
+                self.boundary = boundary.saturating_sub(processed.consumed);
+            }
+            Err(error) => self.failure = Some(explain(&error)),
+        }
+        // An alert. If the socket does not take it now, the next send does.
+        if self.accepted == 0 {
+            let _ = self.flush(socket);
+        }
+    }
+
+    fn flush(&mut self, socket: &Transport) -> io::Result<()> {
+        while !self.unsent.is_empty() {
+            let sent = socket.send_socket(&self.unsent, SendFlags::empty())?;
+            self.unsent.drain(..sent);
+        }
+        self.unsent = Vec::new();
+        Ok(())
+    }
+}

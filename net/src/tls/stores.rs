@@ -1,0 +1,262 @@
+//! Reads key stores and trust stores: PEM, PKCS12 and JKS, recognized by their content. Input is untrusted.
+
+use std::fs::File;
+use std::io::Read;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use p12_keystore::{KeyStore, Pkcs12Archive, Pkcs12ImportPolicy};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
+
+use super::error::TlsConfigError;
+use super::settings::TlsSettings;
+
+/// Several times a bundle of all public authorities; the limit stops a wrong path.
+const MAX_STORE_BYTES: u64 = 1 << 20;
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const DER_SEQUENCE: u8 = 0x30;
+
+pub(super) type Certificates = Vec<CertificateDer<'static>>;
+
+/// A private key and its certificate chain.
+pub(super) struct Identity {
+    pub(super) key: PrivateKeyDer<'static>,
+    pub(super) chain: Certificates,
+    /// The property that gave the chain.
+    pub(super) property: &'static str,
+}
+
+/// The key store, if one is configured.
+pub(super) fn identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsConfigError> {
+    let key = read_one(settings, &["ssl.keystore.key", "ssl.key.location", "ssl.keystore.location"])?;
+    let chain = read_one(settings, &["ssl.keystore.certificate.chain", "ssl.certificate.location"])?;
+    let Some((property, bytes)) = key else {
+        return chain.map_or(Ok(None), |(property, _)| {
+            Err(settings.error(property, "its key is missing; set ssl.keystore.key"))
+        });
+    };
+    let (password, key_password) = (settings.get("ssl.keystore.password"), settings.get("ssl.key.password"));
+    let (key, own) =
+        key_store(&bytes, password, key_password).map_err(|reason| settings.error(property, reason))?;
+    let (property, chain) = match chain {
+        Some((property, bytes)) => {
+            (property, pem_certificates(&bytes).map_err(|why| settings.error(property, why))?)
+        }
+        None => (property, own),
+    };
+    if chain.is_empty() {
+        return Err(settings.error(property, "there is no certificate for the private key"));
+    }
+    Ok(Some(Identity { key, chain, property }))
+}
+
+/// The trust store and its property, if one is configured.
+pub(super) fn trusted(
+    settings: &TlsSettings,
+) -> Result<Option<(&'static str, Certificates)>, TlsConfigError> {
+    let Some((property, bytes)) =
+        read_one(settings, &["ssl.truststore.certificates", "ssl.truststore.location"])?
+    else {
+        return Ok(None);
+    };
+    match trust_store(&bytes, settings.get("ssl.truststore.password")) {
+        Ok(certificates) if certificates.is_empty() => {
+            Err(settings.error(property, "it holds no certificate"))
+        }
+        Ok(certificates) => Ok(Some((property, certificates))),
+        Err(reason) => Err(settings.error(property, reason)),
+    }
+}
+
+type Content = (&'static str, Zeroizing<Vec<u8>>);
+
+/// The content of the one of `properties` that is set: its file, or its own text.
+fn read_one(settings: &TlsSettings, properties: &[&'static str]) -> Result<Option<Content>, TlsConfigError> {
+    let mut set = properties.iter().filter_map(|property| Some((*property, settings.get(property)?)));
+    let Some((property, value)) = set.next() else { return Ok(None) };
+    if let Some((other, _)) = set.next() {
+        return Err(settings.error(other, format_args!("{property} is set too; remove one of them")));
+    }
+    if !property.ends_with(".location") {
+        return Ok(Some((property, value.as_bytes().to_vec().into())));
+    }
+    let mut bytes = Zeroizing::new(Vec::new());
+    match File::open(value).and_then(|file| file.take(MAX_STORE_BYTES + 1).read_to_end(&mut bytes)) {
+        Ok(count) if count as u64 > MAX_STORE_BYTES => {
+            Err(settings.error(property, "it is larger than 1 MiB"))
+        }
+        Ok(_) => Ok(Some((property, bytes))),
+        Err(error) => Err(settings.error(property, format_args!("cannot read it: {error}"))),
+    }
+}
+
+enum Format {
+    Pem,
+    Pkcs12,
+    Jks,
+}
+
+fn format_of(bytes: &[u8]) -> Result<Format, String> {
+    match bytes {
+        _ if bytes.starts_with(&JKS_MAGIC) => Ok(Format::Jks),
+        [DER_SEQUENCE, 0x80..=0x84, ..] => Ok(Format::Pkcs12),
+        _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => Ok(Format::Pem),
+        _ => {
+            Err("it is not PEM, PKCS12 or JKS; convert other stores with keytool -importkeystore".to_owned())
+        }
+    }
+}
+
+/// The first private key and its chain, which is empty for a PEM key alone.
+pub(super) fn key_store(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<(PrivateKeyDer<'static>, Certificates), String> {
+    const NO_KEY: &str = "it holds no private key; is it a trust store?";
+    const PASSWORD: &str = "ssl.keystore.password";
+    match format_of(bytes)? {
+        Format::Pem => Ok((pem_key(bytes, key_password)?.ok_or(NO_KEY)?, pem_certificates(bytes)?)),
+        Format::Pkcs12 => {
+            let password = password.or(key_password).unwrap_or_default();
+            let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict)
+                .map_err(|error| pkcs12_error(&error, PASSWORD))?;
+            let (_, entry) = store.private_key_chain().ok_or(NO_KEY)?;
+            let chain = entry.certs().iter().map(|it| it.as_der().to_vec().into()).collect();
+            Ok((PrivateKeyDer::Pkcs8(entry.key().as_der().to_vec().into()), chain))
+        }
+        Format::Jks => {
+            let password = password.ok_or_else(|| format!("{PASSWORD} is not set"))?;
+            let store = jks(bytes, Some(password), PASSWORD)?;
+            let alias = store.aliases().into_iter().filter(|alias| store.is_private_key_entry(alias)).min();
+            let entry = store
+                .get_private_key_entry(&alias.ok_or(NO_KEY)?, &latin1(key_password.unwrap_or(password)))
+                .map_err(|_| "cannot decrypt the key: ssl.key.password is wrong or missing")?;
+            let chain = entry.certificate_chain.into_iter().map(|it| it.content.into()).collect();
+            Ok((PrivateKeyDer::Pkcs8(entry.private_key.into()), chain))
+        }
+    }
+}
+
+/// As in Java, a key's entry makes its own certificate trusted, but not the rest of its chain.
+pub(super) fn trust_store(bytes: &[u8], password: Option<&str>) -> Result<Certificates, String> {
+    const PASSWORD: &str = "ssl.truststore.password";
+    match format_of(bytes)? {
+        Format::Pem => pem_certificates(bytes),
+        Format::Pkcs12 => {
+            let Pkcs12Archive { keys, certs, .. } =
+                Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default())
+                    .map_err(|error| pkcs12_error(&error, PASSWORD))?;
+            let trusted =
+                certs.iter().filter(|bag| bag.trusted || bag.local_key_id.is_some() || keys.is_empty());
+            Ok(trusted.map(|bag| bag.cert.as_der().to_vec().into()).collect())
+        }
+        Format::Jks => {
+            let store = jks(bytes, password, PASSWORD)?;
+            let certificate = |alias: &String| match store.get_trusted_certificate_entry(alias) {
+                Ok(entry) => Some(entry.certificate),
+                Err(_) => store.get_private_key_entry_certificate_chain(alias).ok()?.into_iter().next(),
+            };
+            Ok(store.aliases().iter().filter_map(certificate).map(|it| it.content.into()).collect())
+        }
+    }
+}
+
+fn pkcs12_error(error: &p12_keystore::error::Error, password: &str) -> String {
+    match error {
+        p12_keystore::error::Error::MacError(_) => format!("{password} is wrong or missing"),
+        error => format!("cannot read it as PKCS12 with {password} for both the store and its key: {error}"),
+    }
+}
+
+/// Without a password the store's integrity is not checked, as in Java.
+fn jks(bytes: &[u8], password: Option<&str>, property: &str) -> Result<jks::KeyStore, String> {
+    check_jks_lengths(bytes).ok_or("it is a truncated or corrupt JKS store")?;
+    let mut store = jks::KeyStore::new();
+    match store.load(bytes, &latin1(password.unwrap_or_default())) {
+        Ok(()) => Ok(store),
+        Err(jks::KeyStoreError::InvalidDigest) if password.is_none() => Ok(store),
+        Err(jks::KeyStoreError::InvalidDigest) => Err(format!("{property} is wrong, or the file is corrupt")),
+        Err(error) => Err(format!("cannot read it as JKS: {error}")),
+    }
+}
+
+/// The `jks` crate allocates by the lengths in a file, so they are compared with the file first.
+fn check_jks_lengths(mut bytes: &[u8]) -> Option<()> {
+    fn number(bytes: &mut &[u8], width: usize) -> Option<usize> {
+        Some(bytes.split_off(..width)?.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
+    }
+    fn skip(bytes: &mut &[u8], length_width: usize) -> Option<()> {
+        let length = number(bytes, length_width)?;
+        bytes.split_off(..length).map(drop)
+    }
+    let bytes = &mut bytes;
+    let (_magic, version, entries) = (number(bytes, 4)?, number(bytes, 4)?, number(bytes, 4)?);
+    for _ in 0..entries {
+        let (tag, _alias, _time) = (number(bytes, 4)?, skip(bytes, 2)?, bytes.split_off(..8)?);
+        let certificates = if tag == 1 { skip(bytes, 4).and_then(|()| number(bytes, 4))? } else { 1 };
+        for _ in 0..certificates {
+            if version == 2 {
+                skip(bytes, 2)?;
+            }
+            skip(bytes, 4)?;
+        }
+    }
+    Some(())
+}
+
+/// The `jks` crate takes a byte for each character.
+fn latin1(password: &str) -> Zeroizing<Vec<u8>> {
+    password.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect::<Vec<u8>>().into()
+}
+
+/// The label and the text of each block. A property's value may have spaces for line ends, which PEM parsers reject.
+fn pem_blocks(bytes: &[u8]) -> Result<Vec<(&str, &str)>, String> {
+    let blocks =
+        bytes.utf8_chunks().flat_map(|chunk| chunk.valid().split("-----BEGIN ").skip(1)).map(|block| {
+            let (label, rest) = block.split_once("-----")?;
+            Some((label, rest.split_once("-----END ")?.0))
+        });
+    blocks.collect::<Option<_>>().ok_or_else(|| "a PEM block has no END line".to_owned())
+}
+
+fn decode(text: &str) -> Result<Vec<u8>, String> {
+    let text = Zeroizing::new(text.split_whitespace().collect::<String>());
+    STANDARD.decode(text.as_bytes()).map_err(|_| "a PEM block is not Base64".to_owned())
+}
+
+fn pem_certificates(bytes: &[u8]) -> Result<Certificates, String> {
+    let blocks = pem_blocks(bytes)?.into_iter().filter(|(label, _)| *label == "CERTIFICATE");
+    blocks.map(|(_, text)| Ok(decode(text)?.into())).collect()
+}
+
+fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<'static>>, String> {
+    const CONVERT: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+    let Some((label, text)) =
+        pem_blocks(bytes)?.into_iter().find(|(label, _)| label.ends_with("PRIVATE KEY"))
+    else {
+        return Ok(None);
+    };
+    if text.contains("Proc-Type") {
+        return Err(format!(
+            "the key has OpenSSL's traditional encryption, which is not supported; {CONVERT}"
+        ));
+    }
+    let der = decode(text)?;
+    Ok(Some(match label {
+        "PRIVATE KEY" => PrivateKeyDer::Pkcs8(der.into()),
+        "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(der.into()),
+        "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.into()),
+        "ENCRYPTED PRIVATE KEY" => {
+            let password = password.ok_or("the key is encrypted, and ssl.key.password is not set")?;
+            let encrypted = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der.as_slice())
+                .map_err(|_| format!("the key's encryption is not supported; {CONVERT}"))?;
+            let key = encrypted.decrypt(password).map_err(|_| {
+                format!("cannot decrypt the key: ssl.key.password is wrong; if it is right, {CONVERT}")
+            })?;
+            PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())
+        }
+        _ => return Err("the key is not RSA, ECDSA or Ed25519".to_owned()),
+    }))
+}
