@@ -48,6 +48,17 @@ pub enum Error {
         /// What was rejected, and what to check.
         reason: String,
     },
+    /// The broker refused the SASL credentials, or they could not be obtained. It is not retried.
+    #[error("{mechanism} authentication with {address} failed: {}", one_line(reason))]
+    #[non_exhaustive]
+    Authentication {
+        /// The broker's host and port.
+        address: Arc<str>,
+        /// `sasl.mechanism`.
+        mechanism: &'static str,
+        /// The broker's explanation, or what went wrong on this side.
+        reason: String,
+    },
     /// The peer sent something that is not a valid Kafka response.
     #[error("invalid response from {address}: {reason}")]
     #[non_exhaustive]

@@ -19,7 +19,7 @@ mod storage;
 pub use admin::{
     Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
     ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,
-    PartitionDescription, TopicDescription,
+    PartitionDescription, ScramCredentials, ScramMechanism, ScramPassword, TopicDescription,
 };
 pub use config::{ClientConfig, SecurityProtocol};
 pub use consumer::{

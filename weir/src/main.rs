@@ -67,6 +67,8 @@ enum Command {
     Group(commands::group::Arguments),
     /// Describe and change the configs of topics and brokers
     Config(commands::config::Arguments),
+    /// List, create and delete SCRAM users, also without a running server
+    User(commands::user::Arguments),
     /// Send the lines of standard input to a topic
     Produce(Box<commands::produce::Arguments>),
     /// Print a topic's records, within a hard memory limit
@@ -95,6 +97,7 @@ fn main() -> ExitCode {
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::User(arguments) => commands::user::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Log(arguments) => commands::log::run(&arguments).map(|()| ExitCode::SUCCESS),
     };

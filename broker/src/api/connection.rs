@@ -45,21 +45,27 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> + Send {
     let (windows, pool) = (broker.budgets.windows.clone(), broker.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
+    let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
+    // Counted before the next connection is admitted. TLS limits its own handshakes.
+    let mut login = if is_tls { None } else { begin_login(&broker, &registered.state) };
     let mut connection = Connection { receiver, broker, registered };
     async move {
         let Connection { receiver, broker, registered } = &mut connection;
-        if broker.listener_protocol(receiver.state.listener).uses_tls() {
+        if is_tls {
             let tls = broker.tls.as_ref().expect("a TLS listener's stores are loaded at startup");
             if !Box::pin(tls.handshake(receiver, &broker.registry, &broker.telemetry)).await {
                 return;
             }
+            login = begin_login(broker, &registered.state);
         }
-        let login = (broker.sasl.listener(registered.state.listener))
-            .map(|_| Box::new(broker.sasl.logins.begin(registered.state.id)));
         if let Err(error) = run(broker, receiver, login).await {
             note_end(broker, &registered.state, error);
         }
     }
+}
+
+fn begin_login(broker: &Broker, state: &ConnectionState) -> Option<Box<Login>> {
+    broker.sasl.listener(state.listener).map(|_| Box::new(broker.sasl.logins.begin(state.id)))
 }
 
 /// Says why a connection ends.

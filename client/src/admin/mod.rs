@@ -5,6 +5,7 @@ mod configs;
 mod groups;
 mod offsets;
 mod topics;
+mod users;
 
 use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
@@ -12,6 +13,7 @@ pub use self::brokers::{Broker, ClusterDescription};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, Configs};
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};
+pub use self::users::{ScramCredentials, ScramMechanism, ScramPassword};
 use crate::cluster::{Cluster, address_of, retry};
 use crate::{ClientConfig, Error, Result};
 

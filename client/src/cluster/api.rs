@@ -36,6 +36,8 @@ macro_rules! apis {
 apis! {
     // Cluster.
     ApiVersionsRequest ApiVersionsResponse 0..=3;
+    SaslHandshakeRequest SaslHandshakeResponse 1..=1;
+    SaslAuthenticateRequest SaslAuthenticateResponse 0..=2;
     MetadataRequest MetadataResponse 4..=12;
     FindCoordinatorRequest FindCoordinatorResponse 1..=3;
     ListOffsetsRequest ListOffsetsResponse 2..=7;
@@ -68,6 +70,8 @@ apis! {
     DeleteRecordsRequest DeleteRecordsResponse 0..=2;
     DescribeConfigsRequest DescribeConfigsResponse 1..=4;
     IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse 0..=1;
+    DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse 0..=0;
+    AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse 0..=0;
     ListGroupsRequest ListGroupsResponse 0..=5;
     DescribeGroupsRequest DescribeGroupsResponse 0..=6;
     ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse 0..=1;

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use weir_budget::{Budget, ChunkPool, Holder};
 use weir_net::tls::ClientTls;
 use weir_net::{
@@ -68,6 +69,8 @@ pub(crate) struct RequestWriter {
     versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's feature levels, such as `transaction.version`, when the connection was opened.
     pub(crate) features: HashMap<String, i16>,
+    /// When the SASL session must be renewed before another request.
+    pub(crate) renew_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -103,6 +106,7 @@ impl Connection {
             correlation_id: 0,
             versions: HashMap::new(),
             features: HashMap::new(),
+            renew_at: None,
         };
         let reader = ResponseReader { address: address.clone(), receiver, control: memory.control.clone() };
         let mut connection = Self { writer, reader };
@@ -155,11 +159,24 @@ impl Connection {
     pub(crate) async fn call<R: Request>(&mut self, build: impl FnOnce(i16) -> R) -> Result<R::Response> {
         let version = self.writer.version::<R>()?;
         let sent = self.writer.send(&build(version), version).await?;
-        self.reader.receive::<R>(sent).await
+        self.reader.receive::<R>(sent).await.map_err(|error| match error {
+            // The first request after ApiVersions.
+            Error::Connection { address, cause }
+                if sent.correlation_id == 2 && is_hangup(&cause) && R::KEY == ApiKey::Metadata =>
+            {
+                let hint = "the broker closed it; if the listener requires SASL, set security.protocol";
+                failed(&address, io::Error::new(cause.kind(), hint))
+            }
+            error => error,
+        })
     }
 }
 
 impl RequestWriter {
+    pub(crate) fn is_renewal_due(&self) -> bool {
+        self.renew_at.is_some_and(|at| at <= Instant::now())
+    }
+
     /// The highest version that both sides implement.
     pub(crate) fn version<R: Request>(&self) -> Result<i16> {
         let (address, name, ours) = (&self.address, R::KEY.name(), R::VERSIONS);

@@ -7,6 +7,7 @@ mod address;
 mod api;
 mod connection;
 mod list_offsets;
+mod login;
 mod metadata;
 mod retry;
 mod tls;
@@ -43,6 +44,7 @@ pub(crate) struct Cluster(Arc<Inner>);
 struct Inner {
     config: ClientConfig,
     tls: Option<weir_net::tls::ClientTls>,
+    login: Option<weir_net::sasl::client::Login>,
     bootstrap: Vec<Address>,
     memory: ConnectionMemory,
     metadata: Mutex<Arc<Metadata>>,
@@ -56,6 +58,7 @@ impl Cluster {
         config.validate()?;
         Ok(Self(Arc::new(Inner {
             tls: tls::load(&config)?,
+            login: login::load(&config)?,
             bootstrap: parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?,
             memory: ConnectionMemory::new(&config),
             config,
@@ -145,11 +148,37 @@ impl Cluster {
     /// Opens a connection for the caller's own use.
     pub(crate) async fn open(&self, address: &Address) -> Result<Connection> {
         let Inner { config, memory, tls, .. } = &*self.0;
-        timeout(config.connect_timeout, Connection::open(address, config, memory, tls.as_ref())).await.unwrap_or_else(|_| {
+        let open = async {
+            let mut connection = Connection::open(address, config, memory, tls.as_ref()).await?;
+            self.log_in(&mut connection, address).await?;
+            Ok(connection)
+        };
+        timeout(config.connect_timeout, open).await.unwrap_or_else(|_| {
             let ms = config.connect_timeout.as_millis();
-            let cause = format!("no response within {ms} ms; the host may be down, or the port may not be a Kafka listener");
+            let cause = format!(
+                "no response within {ms} ms; the host may be down, or the port may not be a Kafka listener"
+            );
             Err(connection::failed(address, io::Error::new(io::ErrorKind::TimedOut, cause)))
         })
+    }
+
+    async fn log_in(&self, connection: &mut Connection, address: &Address) -> Result<()> {
+        match &self.0.login {
+            Some(login) => Box::pin(login::authenticate(connection, address, login)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// An idle connection, if it is still usable, with its SASL session renewed if that is due. After a failed renewal, a
+    /// new connection reports the cause.
+    pub(crate) async fn reuse(&self, mut connection: Connection, address: &Address) -> Option<Connection> {
+        if !connection.reader.is_usable() {
+            return None;
+        }
+        if connection.writer.is_renewal_due() {
+            timeout(self.0.config.connect_timeout, self.log_in(&mut connection, address)).await.ok()?.ok()?;
+        }
+        Some(connection)
     }
 
     /// Sends the request that `build` makes for the negotiated version, and waits up to `request.timeout.ms`.
@@ -167,7 +196,7 @@ impl Cluster {
         limit: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response> {
-        let mut connection = match self.take_idle(address) {
+        let mut connection = match self.take_idle(address).await {
             Some(connection) => connection,
             None => self.open(address).await?,
         };
@@ -191,7 +220,9 @@ impl Cluster {
                     *self.0.preferred.lock() = Some(address);
                     return Ok(response);
                 }
-                Err(error @ (Error::Usage(_) | Error::ResponseTooLarge { .. })) => return Err(error),
+                Err(
+                    error @ (Error::Usage(_) | Error::Authentication { .. } | Error::ResponseTooLarge { .. }),
+                ) => return Err(error),
                 Err(error) => {
                     tracing::debug!(%error, "trying another broker");
                     failure = Some(error);
@@ -215,10 +246,12 @@ impl Cluster {
         candidates
     }
 
-    fn take_idle(&self, address: &Address) -> Option<Connection> {
-        let mut idle = self.0.idle.lock();
-        let idle = idle.get_mut(address)?;
-        std::iter::from_fn(|| idle.pop())
-            .find_map(|mut connection| connection.reader.is_usable().then_some(connection))
+    async fn take_idle(&self, address: &Address) -> Option<Connection> {
+        loop {
+            let idle = self.0.idle.lock().get_mut(address)?.pop()?;
+            if let Some(connection) = self.reuse(idle, address).await {
+                return Some(connection);
+            }
+        }
     }
 }

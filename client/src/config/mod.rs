@@ -5,6 +5,7 @@ mod value;
 
 use std::time::Duration;
 
+use self::security::SaslSettings;
 pub use self::security::SecurityProtocol;
 pub(crate) use self::value::{Value, one_of};
 use crate::{Error, Result};
@@ -111,6 +112,7 @@ options! {
         "security.protocol" security_protocol: SecurityProtocol = SecurityProtocol::Plaintext,
     } families {
         tls: weir_net::tls::TlsSettings,
+        sasl: SaslSettings,
     }
 }
 
@@ -127,9 +129,6 @@ impl ClientConfig {
             return Err(Error::config("client.id", "it is longer than 32767 bytes"));
         }
         at_least("control.memory", self.control_memory, MIN_CONTROL_MEMORY_BYTES)?;
-        if self.security_protocol.uses_sasl() {
-            return Err(Error::config("security.protocol", "SASL is not supported; use PLAINTEXT"));
-        }
         at_least("request.timeout.ms", self.request_timeout.as_millis(), 1)
     }
 }

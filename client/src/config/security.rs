@@ -40,3 +40,14 @@ impl Value for SecurityProtocol {
         one_of(text, &choices)
     }
 }
+
+/// The `sasl.*` properties.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SaslSettings(pub(crate) weir_net::sasl::client::Settings);
+
+impl SaslSettings {
+    /// Returns false for any other property.
+    pub(super) fn set(&mut self, property: &str, _: &str, value: &str) -> bool {
+        self.0.set(property, value)
+    }
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use weir_protocol::messages::{ApiKey, PartitionProduceResponse, ProduceRequest, ProduceResponse};
 use weir_protocol::records::crc_of;
 use weir_protocol::wire::{
@@ -77,9 +77,10 @@ async fn connect(
         Error::broker(format!("finding broker {broker}"), ErrorCode::LEADER_NOT_AVAILABLE, None)
     })?;
     let was_connected = kept.is_some();
-    let kept = kept.and_then(|(old, mut connection)| {
-        (old == address && connection.reader.is_usable()).then_some(connection)
-    });
+    let kept = match kept.filter(|(old, _)| *old == address) {
+        Some((_, connection)) => shared.cluster.reuse(connection, &address).await,
+        None => None,
+    };
     if was_connected && kept.is_none() {
         // With acks=0, closing the connection is how a broker says that it is not the leader.
         shared.state.lock().mark_all_stale();
@@ -129,9 +130,17 @@ impl Pipeline<'_> {
             if self.written.lock().is_empty() {
                 return Ok(());
             }
+            // A session is renewed between runs, so this run takes no request once that is due.
+            let renew_at = writer.renew_at;
+            let next = async {
+                match renew_at {
+                    None => requests.recv().await,
+                    Some(at) => timeout_at(at, requests.recv()).await.ok().flatten(),
+                }
+            };
             tokio::select! {
                 biased;
-                Some(request) = requests.recv() => *writing = Some(request),
+                Some(request) = next, if !writer.is_renewal_due() => *writing = Some(request),
                 () = changed => {}
             }
         }

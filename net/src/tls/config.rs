@@ -167,7 +167,7 @@ impl fmt::Debug for ServerTls {
 /// The TLS configuration of a client, and the windows that its connections share.
 #[derive(Clone)]
 pub struct ClientTls {
-    config: Arc<ClientConfig>,
+    pub(crate) config: Arc<ClientConfig>,
     memory: TlsMemory,
 }
 

@@ -35,13 +35,23 @@ impl AdminArgs {
         if let Some(ms) = self.timeout {
             config = config.api_timeout(std::time::Duration::from_millis(ms.into()));
         }
+        self.report(|report| {
+            block_on(async {
+                let admin = Admin::connect(config).await.map_err(|error| error.to_string())?;
+                let outcome = command(&admin, report).await;
+                report.note(outcome);
+                Ok(())
+            })
+        })
+    }
+
+    /// Runs `command`, which needs no connection, and ends its output.
+    pub(super) fn report(
+        &self,
+        command: impl FnOnce(&mut Report) -> Result<(), String>,
+    ) -> Result<(), String> {
         let mut report = Report { is_json: self.is_json(), ..Report::default() };
-        block_on(async {
-            let admin = Admin::connect(config).await.map_err(|error| error.to_string())?;
-            let outcome = command(&admin, &mut report).await;
-            report.note(outcome);
-            Ok(())
-        })?;
+        command(&mut report)?;
         if report.has_items {
             report.write("\n]\n");
         } else if report.is_json && report.failures.is_empty() {

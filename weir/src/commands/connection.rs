@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use weir_client::Error;
-use weir_metadata::properties::PropertySet;
+use weir_metadata::properties::{Origin, PropertySet};
 
 /// A properties file is small; the limit stops a wrong path, such as that of a log segment.
 const MAX_PROPERTIES_BYTES: u64 = 1 << 20;
@@ -75,15 +75,19 @@ impl ClientProperties {
             properties.retain(|(earlier, _)| *earlier != name);
             properties.push((name, value));
         }
+        let mut resolved = PropertySet::new();
+        properties.iter().for_each(|(name, value)| resolved.insert(name, value, Origin::Override));
+        crate::providers::resolve(&mut resolved)?;
         let mut unknown = Vec::new();
-        for (name, value) in &properties {
+        for (name, written) in properties.iter().filter(|(name, _)| !name.starts_with("config.providers")) {
+            let value = resolved.get(name).map_or(written, |setting| &setting.value);
             match set(name, value) {
                 Ok(()) => {}
                 Err(Error::UnknownProperty(_)) if concerns_security(name) => {
                     return Err(format!("property {name:?} concerns security and is not supported"));
                 }
                 Err(Error::UnknownProperty(_)) => unknown.push(name),
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(resolved.hide(&error.to_string())),
             }
         }
         for name in unknown {

@@ -16,6 +16,7 @@ mod plan_jvm;
 pub(crate) mod produce;
 pub(crate) mod server;
 pub(crate) mod topic;
+pub(crate) mod user;
 
 /// Writes to standard output. A reader that has seen enough is no failure.
 pub(crate) fn print(text: &str) -> Result<(), String> {

@@ -33,6 +33,11 @@ fn setting(text: &str) -> Result<String, String> {
 }
 
 impl PropertyArguments {
+    /// A file without overrides.
+    pub(crate) fn of(file: &Path) -> Self {
+        Self { file: Some(file.to_owned()), overrides: Vec::new() }
+    }
+
     /// The file.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()

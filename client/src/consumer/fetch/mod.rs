@@ -158,7 +158,10 @@ impl Fetcher<'_> {
             rack_id: config.client_rack.clone().unwrap_or_default(),
             ..self.session.request(wanted, bytes(config.max_partition_fetch_bytes))
         };
-        let reusable = self.connection.take().and_then(|mut old| old.reader.is_usable().then_some(old));
+        let reusable = match self.connection.take() {
+            Some(old) => shared.cluster.reuse(old, &self.address).await,
+            None => None,
+        };
         let mut connection = match reusable {
             Some(connection) => connection,
             None => shared.cluster.open(&self.address).await?,

@@ -13,6 +13,7 @@ use hyper_util::rt::TokioExecutor;
 
 use crate::sasl::jaas::Module;
 use crate::sasl::read_file;
+use crate::tls::{ClientTls, TlsSettings};
 
 const MAX_DOCUMENT_BYTES: usize = 256 << 10;
 const HTTP_BUFFER_BYTES: usize = 32 << 10;
@@ -108,11 +109,17 @@ impl fmt::Debug for Endpoint {
     }
 }
 
+/// The `ssl.*` options of `module`, if it has any.
 fn tls_of(module: &Module) -> Result<Option<Arc<rustls::ClientConfig>>, String> {
-    match module.prefixed("ssl.").next() {
-        None => Ok(None),
-        Some((name, _)) => Err(format!("the JAAS option ssl.{name} is not supported")),
+    let mut settings = TlsSettings::default();
+    for (name, value) in module.prefixed("ssl.") {
+        let name = format!("ssl.{name}");
+        if !settings.set(&name, &name, value) {
+            return Err(format!("the JAAS option {name} is not supported"));
+        }
     }
+    let tls = settings.first().map(|_| ClientTls::load(&settings)).transpose();
+    Ok(tls.map_err(|error| error.to_string())?.map(|tls| tls.config))
 }
 
 async fn exchange(

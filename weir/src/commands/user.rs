@@ -1,0 +1,235 @@
+//! `weir user`: lists, creates and deletes SCRAM users, on a cluster or in the log directory of a stopped server.
+
+use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand, ValueEnum, value_parser};
+use rustix::termios::{self, LocalModes, OptionalActions};
+use serde_json::json;
+use weir_client::{ScramCredentials, ScramMechanism, ScramPassword};
+
+use super::admin::{AdminArgs, Report};
+use super::connection::read_text;
+use super::server::PropertyArguments;
+
+const EXAMPLES: &str = "\
+Examples:
+  weir user create admin --offline server.properties
+  weir user create alice --password-env ALICE_PASSWORD -b localhost:9092 --command-config admin.properties
+  weir user list -b localhost:9092 --command-config admin.properties --format json";
+const MAX_PASSWORD_BYTES: u64 = 4096;
+
+/// Arguments of `weir user`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print the names of all users
+    List(AdminArgs),
+    /// Show the mechanisms and iteration counts of a user, or of all
+    Describe {
+        /// The user
+        name: Option<String>,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Create a user or change a password, which is read from a prompt or from standard input by default
+    #[command(visible_alias = "alter")]
+    Create(Create),
+    /// Delete a user's credentials; open connections stay until they re-authenticate
+    Delete {
+        /// The user
+        name: String,
+        /// Delete only the credential for this mechanism
+        #[arg(long, value_enum, ignore_case = true)]
+        mechanism: Option<Mechanism>,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("bootstrap_server", |arg| arg.required_unless_present("offline")))]
+struct Create {
+    /// The user
+    name: String,
+    /// Set the password only for this mechanism [default: both]
+    #[arg(long, value_enum, ignore_case = true)]
+    mechanism: Option<Mechanism>,
+    /// Rounds of hashing
+    #[arg(long, default_value_t = 4096, value_parser = value_parser!(u32).range(4096..=16384))]
+    iterations: u32,
+    /// Read the password from this file, without its final line break
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Read the password from this environment variable
+    #[arg(long, value_name = "NAME", conflicts_with = "password_file")]
+    password_env: Option<String>,
+    /// Write to the log directory of the stopped server that has these properties, without a login
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap_server", "command_config", "command_property"])]
+    offline: Option<PathBuf>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Mechanism {
+    #[value(name = "SCRAM-SHA-256")]
+    Sha256,
+    #[value(name = "SCRAM-SHA-512")]
+    Sha512,
+}
+
+/// The chosen mechanism, or both.
+fn mechanisms(chosen: Option<Mechanism>) -> &'static [ScramMechanism] {
+    match chosen {
+        Some(Mechanism::Sha256) => &[ScramMechanism::Sha256],
+        Some(Mechanism::Sha512) => &[ScramMechanism::Sha512],
+        None => &[ScramMechanism::Sha256, ScramMechanism::Sha512],
+    }
+}
+
+/// Runs the command.
+pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
+    match &arguments.action {
+        Action::List(args) => args.run(async |admin, report| {
+            for (user, credentials) in admin.list_scram_users().await? {
+                report.line(&user);
+                item(report, &user, &credentials);
+            }
+            Ok(())
+        }),
+        Action::Describe { name, admin: args } => {
+            args.run(async |admin, report| {
+                let users = match name {
+                    Some(name) => [(name.clone(), admin.describe_scram_user(name).await?)].into(),
+                    None => admin.list_scram_users().await?,
+                };
+                let mut rows = Vec::new();
+                for (user, credentials) in users {
+                    item(report, &user, &credentials);
+                    rows.extend(credentials.iter().map(|(mechanism, count)| {
+                        vec![user.clone(), mechanism.to_string(), count.to_string()]
+                    }));
+                }
+                report.table("USER MECHANISM ITERATIONS", rows);
+                Ok(())
+            })
+        }
+        Action::Create(create) => create.run(),
+        Action::Delete { name, mechanism, admin: args } => args.run(async |admin, report| {
+            let mut credentials = admin.describe_scram_user(name).await?;
+            credentials.retain(|stored, _| mechanisms(*mechanism).contains(stored));
+            if credentials.is_empty() {
+                return Err(format!("user {name:?} has no credential for that mechanism").into());
+            }
+            for mechanism in credentials.keys() {
+                admin.delete_scram_password(name, *mechanism).await?;
+                report.line(&format!("Deleted the {mechanism} credential of user {name}."));
+            }
+            item(report, name, &credentials);
+            Ok(())
+        }),
+    }
+}
+
+fn item(report: &mut Report, user: &str, credentials: &ScramCredentials) {
+    let credentials: Vec<_> = credentials
+        .iter()
+        .map(|(mechanism, count)| json!({ "mechanism": mechanism.to_string(), "iterations": count }))
+        .collect();
+    report.item(json!({ "user": user, "credentials": credentials }));
+}
+
+impl Create {
+    fn run(&self) -> Result<(), String> {
+        let config = self.offline.as_deref().map(|file| PropertyArguments::of(file).load()).transpose()?;
+        let text = self.password()?;
+        let mechanisms = mechanisms(self.mechanism);
+        let passwords = || {
+            mechanisms.iter().map(|it| ScramPassword::new(&self.name, *it, &text).iterations(self.iterations))
+        };
+        let done = |report: &mut Report| {
+            mechanisms
+                .iter()
+                .for_each(|it| report.line(&format!("Set the {it} password of user {}.", self.name)));
+            item(report, &self.name, &mechanisms.iter().map(|it| (*it, self.iterations)).collect());
+        };
+        let Some(config) = config.map(|loaded| loaded.config) else {
+            return self.admin.run(async |admin, report| {
+                for password in passwords() {
+                    admin.set_scram_password(&password).await?;
+                }
+                done(report);
+                Ok(())
+            });
+        };
+        // A request may name a user only once.
+        let requests: Vec<_> = passwords()
+            .map(|it| it.request())
+            .collect::<Result<_, _>>()
+            .map_err(|error| error.to_string())?;
+        let results = weir_broker::alter_scram_credentials_offline(&config, &requests);
+        let results = results.map_err(|error| config.written().hide(&error.to_string()))?;
+        if let Some(refused) = results.iter().find(|result| !result.error_code.is_ok()) {
+            return Err(format!(
+                "user {:?}: {}",
+                self.name,
+                refused.error_message.as_deref().unwrap_or_default()
+            ));
+        }
+        self.admin.report(|report| {
+            done(report);
+            Ok(())
+        })
+    }
+
+    fn password(&self) -> Result<String, String> {
+        let text = match (&self.password_file, &self.password_env) {
+            (Some(path), _) => file_password(path)?,
+            (_, Some(name)) => std::env::var(name)
+                .map_err(|_| format!("the environment variable {name:?} is not set, or not UTF-8"))?,
+            _ if io::stdin().is_terminal() => prompt()?,
+            _ => read_line()
+                .map_err(|error| format!("cannot read the password from standard input: {error}"))?,
+        };
+        let text = text.trim_end_matches(['\n', '\r']);
+        if text.is_empty() || text.len() as u64 > MAX_PASSWORD_BYTES || text.contains('\n') {
+            return Err(format!("the password must be one line of 1 to {MAX_PASSWORD_BYTES} bytes"));
+        }
+        Ok(text.to_owned())
+    }
+}
+
+fn file_password(path: &Path) -> Result<String, String> {
+    String::from_utf8(read_text(path, 1 << 20)?).map_err(|_| format!("{path:?} is not UTF-8"))
+}
+
+fn read_line() -> io::Result<String> {
+    let mut line = String::new();
+    io::stdin().lock().take(MAX_PASSWORD_BYTES + 2).read_line(&mut line)?;
+    Ok(line)
+}
+
+/// Asks twice, without echo.
+fn prompt() -> Result<String, String> {
+    let ask = |question: &str| {
+        let before = termios::tcgetattr(io::stdin())?;
+        let mut quiet = before.clone();
+        quiet.local_modes = quiet.local_modes.difference(LocalModes::ECHO).union(LocalModes::ECHONL);
+        termios::tcsetattr(io::stdin(), OptionalActions::Now, &quiet)?;
+        let line = write!(io::stderr(), "{question}").and_then(|()| read_line());
+        termios::tcsetattr(io::stdin(), OptionalActions::Now, &before)?;
+        line
+    };
+    let answers = ask("Password: ").and_then(|first| Ok((first, ask("Repeat the password: ")?)));
+    match answers.map_err(|error| format!("cannot read the password: {error}"))? {
+        (first, second) if first == second => Ok(first),
+        _ => Err("the two passwords differ".to_owned()),
+    }
+}
