@@ -26,6 +26,7 @@ use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
+use crate::replica::remote::RemoteLogManager;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
@@ -80,6 +81,8 @@ pub(crate) struct Broker {
     pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
     pub(crate) lookups: TimestampLookups,
+    /// `None` while tiered storage is disabled.
+    pub(crate) remote: Option<Arc<RemoteLogManager>>,
     pub(crate) socket_request_max_bytes: i32,
     pub(crate) fetch_max_bytes: i32,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,

@@ -41,6 +41,7 @@ pub use log::append::{AppendInfo, AppendOptions};
 pub use log::maintenance::{MovedLogStart, Retained};
 pub use log::read::{FileRange, Isolation, LogRead};
 pub use log::scrub::{ScrubReport, Scrubber};
+pub use log::tiered::{SealedSegment, Tiering};
 pub use log::time::{BatchRange, in_memory};
 pub use log::{Damage, Log, LogOptions, LogShared};
 pub use manager::{Claim, LogManager, LogManagerConfig, LogTopics, StartSummary};

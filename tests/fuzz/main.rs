@@ -64,6 +64,8 @@ entries! {
     weir_storage::fuzz::fuzz_partition_metadata,
     weir_storage::fuzz::fuzz_small,
     weir_storage::fuzz::fuzz_partition_directory,
+    weir_tier::fuzz::fuzz_metadata_record,
+    weir_tier::fuzz::fuzz_remote_segment,
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| ENTRY(data));

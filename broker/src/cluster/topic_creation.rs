@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use arc_swap::ArcSwap;
 use weir_metadata::controller::{Controller, ControllerResult};
-use weir_metadata::properties::{BrokerConfig, keys};
+use weir_metadata::properties::{BrokerConfig, keys, tiering};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k19_create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
@@ -61,14 +61,28 @@ impl TopicCreator<'_> {
         let config = self.config.load();
         let broker_default =
             CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
-        if broker_default.name != OFFSETS_TOPIC {
-            return broker_default;
-        }
         let setting = |name: &str, value: String| CreatableTopicConfig {
             name: name.to_string(),
             value: Some(value),
             ..CreatableTopicConfig::default()
         };
+        if tiering::is_protected(&config, &broker_default.name) {
+            let settings = [
+                ("cleanup.policy", "delete"),
+                ("retention.ms", "-1"),
+                ("retention.bytes", "-1"),
+                // Records that are no longer needed are deleted by the segment.
+                ("segment.bytes", "16777216"),
+            ];
+            return CreatableTopic {
+                num_partitions: tiering::metadata_partitions(&config),
+                configs: settings.map(|(name, value)| setting(name, value.to_string())).into(),
+                ..broker_default
+            };
+        }
+        if broker_default.name != OFFSETS_TOPIC {
+            return broker_default;
+        }
         CreatableTopic {
             num_partitions: config.get(keys::OFFSETS_TOPIC_NUM_PARTITIONS),
             // Whatever offsets.topic.replication.factor says: the start has told of it.

@@ -41,12 +41,14 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
     let refusals = broker.telemetry.recent_refusals();
     let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
     let [_, _, unloaded] = broker.groups.partitions_by_state();
-    let status = match (failed, count + unloaded) {
+    let remote = broker.remote.as_ref().map(|manager| manager.problems());
+    let failing = remote.as_ref().map_or(0, |(count, _)| *count as u64);
+    let status = match (failed, count + unloaded + failing) {
         (true, _) => "failed",
         (false, 0) if refusals.is_empty() && !defers_rolls => "ok",
         (false, _) => "degraded",
     };
-    let health = json!({
+    let mut health = json!({
         "status": status,
         "cluster_id": broker.cluster_id,
         "node_id": broker.node_id,
@@ -60,6 +62,11 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "log_dirs": directories,
         "read_only_logs": { "count": count, "first": named },
     });
+    if let Some((count, named)) = remote {
+        let first: Vec<_> =
+            named.iter().map(|(name, reason)| json!({ "partition": name, "reason": reason })).collect();
+        health["remote_storage"] = json!({ "failing_partitions": count, "first": first });
+    }
     serde_json::to_writer_pretty(document, &health).map_err(|_| std::fmt::Error)?;
     Ok(if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK })
 }

@@ -21,7 +21,7 @@ use crate::replica::{Partition, Topic};
 use crate::telemetry::metrics::{Api, Counter, Times, Traffic, quantile_ms};
 
 /// Quantiles that the JMX exporter gives for Kafka's histograms.
-const QUANTILES: [(&str, f64); 6] =
+pub(super) const QUANTILES: [(&str, f64); 6] =
     [("0.50", 0.50), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
 
 type Written = Result<(), Gone>;
@@ -35,6 +35,7 @@ pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     super::sasl_metrics::render(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
+    super::remote_metrics::render(&mut page, &broker).await?;
     own_metrics::render(&mut page, &broker).await?;
     page.finish().await
 }

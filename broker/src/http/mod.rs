@@ -13,6 +13,7 @@ mod memory_page;
 mod metrics_page;
 mod own_metrics;
 pub(crate) mod process;
+mod remote_metrics;
 mod sasl_metrics;
 mod text;
 mod tls_metrics;

@@ -22,6 +22,8 @@ pub(crate) enum Holding {
     Answers = 6,
     /// Spool space for a batch that is being received.
     Spool = 7,
+    /// Files of the remote cache in a fetch response that is being sent.
+    RemoteCache = 12,
 }
 
 impl Holding {

@@ -6,6 +6,13 @@ use weir_budget::{Budget, BudgetError, Pool};
 
 use super::uses::Use;
 
+/// The budgets of a server with tiered storage.
+#[derive(Debug)]
+pub(crate) struct RemoteBudgets {
+    pub(crate) segments: Budget,
+    pub(crate) reads: Budget,
+}
+
 /// The budgets for requests and groups. All but `groups` read 0 at rest.
 #[derive(Clone, Debug)]
 pub struct Budgets {
@@ -54,6 +61,7 @@ pub(crate) struct Memory {
     pub(crate) connections: Budget,
     pub(crate) partitions: Budget,
     pub(crate) segments: Budget,
+    pub(crate) remote: Option<RemoteBudgets>,
     pub(crate) metadata: Budget,
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
@@ -97,6 +105,10 @@ impl Memory {
             connections: uses[&Use::Connections].clone(),
             partitions: uses[&Use::Partitions].clone(),
             segments: uses[&Use::Segments].clone(),
+            remote: uses.get(&Use::RemoteSegments).map(|segments| RemoteBudgets {
+                segments: segments.clone(),
+                reads: uses[&Use::RemoteReads].clone(),
+            }),
             metadata: uses[&Use::Metadata].clone(),
             producers: uses[&Use::Producers].clone(),
             sessions: uses[&Use::Sessions].clone(),

@@ -217,6 +217,14 @@ impl Layout {
             format!("1/{FRAGMENTATION_DIVISOR} of the budget for what the allocator keeps"),
             BUDGET,
         );
+        for feature in features {
+            if let Feature::RemoteStore { scheme, store_bytes, cache_bytes } = *feature {
+                let reason = format!("threads, connections and concurrent requests for {scheme}://");
+                plan.add("remote store", store_bytes, reason, BUDGET);
+                let reason = "tables of the disk cache, and windows that verify batches".to_string();
+                plan.add("remote cache", cache_bytes, reason, "remote.log.cache.bytes");
+            }
+        }
         let open_files = (budget / 128 / FILE_BYTES).clamp(64, 4096);
         plan.add("files", open_files * FILE_BYTES, format!("{open_files} × {FILE_BYTES} B"), BUDGET);
         if features.contains(&Feature::Tls) {

@@ -17,6 +17,8 @@ pub(super) enum Use {
     Producers,
     Sessions,
     Waiting,
+    RemoteSegments,
+    RemoteReads,
     Groups,
     Receive,
     Control,
@@ -37,6 +39,13 @@ pub(super) enum Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
     Tls,
+    Remote,
+    /// The fixed terms of tiered storage, which depend on the store and on the size of its cache.
+    RemoteStore {
+        scheme: &'static str,
+        store_bytes: u64,
+        cache_bytes: u64,
+    },
 }
 
 pub(super) struct Row {
@@ -71,6 +80,8 @@ pub(super) const USES: &[Row] = &[
     row(Use::Producers,   "producers",   State,      256, 2, "producer entries"),
     row(Use::Sessions,    "sessions",    State,      128, 1, "fetch session partitions"),
     row(Use::Waiting,     "waiting",     State,      224, 2, "delayed fetches"),
+    row(Use::RemoteSegments, "remote logs",  State, 128, 6, "remote segments of 64 B each"),
+    row(Use::RemoteReads,    "remote reads", State, 256, 2, "remote reads in progress"),
     row(Use::Groups,      "groups",      State,      640, 5, "groups, members and offsets"),
     row(Use::Receive,     "receive",     Transient, 2048, 7, "batches and their decompression"),
     row(Use::Control,     "control",     Transient,  512, 4, "requests above 1 KiB"),
@@ -92,6 +103,7 @@ impl Use {
     pub(super) fn feature(self) -> Option<Feature> {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
+            Use::RemoteSegments | Use::RemoteReads => Some(Feature::Remote),
             _ => None,
         }
     }

@@ -1,8 +1,9 @@
 //! Finds the record for a timestamp, inside batches of any size and codec.
 
 use weir_budget::{Budget, Holder};
-use weir_protocol::records::{BatchError, Body, HEADER_SIZE_BYTES, Scratch, TimestampedOffset};
-use weir_storage::{BatchRange, StorageError};
+use weir_protocol::records::{BatchError, BatchHeader, Body, HEADER_SIZE_BYTES, Scratch, TimestampedOffset};
+use weir_storage::{BatchRange, FileRange, StorageError};
+use weir_tier::segment::read_ranges;
 
 use super::Partition;
 use super::jobs::{JobError, JobQueue, UNLIMITED};
@@ -28,6 +29,23 @@ impl TimestampLookups {
     ) -> Result<Option<(TimestampedOffset, i32)>, JobError> {
         let work = |scratch: &mut Scratch| {
             partition.offset_for_timestamp(timestamp, |batch| search(partition, batch, timestamp, scratch))
+        };
+        self.0.turn().await.run(Holder::new("timestamp lookup", connection_id), 0, work).await
+    }
+
+    /// The first record of the batch in `ranges` with an offset from `from` on that reaches `timestamp`.
+    pub(super) async fn find_in_batch(
+        &self,
+        header: &BatchHeader,
+        ranges: &[FileRange],
+        timestamp: i64,
+        from: i64,
+        connection_id: u64,
+    ) -> Result<Option<TimestampedOffset>, JobError> {
+        let read = |out: &mut [u8], at| read_ranges(ranges, out, HEADER_SIZE_BYTES as u64 + at);
+        let work = |scratch: &mut Scratch| {
+            let body = Body::from_reader(&read, header.body_size_bytes());
+            Ok(body.find_offset_by_timestamp(header, timestamp, from, &UNLIMITED, scratch)?)
         };
         self.0.turn().await.run(Holder::new("timestamp lookup", connection_id), 0, work).await
     }

@@ -7,6 +7,7 @@ pub(crate) mod jobs;
 pub(crate) mod lookup;
 mod partition;
 pub(crate) mod read;
+pub(crate) mod remote;
 pub(crate) mod replay;
 mod topics;
 mod watch;

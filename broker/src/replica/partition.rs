@@ -1,11 +1,12 @@
 //! One partition: the only access to its log. It owns the leadership, the high watermark and the source of records.
 
 use std::io::IoSlice;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use tokio::sync::{Mutex as AsyncMutex, RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
+use weir_metadata::properties::tiering::TopicTiering;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, TimestampedOffset};
 use weir_storage::leader_epoch::LeaderEpochs;
@@ -13,9 +14,10 @@ use weir_storage::transaction_index::AbortedTxn;
 use weir_storage::{
     ActiveProducer, AppendInfo, AppendOptions, AppendOrigin, BatchRange, FileRange, HighWatermark, Isolation,
     LastStableOffset, Log, LogConfig, LogEndOffset, LogStartOffset, MovedLogStart, Spool, StorageCounters,
-    StorageError, TopicPartition,
+    StorageError, Tiering, TopicPartition,
 };
 
+use super::remote::{RemoteLog, RemoteLogManager, RemoteRecords, protected_config};
 use super::replay::{self, ReplayError, StoredBatch};
 use super::watchers::Watchers;
 use crate::runtime::executor::block_in_place;
@@ -32,13 +34,25 @@ pub(crate) struct Leadership {
 pub(crate) enum RecordSource {
     /// In a local segment.
     Local(FileRange),
+    /// In the cache of the remote store.
+    Remote(Box<RemoteRecords>),
 }
 
 impl RecordSource {
-    pub(crate) fn size_bytes(&self) -> u64 {
+    /// Its bytes, in order.
+    pub(crate) fn ranges(&self) -> &[FileRange] {
         match self {
-            RecordSource::Local(range) => u64::from(range.length),
+            RecordSource::Local(range) => std::slice::from_ref(range),
+            RecordSource::Remote(records) => &records.ranges,
         }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.ranges().iter().map(|range| u64::from(range.length)).sum()
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        matches!(self, RecordSource::Remote(_))
     }
 }
 
@@ -60,6 +74,8 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     log: Arc<Log>,
+    /// Set once its topic is tiered.
+    remote: OnceLock<Arc<RemoteLog>>,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
     leadership: RwLock<Leadership>,
     /// Write-locked while a spool is copied, so that other appends wait here and not on a network thread.
@@ -74,10 +90,12 @@ impl Partition {
             tracing::error!("cannot note the leader epoch of {}: {error}", log.topic_partition());
         }
         log.set_manual_high_watermark(true);
+        log.set_config(protected_config(log.topic_partition().topic(), log.config()));
         Partition {
             traffic,
             watchers: Watchers::default(),
             log,
+            remote: OnceLock::new(),
             leadership: RwLock::new(leadership),
             copying: AsyncRwLock::new(()),
             syncing: AsyncMutex::new(()),
@@ -257,7 +275,43 @@ impl Partition {
     }
 
     pub(crate) fn set_config(&self, config: Arc<LogConfig>) {
-        self.log.set_config(config)
+        self.log.set_config(protected_config(self.name().topic(), config))
+    }
+
+    /// Applies its topic's configuration of tiered storage.
+    pub(crate) fn set_tiering(&self, manager: &RemoteLogManager, tiering: Option<TopicTiering>) {
+        if let Some(remote) = manager.configure(&self.log, tiering) {
+            self.remote.get_or_init(|| remote);
+            // The log start may have moved.
+            self.wake();
+        }
+    }
+
+    pub(super) fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    /// Its remote log, if only that has `offset`.
+    pub(crate) fn remote_holding(&self, offset: i64) -> Option<&Arc<RemoteLog>> {
+        self.remote
+            .get()
+            .filter(|_| offset < self.local_start_offset() && offset >= self.log_start_offset().get())
+    }
+
+    pub(crate) fn local_start_offset(&self) -> i64 {
+        self.log.local_start_offset()
+    }
+
+    /// The first offset that is not in remote storage yet; `None` if the topic is not tiered.
+    pub(crate) fn copied_end(&self) -> Option<i64> {
+        self.remote
+            .get()
+            .filter(|_| self.log.tiering() != Tiering::Off)
+            .map(|remote| remote.copied_end(&self.log))
+    }
+
+    pub(crate) fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+        self.log.epoch_for_offset(offset)
     }
 
     pub(crate) fn name(&self) -> &TopicPartition {

@@ -10,6 +10,7 @@ use weir_storage::{FileHandles, Isolation};
 
 use super::errors::storage_code;
 use super::fetch_sessions::{Cached, Context, TopicKey, Wanted};
+use super::remote::RemoteFetch;
 use super::{Partition, RecordSource, Topics, Watch};
 use crate::telemetry::Telemetry;
 use crate::telemetry::metrics::{Metrics, Traffic};
@@ -29,6 +30,7 @@ pub(crate) const EVICTED_FILES_DIVISOR: usize = 8;
 
 /// What the request says apart from its partitions.
 pub(crate) struct FetchParams {
+    pub(crate) connection: u64,
     pub(crate) version: i16,
     pub(crate) read_committed: bool,
     pub(crate) min_bytes: u64,
@@ -228,8 +230,24 @@ impl FetchPlan {
         }
         let max_bytes = (wanted.max_bytes.max(0) as u64).min(left) as u32;
         let isolation = if params.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
-        match partition.read(wanted.fetch_offset, max_bytes, first, isolation) {
+        let FetchParams { connection, read_committed, .. } = *params;
+        let offset = wanted.fetch_offset;
+        let local = partition.read(offset, max_bytes, first, isolation);
+        // Asked afterwards, since local retention may delete the segment during the read.
+        let read = match partition.remote_holding(offset) {
+            Some(remote) => remote.fetch(
+                &partition,
+                RemoteFetch { connection, offset, max_bytes, min_one_batch: first, read_committed },
+            ),
+            None => local.map_err(|error| {
+                telemetry.storage_failed("read", partition.name(), &error);
+                storage_code(&error)
+            }),
+        };
+        match read {
             Ok(read) => {
+                // As in Kafka, remote records do not wait for `min_bytes`: they pin the cache.
+                self.is_urgent |= read.records.as_ref().is_some_and(RecordSource::is_remote);
                 let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
                 if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {
                     // Records must not be sent without their aborted transactions; the client fetches again.
@@ -246,10 +264,7 @@ impl FetchPlan {
                     ..PartitionFetch::error(wanted, ErrorCode::NONE)
                 }
             }
-            Err(error) => {
-                telemetry.storage_failed("read", partition.name(), &error);
-                PartitionFetch::error(wanted, storage_code(&error))
-            }
+            Err(code) => PartitionFetch::error(wanted, code),
         }
     }
 

@@ -179,10 +179,21 @@ pub(crate) fn for_each_batch_of<E: From<ReplayError>>(
     source: &ReadAt<'_>,
     size: u64,
     what: &str,
+    each: impl FnMut(&StoredBatch) -> Result<(), E>,
+) -> Result<(), E> {
+    for_each_batch_in(source, size, what, |_| Ok(()), each)
+}
+
+/// Calls `each` for the batches of a file of `size` bytes. `reserve` is as for [`for_each_batch`].
+pub(crate) fn for_each_batch_in<E: From<ReplayError>>(
+    source: &ReadAt<'_>,
+    size: u64,
+    what: &str,
+    mut reserve: impl FnMut(u64) -> Result<(), E>,
     mut each: impl FnMut(&StoredBatch) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut offset = 0;
-    match read_batches((source, size), what, &mut offset, &mut |_| Ok(()), &mut each)? {
+    match read_batches((source, size), what, &mut offset, &mut reserve, &mut each)? {
         0 => Ok(()),
         left => Err(truncated(what, offset, left).into()),
     }

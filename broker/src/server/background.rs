@@ -64,6 +64,8 @@ async fn reap(broker: Arc<Broker>) {
         }
         let mut contended = Holding::contended(&broker.budgets);
         contended.extend(broker.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")));
+        let cache_is_full = broker.remote.as_ref().is_some_and(|it| it.reads.segments.cache().is_contended());
+        contended.extend(cache_is_full.then_some((Holding::RemoteCache, "the remote cache")));
         broker.registry.reap(&broker.telemetry, &contended, max_idle, stall);
         if let Some(tls) = &broker.tls {
             tls.close_stalled(&broker.registry, &broker.telemetry, stall);
@@ -108,6 +110,9 @@ async fn turn_windows(broker: Arc<Broker>) {
     loop {
         beat.tick().await;
         broker.telemetry.metrics.apis.turn_window();
+        if let Some(remote) = &broker.remote {
+            remote.reads.counters.fetch_times.turn();
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
         decompression_bytes: 0,
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
     };
-    let mut features = Vec::new();
+    let mut features = super::tiering::features(config);
     if config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
         features.push(Feature::Tls);
     }

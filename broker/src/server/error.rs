@@ -28,6 +28,9 @@ pub enum ServerError {
     /// The metadata log cannot be used.
     #[error("{0}")]
     Metadata(String),
+    /// Tiered storage is misconfigured, or the directory has remote segments that could not be read.
+    #[error("{0}")]
+    RemoteStorage(String),
     /// The directory belongs to another node, another cluster, or newer software.
     #[error("{0}")]
     Identity(String),

@@ -18,6 +18,7 @@ mod pressure;
 mod publisher;
 mod recovery;
 mod registration;
+mod tiering;
 mod tls;
 
 use std::net::SocketAddr;
@@ -54,6 +55,7 @@ use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
+use crate::replica::remote::RemoteLogManager;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
 use crate::security::authorizer::Authorizer;
@@ -104,8 +106,12 @@ impl Server {
         warn_of_too_large_a_budget(config.memory_budget_bytes());
         let budgets = layout.memory()?;
         let connections_are_set = written_connections(&config).is_some();
-        let descriptors =
-            Descriptors::share(raise_descriptor_limit(), layout.counts.connections, connections_are_set)?;
+        let descriptor_limit = raise_descriptor_limit();
+        let descriptors = Descriptors::share(
+            descriptor_limit.saturating_sub(tiering::descriptors(&config, descriptor_limit)),
+            layout.counts.connections,
+            connections_are_set,
+        )?;
         layout.counts.connections = descriptors.connections;
         let limits = layout.limits().map(|(name, limit)| (name, i64::try_from(limit).unwrap_or(i64::MAX)));
         // Clients that all come back at once overrun Kafka's default of 50 in less than a millisecond.
@@ -138,6 +144,7 @@ impl Server {
         let charge = MetadataCharge::new(&budgets.partitions, &budgets.metadata);
         check_fits(&layout, metadata_log.image(), &charge)?;
         let (tls, config) = tls::load(config, metadata_log.image(), &layout, &budgets)?;
+        let remote = tiering::open(&config, &logs, metadata_log.image(), &budgets, descriptor_limit).await?;
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
@@ -190,6 +197,9 @@ impl Server {
             ),
             sasl,
             lookups: TimestampLookups::new(&budgets.receive),
+            remote: remote.and_then(|opened| {
+                RemoteLogManager::new(&config, opened, &budgets, Arc::clone(&topics), Arc::clone(&telemetry))
+            }),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
             cluster_id: identity.cluster_id,
@@ -251,6 +261,7 @@ impl Server {
         if let Some(tls) = broker.tls.clone() {
             tasks.push(broker.failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
         }
+        tasks.extend(tiering::start(&broker));
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         if let Some(socket) = http_socket {
             tracing::info!(address = %display_address(&socket), "serving /, /metrics, /memory and /health");
@@ -317,6 +328,9 @@ impl Server {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         broker.executor.stop();
+        if let Some(remote) = &broker.remote {
+            remote.reads.stop();
+        }
         let (id, epoch) = (broker.node_id, broker.broker_epoch);
         let shut_down =
             broker.controller.run(move |controller| controller.shut_down_broker(id, epoch).into()).await;

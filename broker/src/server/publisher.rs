@@ -14,6 +14,7 @@ use weir_metadata::properties::{BrokerConfig, TopicConfig, keys};
 use weir_storage::{StorageError, TopicPartition};
 
 use super::config::connection_limits;
+use super::tiering;
 use crate::broker::Broker;
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
@@ -117,6 +118,9 @@ impl Broker {
         {
             self.follow_topic_configs(new, &changed.name);
         }
+        if let Some(remote) = &self.remote {
+            remote.follow(new);
+        }
         self.image.store(Arc::new(new.clone()));
         self.image_changes.fetch_add(1, Ordering::Relaxed);
         if !delta.topics_deleted.is_empty() {
@@ -174,6 +178,9 @@ impl Broker {
         }
         self.registry.set_limits(connection_limits(&config, &self.layout));
         self.logs.set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
+        if let Some(remote) = &self.remote {
+            remote.set_quotas(&config);
+        }
         self.config.store(Arc::new(config));
         if let Some(tls) = &self.tls {
             tls.reload(&self.config);
@@ -187,7 +194,11 @@ impl Broker {
         let Some(topic) = self.topics.by_name(name) else { return };
         let config = TopicConfig::resolve(&self.config.load(), &image.configs().topic(name));
         let settings = TopicSettings::new(config);
+        let tiering = tiering::of_topic(&self.config.load(), image, name);
         for partition in topic.partitions() {
+            if let Some(remote) = &self.remote {
+                partition.set_tiering(remote, tiering);
+            }
             partition.set_config(Arc::clone(&settings.log_config));
         }
         topic.settings.store(Arc::new(settings));
@@ -248,7 +259,11 @@ impl Broker {
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
         let config = Arc::clone(&topic.settings.load().log_config);
         let home = state.directory_of(self.node_id);
-        let log = match self.logs.get_or_create(&name, Some(topic_id), home, config, now_ms()) {
+        let tiering = tiering::of_topic(&self.config.load(), image, &topic.name);
+        let opened = self.logs.get_or_create(&name, Some(topic_id), home, config, now_ms());
+        let log = match opened
+            .and_then(|log| self.remote.as_ref().map_or(Ok(()), |it| it.open(&log, tiering)).map(|()| log))
+        {
             Ok(log) => log,
             Err(error) => {
                 topic.put(position, None);
@@ -264,6 +279,9 @@ impl Broker {
             Arc::clone(&topic.traffic),
             self.leadership(state.leader, state.leader_epoch),
         ));
+        if let Some(remote) = &self.remote {
+            partition.set_tiering(remote, tiering);
+        }
         topic.put(position, Some(Arc::clone(&partition)));
         if *topic.name == *OFFSETS_TOPIC {
             self.groups.lead(partition);

@@ -42,6 +42,10 @@ impl LogTopics for Claims<'_> {
         }
     }
 
+    fn is_tiered(&self, name: &TopicPartition) -> bool {
+        super::tiering::of_topic(self.config, self.image, name.topic()).is_some()
+    }
+
     fn was_deleted(&self, topic_id: Uuid) -> bool {
         self.removed_topics.contains(&topic_id)
     }

@@ -12,7 +12,8 @@ use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
 use weir_storage::{StorageError, TopicPartition};
 
-use self::log_limiter::{LimitLog, LogLimiter};
+use self::log_limiter::LimitLog;
+pub(crate) use self::log_limiter::LogLimiter;
 use self::metrics::Metrics;
 
 /// The server's counters, and a rate limiter for each kind of log line that clients can trigger.

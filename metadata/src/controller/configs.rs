@@ -161,6 +161,10 @@ impl Controller<'_> {
             };
         }
         self.validate(resource_type, resource_name, &after)?;
+        if resource_type == resource_type::TOPIC {
+            crate::properties::tiering::validate_change(self.config, current, &after)
+                .map_err(|error| ApiError::invalid_config(&error))?;
+        }
         self.check_exists(batch.image(), resource_type, resource_name)?;
         let differs = |name: &str, value: &Option<String>| current.get(name) != value.as_ref();
         let records = changes

@@ -51,6 +51,11 @@ impl Controller<'_> {
         let topic = self.image.topics().by_name(name).ok_or_else(unknown)?;
         let current = i32::try_from(topic.partitions().len()).unwrap_or(i32::MAX);
         let invalid = |message: String| ApiError::new(ErrorCode::INVALID_PARTITIONS, message);
+        if crate::properties::tiering::is_protected(self.config, name) {
+            return Err(invalid(format!(
+                "The partitions of {name} cannot change while tiered storage is enabled."
+            )));
+        }
         if request.count == current {
             return Err(invalid(format!("Topic already has {current} partition(s).")));
         }

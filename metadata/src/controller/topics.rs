@@ -452,6 +452,10 @@ impl Controller<'_> {
             });
         };
         self.admit_mutations(topic.partitions().len())?;
+        if crate::properties::tiering::is_protected(self.config, topic.name()) {
+            let text = "It records where tiered segments are, and cannot be deleted while tiered storage is enabled.";
+            return Err(ApiError::invalid_request(text));
+        }
         batch.accept(vec![
             RemoveTopicRecord { topic_id: topic.id(), unknown_tags: UnknownTags::NONE }.into(),
         ])?;

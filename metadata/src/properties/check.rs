@@ -16,6 +16,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     super::authentication::check(config, errors, notes);
     replication(config, notes);
     socket_buffers(config, notes);
+    super::tiering::check(config, errors, notes);
     for listener in &config.listeners().controller {
         notes.push(note(
             NoteLevel::Info,
@@ -55,9 +56,6 @@ fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             "a controller alone",
             "this server is broker and controller; write process.roles=broker,controller or leave it out",
         );
-    }
-    if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
-        refuse("remote.log.storage.system.enable", "remote log storage", "it is not served yet; write false");
     }
 }
 
@@ -277,7 +275,7 @@ mod tests {
         fails("zookeeper.connect=10.0.0.1", "remove the property");
         fails("process.roles=broker", "process.roles=broker,controller");
         fails("process.roles=controller", "process.roles=broker,controller");
-        fails("remote.log.storage.system.enable=true", "not served yet");
+        fails("remote.log.storage.system.enable=true", "remote.log.storage.url");
         fails("log.dirs=${env:DATA}/k", "config.providers");
         fails("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "let everybody in");
         fails("controller.quorum.voters=1@a:1,2@b:1,3@c:1", "a quorum of 3 controllers");

@@ -20,6 +20,7 @@ mod per_listener;
 mod secrets;
 mod suggest;
 mod table;
+pub mod tiering;
 mod topic_config;
 mod value;
 

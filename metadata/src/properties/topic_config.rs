@@ -117,13 +117,13 @@ impl TopicConfig {
     }
 }
 
-struct Resolver<'a> {
-    broker: &'a BrokerConfig,
-    overrides: &'a ConfigMap,
+pub(super) struct Resolver<'a> {
+    pub(super) broker: &'a BrokerConfig,
+    pub(super) overrides: &'a ConfigMap,
 }
 
 impl Resolver<'_> {
-    fn get<T: FromValue>(&self, name: &str) -> T {
+    pub(super) fn get<T: FromValue>(&self, name: &str) -> T {
         let value = lookup(Scope::Topic, name).and_then(|row| topic_value(self.broker, self.overrides, row));
         T::from_value(value.as_ref()).unwrap_or_else(|| panic!("{name} does not fit its row"))
     }
@@ -189,14 +189,9 @@ pub fn validate_topic_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
         })?;
         let value = row.parse(text)?;
         check_ceilings(broker, name, &value)?;
-        if name == "remote.storage.enable" && value == Value::Boolean(true) {
-            return Err(MetadataError::Conflict(
-                "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."
-                    .to_owned(),
-            ));
-        }
     }
     let resolved = TopicConfig::resolve(broker, configs);
+    super::tiering::validate_topic(broker, configs, &resolved)?;
     let (min, max) = (resolved.min_compaction_lag_ms, resolved.max_compaction_lag_ms);
     if min > max {
         return Err(MetadataError::Conflict(format!(

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::{IoContext, StorageError};
+use crate::log::tiered::Tiering;
 use crate::log::{Log, ReadOnly, Writer};
 use crate::offsets::LogStartOffset;
 use crate::producer::loader::ProducerLoader;
@@ -88,7 +89,7 @@ impl Log {
     }
 
     /// Moves the log start up to `target` in memory.
-    fn advance_log_start(&self, writer: &mut Writer, target: i64) {
+    pub(super) fn advance_log_start(&self, writer: &mut Writer, target: i64) {
         if target > self.log_start_offset().get() {
             self.log_start.store(target, Ordering::Release);
             self.epochs.lock().truncate_from_start(target);
@@ -98,13 +99,14 @@ impl Log {
 
     /// Notes the log start for the checkpoint, unless the first segment tells it. Nothing is noted of a log that is out
     /// of service: another one may have its name by now.
-    fn note_log_start(&self, writer: &Writer) -> u64 {
+    pub(super) fn note_log_start(&self, writer: &Writer) -> u64 {
         if writer.closed {
             return 0;
         }
         let start = self.log_start_offset().get();
         let first_base = self.segments.read().first().map_or(0, |segment| segment.base_offset);
-        self.log_dir.set_log_start(&self.topic_partition, (start > first_base).then_some(start))
+        let is_needed = start > first_base || self.tiering() != Tiering::Off;
+        self.log_dir.set_log_start(&self.topic_partition, is_needed.then_some(start))
     }
 
     /// Deletes the oldest segments as `retention.ms`, `retention.bytes` and the log start allow. The active segment is
@@ -114,7 +116,7 @@ impl Log {
     /// [`StorageError::Io`]; a file that cannot be removed is tried again by the next call.
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retained, StorageError> {
         let config = self.config();
-        self.learn_ages(&config, now_ms);
+        self.learn_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;
         let mut retained = Retained::default();
         let mut removed = self.remove_doomed(&mut retained);
@@ -145,7 +147,7 @@ impl Log {
     /// Takes the segments that are due out of the list, the active one only with `may_roll`. Returns whether that one was due.
     fn take_due_segments(
         &self,
-        config: &LogConfig,
+        config: &Arc<LogConfig>,
         now_ms: i64,
         may_roll: bool,
     ) -> Result<bool, StorageError> {
@@ -153,6 +155,9 @@ impl Log {
         if writer.closed {
             return Ok(false);
         }
+        // Under the lock: local retention must not be applied to a log whose tiering was turned off meanwhile.
+        let config = &self.local_retention(Arc::clone(config));
+        let deletable_end = self.deletable_end().unwrap_or(i64::MAX);
         let idle_ms = now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed));
         if !writer.torn && idle_ms >= ROOM_KEPT_MS {
             self.cut_behind_end(&mut writer)?;
@@ -165,7 +170,7 @@ impl Log {
             Ok(limit) if config.delete => total.saturating_sub(limit),
             _ => 0,
         };
-        let mut due = 0;
+        let (mut due, mut awaits_copy) = (0, false);
         for (index, segment) in segments.iter().enumerate() {
             let next_base = segments.get(index + 1).map(|next| next.base_offset);
             let upper = next_base.unwrap_or(self.log_end.load(Ordering::Acquire));
@@ -177,6 +182,10 @@ impl Log {
             if !is_due || upper > high_watermark || (next_base.is_none() && size == 0) {
                 break;
             }
+            awaits_copy = upper > deletable_end;
+            if awaits_copy && next_base.is_some() {
+                break;
+            }
             excess = excess.saturating_sub(size);
             due = index + 1;
         }
@@ -185,6 +194,8 @@ impl Log {
             if may_roll && let Some(counted) = self.segment_account.try_add(RollReason::Retention) {
                 self.ensure_room_to_roll(&mut writer, now_ms)?;
                 self.roll_locked(&mut writer, counted, self.log_end_offset().get(), now_ms, config)?;
+                // An expired active segment of a tiered log is rolled so that it can be copied.
+                due -= usize::from(awaits_copy);
             } else {
                 due -= 1;
             }
@@ -198,7 +209,10 @@ impl Log {
     fn take_oldest(&self, writer: &mut Writer, due: usize) {
         // The log start comes first: a reader must never miss what it still counts as there.
         let first_base = self.segments.read().get(due).map_or(0, |segment| segment.base_offset);
-        self.advance_log_start(writer, first_base);
+        if self.deletable_end().is_none() {
+            self.advance_log_start(writer, first_base);
+        }
+        self.tier.local_floor.store(first_base, Ordering::Release);
         let taken = self.take_out(|segments| segments.drain(..due).collect());
         self.doomed.lock().extend(taken);
         // Until the files are gone: a start that finds them must not let the log begin with them again.

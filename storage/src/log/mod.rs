@@ -18,6 +18,7 @@ pub(crate) mod recovery;
 mod roll;
 pub(crate) mod scrub;
 mod spooled;
+pub(crate) mod tiered;
 pub(crate) mod time;
 mod truncate;
 mod watermark;
@@ -244,6 +245,7 @@ pub struct Log {
     /// Syncs take turns, and flushes that wait for one are served by it together.
     flush_turns: Turns,
     log_start: AtomicI64,
+    tier: tiered::TierState,
     log_end: AtomicI64,
     /// The log end including an append in progress; moves before the active segment's size does.
     written_end: AtomicI64,

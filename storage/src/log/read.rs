@@ -104,7 +104,7 @@ impl Log {
     /// Finds the records from `offset` on: at most `max_bytes`, but with `min_one_batch` at least the first batch.
     ///
     /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] below the log start or above the log end; [`StorageError::SegmentGap`] when
+    /// [`StorageError::OffsetOutOfRange`] below the local start or above the log end; [`StorageError::SegmentGap`] when
     /// the records are gone; [`StorageError::CorruptBatch`] when they are known to be damaged; [`StorageError::Io`].
     pub fn read(
         &self,
@@ -131,7 +131,7 @@ impl Log {
         let high_watermark = self.high_watermark();
         let last_stable_offset = LastStableOffset(self.last_stable_offset().get().min(high_watermark.get()));
         let log_start_offset = self.log_start_offset();
-        if offset < log_start_offset.get() || offset > log_end_offset.get() {
+        if offset < self.local_start_offset() || offset > log_end_offset.get() {
             return Err(self.out_of_range(offset));
         }
         let bound = match isolation {
@@ -302,7 +302,7 @@ impl Log {
     }
 
     pub(crate) fn gap(&self, segment: &Segment, offset: i64, next: i64) -> StorageError {
-        if offset < self.log_start_offset().get() {
+        if offset < self.local_start_offset() {
             // Deleted since the log's bounds were read.
             return self.out_of_range(offset);
         }

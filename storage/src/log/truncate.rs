@@ -30,7 +30,7 @@ impl Log {
         if offset >= log_end {
             return Ok(log_end);
         }
-        let log_start = self.log_start_offset().get();
+        let log_start = self.local_start_offset();
         if offset < log_start {
             return Err(StorageError::OffsetOutOfRange {
                 topic_partition: self.topic_partition.clone(),
@@ -177,6 +177,7 @@ impl Log {
         self.publish_truncation(offset);
         for (place, value) in [
             (&self.log_start, offset),
+            (&self.tier.local_floor, offset),
             (&self.high_watermark, offset),
             (&self.recovery_point, offset),
             (&self.first_unstable, i64::MAX),
@@ -187,7 +188,7 @@ impl Log {
         epochs.clear();
         epochs.write_if_behind(self.shared.handles.disk(), &self.dir, offset)?;
         drop(epochs);
-        self.log_dir.set_log_start(&self.topic_partition, None);
+        self.note_log_start(&writer);
         self.dir_unsynced.store(true, Ordering::Relaxed);
         Ok(())
     }

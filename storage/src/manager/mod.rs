@@ -116,6 +116,11 @@ pub trait LogTopics: Sync {
     fn home(&self, _name: &TopicPartition) -> Option<Uuid> {
         None
     }
+
+    /// True when the partition's log may begin in remote storage, below its first local segment.
+    fn is_tiered(&self, _name: &TopicPartition) -> bool {
+        false
+    }
 }
 
 impl<F: Fn(&TopicPartition) -> Claim + Sync> LogTopics for F {
@@ -175,6 +180,8 @@ pub struct LogManager {
     max_pending_deletes: usize,
     /// Logs that the start could not open: where they are, and how to open them.
     unopened: Mutex<HashMap<TopicPartition, (Arc<LogDir>, LogOptions)>>,
+    /// Those of them that are tiered.
+    unopened_tiered: Mutex<HashSet<TopicPartition>>,
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
 }
@@ -242,6 +249,7 @@ impl LogManager {
             deletes: Mutex::default(),
             max_pending_deletes: config.max_pending_deletes.max(1),
             unopened: Mutex::default(),
+            unopened_tiered: Mutex::default(),
             recovery_threads: config.recovery_threads.max(1),
             metadata_dir: config.metadata_dir.clone(),
         })
@@ -316,7 +324,8 @@ impl LogManager {
         let next = AtomicUsize::new(0);
         on_threads(self.recovery_threads.min(jobs.len()), || {
             while let Some((dir, options)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                match Log::open(Arc::clone(&self.shared), Arc::clone(dir), options.clone()) {
+                let is_tiered = topics.is_tiered(&options.topic_partition);
+                match Log::open_as(Arc::clone(&self.shared), Arc::clone(dir), options.clone(), is_tiered) {
                     Ok(log) => opened.lock().push(log),
                     Err(error) => failed.lock().push((Arc::clone(dir), options.clone(), error)),
                 }
@@ -336,6 +345,9 @@ impl LogManager {
             } else {
                 tracing::error!(partition = %options.topic_partition, %error, "cannot open the log");
                 summary.failed.push((options.topic_partition.clone(), error));
+                if topics.is_tiered(&options.topic_partition) {
+                    self.unopened_tiered.lock().insert(options.topic_partition.clone());
+                }
                 self.unopened.lock().insert(options.topic_partition.clone(), (log_dir, options));
             }
         }
@@ -515,7 +527,8 @@ impl LogManager {
             }
         };
         let path = options.dir.clone();
-        let log = match Log::open(Arc::clone(&self.shared), Arc::clone(&dir), options.clone()) {
+        let is_tiered = self.unopened_tiered.lock().contains(name);
+        let log = match Log::open_as(Arc::clone(&self.shared), Arc::clone(&dir), options.clone(), is_tiered) {
             Err(StorageError::TopicIdMismatch { .. }) => {
                 self.rename_stray(&path, name)?;
                 Log::open(Arc::clone(&self.shared), dir, options)?
@@ -524,6 +537,7 @@ impl LogManager {
         };
         self.forget_predecessor(log.log_dir(), name)?;
         self.unopened.lock().remove(name);
+        self.unopened_tiered.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));
         Ok(log)
     }
@@ -565,6 +579,7 @@ impl LogManager {
         let _turn = self.changes.lock();
         let opened = self.logs.write().remove(name);
         let unopened = self.unopened.lock().remove(name);
+        self.unopened_tiered.lock().remove(name);
         let (dir, path, delay_ms) = match (opened, unopened) {
             (Some(log), _) => {
                 log.abandon();

@@ -65,6 +65,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let fetch = request.decode(FetchRequest::decode)?;
     let max_bytes = fetch.max_bytes.min(broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
     let params = FetchParams {
+        connection: request.connection.id,
         version: request.version,
         read_committed: fetch.isolation_level == 1,
         // More than there may be in a reply is never there.

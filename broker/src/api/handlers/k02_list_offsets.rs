@@ -4,7 +4,7 @@
 //! to the budget of waiting requests, so that control traffic never waits behind data.
 
 use std::pin::pin;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::keys;
@@ -21,6 +21,7 @@ use crate::api::response::Reply;
 use crate::replica::Partition;
 use crate::replica::errors::storage_code;
 use crate::replica::jobs::JobError;
+use crate::replica::remote::{LookupError, find_timestamp};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -48,6 +49,14 @@ struct Found {
 
 impl Found {
     const NOTHING: Found = Found { offset: NONE, timestamp: NONE, leader_epoch: NO_EPOCH };
+
+    fn at(partition: &Partition, offset: i64) -> Found {
+        Found {
+            offset,
+            timestamp: NONE,
+            leader_epoch: partition.epoch_for_offset(offset).unwrap_or(NO_EPOCH),
+        }
+    }
 }
 
 /// Answers one request.
@@ -61,6 +70,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(partitions.saturating_mul(entry) + names).await?;
     let repeated = repeated(&asked);
     let mut waits = false;
+    let configured_ms = request.broker.config.load().get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS);
+    let timeout_ms =
+        if asked.timeout_ms > 0 { asked.timeout_ms.into() } else { configured_ms.min(i32::MAX.into()) };
+    let remote_deadline = Instant::now() + Duration::from_millis(timeout_ms as u64);
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in &asked.topics {
         let permitted = request.access().check(Operation::Describe, Resource::Topic(&topic.name));
@@ -73,7 +86,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             } else if repeated.binary_search(&name).is_ok() {
                 Err(ErrorCode::INVALID_REQUEST)
             } else {
-                answer(&mut request, &mut waits, &asked, &topic.name, partition).await
+                answer(&mut request, &mut waits, &asked, &topic.name, partition, remote_deadline).await
             };
             let (error_code, found) = match found {
                 Ok(found) => (ErrorCode::NONE, found),
@@ -127,6 +140,7 @@ async fn answer(
     asked: &ListOffsetsRequest,
     topic: &str,
     wanted: &ListOffsetsPartition,
+    remote_deadline: Instant,
 ) -> Result<Found, ErrorCode> {
     if first_version(wanted.timestamp).is_none_or(|first| request.version < first) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -142,16 +156,22 @@ async fn answer(
         LATEST => {
             Ok(Found { offset: last_fetchable, timestamp: NONE, leader_epoch: partition.leader_epoch() })
         }
-        EARLIEST | EARLIEST_LOCAL => {
+        EARLIEST => {
             let start = partition.log_start_offset().get();
             let epoch = partition.leader_epochs().earliest().filter(|entry| entry.start_offset <= start);
             let leader_epoch = epoch.map_or(NO_EPOCH, |entry| entry.epoch);
             Ok(Found { offset: start, timestamp: NONE, leader_epoch })
         }
-        // Nothing is tiered yet.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found::NOTHING),
+        EARLIEST_LOCAL => Ok(Found::at(&partition, partition.local_start_offset())),
+        LATEST_TIERED => {
+            let end = partition.copied_end().filter(|end| *end > partition.log_start_offset().get());
+            Ok(end.map_or(Found::NOTHING, |end| Found::at(&partition, end - 1)))
+        }
+        EARLIEST_PENDING_UPLOAD => {
+            Ok(partition.copied_end().map_or(Found::NOTHING, |end| Found::at(&partition, end)))
+        }
         timestamp => {
-            let found = look_up(request, waits, &partition, timestamp).await?;
+            let found = look_up(request, waits, &partition, timestamp, remote_deadline).await?;
             Ok(match found {
                 Some((found, leader_epoch)) if found.offset < last_fetchable => {
                     Found { offset: found.offset, timestamp: found.timestamp, leader_epoch }
@@ -168,10 +188,12 @@ async fn look_up(
     waits: &mut bool,
     partition: &Partition,
     timestamp: i64,
+    remote_deadline: Instant,
 ) -> Result<Option<(TimestampedOffset, i32)>, ErrorCode> {
     let broker = request.broker.clone();
     let timestamp = (timestamp != MAX_TIMESTAMP).then_some(timestamp);
-    let mut lookup = pin!(broker.lookups.find(partition, timestamp, request.connection.id));
+    let mut lookup =
+        pin!(find_timestamp(&broker.lookups, partition, timestamp, request.connection.id, remote_deadline));
     let found = tokio::select! {
         biased;
         found = &mut lookup => found,
@@ -187,6 +209,10 @@ async fn look_up(
         }
     };
     found.map_err(|error| {
+        let error = match error {
+            LookupError::Job(error) => error,
+            LookupError::Store(code) => return code.unwrap_or(try_again(request.version)),
+        };
         if let JobError::Storage(error) = &error {
             broker.telemetry.storage_failed("read", partition.name(), error);
             return storage_code(error);

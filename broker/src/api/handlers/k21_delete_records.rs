@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_metadata::acl::{Operation, Resource};
+use weir_metadata::properties::tiering;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k21_delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -75,7 +76,7 @@ fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> Del
 fn move_one(broker: &Broker, name: &str, index: i32, offset: i64) -> Moved {
     let topic = broker.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let partition = broker.topics.led_partition(name, index, -1)?;
-    if topic.internal {
+    if topic.internal || tiering::is_protected(&broker.config.load(), name) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     if !topic.settings.load().config.delete {

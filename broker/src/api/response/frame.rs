@@ -129,13 +129,17 @@ impl Reply {
         let _held_until_the_end = &lease;
         let _owes_progress = self.holding.map(|holding| receiver.state.holds(holding));
         let mut sent = self.sent;
-        for (before, RecordSource::Local(range)) in &self.files {
+        let pins_cache = self.files.iter().any(|(_, records)| records.is_remote());
+        let _pins_cache = pins_cache.then(|| receiver.state.holds(Holding::RemoteCache));
+        for (before, records) in &self.files {
             receiver.transport.send_bytes(&receiver.state, &self.bytes[sent..*before], true).await?;
             sent = *before;
-            receiver
-                .transport
-                .send_file(&receiver.state, range.file.as_fd(), range.position, u64::from(range.length))
-                .await?;
+            for range in records.ranges() {
+                receiver
+                    .transport
+                    .send_file(&receiver.state, range.file.as_fd(), range.position, u64::from(range.length))
+                    .await?;
+            }
         }
         Ok(receiver.transport.send_bytes(&receiver.state, &self.bytes[sent..], false).await?)
     }

@@ -25,6 +25,7 @@ use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recent::RecentBatches;
 use crate::log::recovery::files::Files;
 use crate::log::roll::jitter;
+use crate::log::tiered::TierState;
 use crate::log::{Damage, Log, LogOptions, LogShared, Turns, Writer};
 use crate::producer::loader::ProducerLoader;
 use crate::producer::state::ProducerState;
@@ -46,10 +47,21 @@ impl Log {
         log_dir: Arc<LogDir>,
         options: LogOptions,
     ) -> Result<Arc<Self>, StorageError> {
+        Self::open_as(shared, log_dir, options, false)
+    }
+
+    /// As [`Self::open`]. A tiered log keeps its checkpointed start, and its epochs, below the first local segment.
+    pub(crate) fn open_as(
+        shared: Arc<LogShared>,
+        log_dir: Arc<LogDir>,
+        options: LogOptions,
+        is_tiered: bool,
+    ) -> Result<Arc<Self>, StorageError> {
         let segment_account = shared.segments.open_account();
         let loader = Loader {
             shared: &shared,
             options: &options,
+            is_tiered,
             segment_account: &segment_account,
             compacted: Cell::new(options.compacted || options.config.compact),
         };
@@ -65,7 +77,7 @@ impl Log {
         let first_base = loaded.segments.first().map_or(0, |segment| segment.base_offset);
         log_dir.set_log_start(
             &options.topic_partition,
-            (loaded.log_start > first_base).then_some(loaded.log_start),
+            (is_tiered || loaded.log_start > first_base).then_some(loaded.log_start),
         );
         loaded.producers.on_high_watermark(loaded.log_end);
         let first_unstable = loaded.producers.first_unstable_offset().unwrap_or(i64::MAX);
@@ -104,6 +116,7 @@ impl Log {
             named_gaps: Mutex::new(Vec::new()),
             flush_turns: Turns::default(),
             log_start: AtomicI64::new(loaded.log_start),
+            tier: TierState::new(is_tiered, first_base),
             log_end: AtomicI64::new(loaded.log_end),
             written_end: AtomicI64::new(loaded.log_end),
             manual_high_watermark: AtomicBool::new(false),
@@ -148,6 +161,7 @@ pub(crate) struct Loader<'a> {
     pub(crate) shared: &'a LogShared,
     pub(crate) options: &'a LogOptions,
     pub(super) compacted: Cell<bool>,
+    is_tiered: bool,
     segment_account: &'a Arc<SegmentAccount>,
 }
 
@@ -293,7 +307,7 @@ impl<'a> Loader<'a> {
             active.set_max_timestamp(index.largest);
         }
         let first_base = segments.first().map_or(0, |segment| segment.base_offset);
-        let log_start = start_floor.max(first_base).min(log_end);
+        let log_start = if self.is_tiered { start_floor } else { start_floor.max(first_base) }.min(log_end);
         epochs.truncate_from_end(log_end);
         epochs.truncate_from_start(log_start);
         epochs.write_if_missing(disk, dir)?;

@@ -1,0 +1,107 @@
+//! Deletes remote segments: by retention, below the log start, of failed copies, and of deleted or untiered topics.
+
+use std::sync::Arc;
+
+use weir_storage::Tiering;
+use weir_tier::layout::{self, Part};
+use weir_tier::metadata::record::Change;
+use weir_tier::metadata::{RemoteSegment, SegmentState};
+
+use super::{RemoteLog, RemoteLogManager, TaskError, blocking};
+use crate::replica::Partition;
+use crate::runtime::now_ms;
+
+/// Segments whose records share one batch and one sync.
+const AT_ONCE: usize = 32;
+
+impl RemoteLogManager {
+    /// Deletes some of the segments that are due. Returns whether there may be more.
+    pub(super) async fn expire_next(&self, remote: &Arc<RemoteLog>) -> Result<bool, TaskError> {
+        if self.topics.by_id(remote.id.topic_id).is_none() {
+            remote.state.lock().table.doom(|_| true);
+        } else if let Some(partition) = self.led(remote) {
+            apply_retention(remote, partition).await?;
+        } else {
+            return Ok(false);
+        }
+        let due: Vec<RemoteSegment> = {
+            let state = remote.state.lock();
+            let due = state.table.iter().filter(|it| it.is_deleting() && state.uploading != Some(it.id));
+            due.take(AT_ONCE).copied().collect()
+        };
+        if due.is_empty() {
+            return self.forget_if_deleted(remote).await.map(|()| false);
+        }
+        let moved = |segment: &RemoteSegment, state| Change::Moved(segment.id, state);
+        let fresh = due.iter().filter(|it| it.state != SegmentState::DeleteStarted);
+        let started: Vec<_> = fresh.map(|it| moved(it, SegmentState::DeleteStarted)).collect();
+        self.metadata.write(remote, &started).await?;
+        let (mut finished, mut outcome) = (Vec::new(), Ok(true));
+        for segment in &due {
+            if let Err(error) = self.delete_objects(remote, segment).await {
+                outcome = Err(error);
+                break;
+            }
+            finished.push(moved(segment, SegmentState::DeleteFinished));
+        }
+        self.metadata.write(remote, &finished).await?;
+        if !finished.is_empty() {
+            tracing::info!(partition = %remote.id, segments = finished.len(), "deleted remote segments");
+        }
+        outcome
+    }
+
+    async fn delete_objects(&self, remote: &RemoteLog, segment: &RemoteSegment) -> Result<(), TaskError> {
+        self.reads.counters.delete_requests.inc();
+        for part in Part::ALL {
+            self.store.delete(&layout::key(&remote.id, segment, part)).await?;
+        }
+        self.reads.segments.cache().invalidate(&layout::segment_prefix(&remote.id, segment));
+        Ok(())
+    }
+
+    /// Removes the empty directory of a deleted partition, once nobody can add to it.
+    async fn forget_if_deleted(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
+        // The map and this task hold the only references: no partition is left, and no copy is running.
+        let is_unused = || Arc::strong_count(remote) == 2 && remote.state.lock().table.is_empty();
+        if self.topics.by_id(remote.id.topic_id).is_none() && is_unused() {
+            self.store.delete_prefix(&layout::partition_prefix(&remote.id)).await?;
+            self.logs.lock().remove(&(remote.id.topic_id, remote.id.partition));
+        }
+        Ok(())
+    }
+}
+
+/// Moves the log start as retention asks, durably, and then marks the segments that the log does not need.
+async fn apply_retention(remote: &RemoteLog, partition: Arc<Partition>) -> Result<(), TaskError> {
+    let log = Arc::clone(partition.log());
+    remote.abandon_if_disabled(&log);
+    let (config, chain, copied_end) = (log.config(), log.leader_epochs(), remote.copied_end(&log));
+    if config.delete {
+        let expired_ms = (config.retention_ms >= 0).then(|| now_ms().saturating_sub(config.retention_ms));
+        let (_, closed_bytes, active_bytes) = log.segments_above(copied_end);
+        let (limit, local_bytes) = (u64::try_from(config.retention_bytes).ok(), closed_bytes + active_bytes);
+        let log_start = log.log_start_offset().get();
+        let start = remote.state.lock().table.retained_start(
+            log_start,
+            chain.entries(),
+            expired_ms,
+            limit,
+            local_bytes,
+        );
+        let start = start.min(log.high_watermark().get());
+        if start > log_start {
+            blocking(move || partition.persist_log_start(partition.move_log_start(start)?)).await?;
+        }
+    }
+    let (log_start, copies) =
+        (log.log_start_offset().get(), matches!(log.tiering(), Tiering::Copying { .. }));
+    let mut state = remote.state.lock();
+    let uploading = state.uploading;
+    state.table.doom(|segment| {
+        // The copying task repeats an unfinished copy until its offsets are in remote storage.
+        let is_failed = segment.state == SegmentState::CopyStarted && uploading != Some(segment.id);
+        segment.end_offset < log_start || (is_failed && (!copies || segment.end_offset < copied_end))
+    });
+    Ok(())
+}

@@ -1,0 +1,430 @@
+//! Serves fetches below the local start offset.
+//!
+//! A fetch never waits for the store. It starts a read for its connection and partition, and gets no records until that
+//! read has verified batches in the cache; the read then wakes the partition's delayed fetches. A read outlives the fetch
+//! that started it, so a store that is slower than `fetch.max.wait.ms` still makes progress.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+use weir_budget::{Budget, BudgetError, Holder, Lease};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
+use weir_storage::transaction_index::AbortedTxn;
+use weir_storage::{FileRange, Isolation, Log, StorageError};
+use weir_tier::layout;
+use weir_tier::segment::{AbortedSearch, Segments, truncate_ranges};
+use weir_tier::store::{ErrorKind, StoreError};
+
+use super::quota::Quota;
+use super::{RemoteCounters, RemoteLog};
+use crate::replica::errors::storage_code;
+use crate::replica::partition::PartitionRead;
+use crate::replica::{Partition, RecordSource};
+use crate::telemetry::{LogLimiter, Telemetry};
+
+/// A slot in the map, whose nodes may be half empty.
+const SLOT_BYTES: u64 = 2 * size_of::<(SlotKey, Slot)>() as u64;
+/// A running read beside its future: its task, object keys and waits.
+const READ_BYTES: u64 = 2048;
+const SWEEP_EVERY: Duration = Duration::from_millis(250);
+/// After a failure, the store is left alone for this long.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A slot that no fetch asked for this long is dropped.
+const KEPT: Duration = Duration::from_secs(60);
+/// The same for a result whose cache space or memory others need.
+const KEPT_WHEN_SCARCE: Duration = Duration::from_secs(2);
+/// The same for a running read. A fetch that is still waiting is woken, and asks again, long before.
+const KEPT_RUNNING: Duration = Duration::from_secs(10);
+
+/// What a fetch wants of a partition.
+#[derive(Clone, Copy)]
+pub(crate) struct RemoteFetch {
+    pub(crate) connection: u64,
+    pub(crate) offset: i64,
+    pub(crate) max_bytes: u32,
+    pub(crate) min_one_batch: bool,
+    pub(crate) read_committed: bool,
+}
+
+/// Records in cached files, which they pin.
+pub(crate) struct RemoteRecords {
+    pub(crate) ranges: Vec<FileRange>,
+    lease: Lease,
+}
+
+/// Where a consumer that took a whole result continues, so that it needs no index.
+#[derive(Clone, Copy)]
+struct Cursor {
+    offset: i64,
+    segment: Uuid,
+    position: u64,
+}
+
+struct Ready {
+    records: RemoteRecords,
+    first_batch_bytes: u64,
+    aborted: Vec<AbortedTxn>,
+    next: Option<Cursor>,
+}
+
+enum Progress {
+    Idle(Option<Cursor>),
+    Running(RunningRead),
+    Ready(Box<Ready>),
+    /// It is reported until the time has passed, and at least once.
+    Failed(ErrorCode, Instant),
+}
+
+struct RunningRead(AbortHandle);
+
+impl Drop for RunningRead {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Connection, topic id and partition.
+type SlotKey = (u64, Uuid, i32);
+
+struct Slot {
+    /// Identifies it to the cache.
+    reader: u64,
+    /// Offset and isolation of the read.
+    wanted: (i64, bool),
+    progress: Progress,
+    partition: Weak<Partition>,
+    used: Instant,
+    _lease: Lease,
+}
+
+/// Why a read has no records.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Memory(#[from] BudgetError),
+}
+
+/// The remote reads of all connections.
+pub(crate) struct RemoteReads {
+    pub(crate) segments: Segments,
+    pub(crate) counters: RemoteCounters,
+    pub(super) quota: Quota,
+    pub(super) task_log: LogLimiter,
+    read_log: LogLimiter,
+    slots: Mutex<BTreeMap<SlotKey, Slot>>,
+    readers: AtomicU64,
+    memory: Budget,
+    telemetry: Arc<Telemetry>,
+    runtime: Handle,
+}
+
+impl RemoteReads {
+    pub(super) fn new(segments: Segments, memory: &Budget, telemetry: Arc<Telemetry>) -> Self {
+        Self {
+            segments,
+            counters: RemoteCounters::default(),
+            quota: Quota::default(),
+            task_log: LogLimiter::new(),
+            read_log: LogLimiter::new(),
+            slots: Mutex::default(),
+            readers: AtomicU64::new(0),
+            memory: memory.clone(),
+            telemetry,
+            runtime: Handle::current(),
+        }
+    }
+
+    /// Reads that have no result yet.
+    pub(crate) fn running(&self) -> usize {
+        self.slots.lock().values().filter(|slot| matches!(slot.progress, Progress::Running(_))).count()
+    }
+
+    /// Ends all reads.
+    pub(crate) fn stop(&self) {
+        self.slots.lock().clear();
+    }
+
+    pub(super) fn new_reader(&self) -> u64 {
+        self.readers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Drops what nobody comes for, and wakes the fetches that may have to ask again.
+    pub(super) async fn run(&self) {
+        loop {
+            tokio::time::sleep(SWEEP_EVERY).await;
+            let lacks_memory = self.memory.available() < 16 * READ_BYTES;
+            let is_scarce = lacks_memory || self.segments.cache().is_contended();
+            let may_fetch = !self.quota.is_exceeded();
+            self.slots.lock().retain(|_, slot| {
+                let (kept, wakes) = match slot.progress {
+                    Progress::Running(_) => (KEPT_RUNNING, slot.used.elapsed() > KEPT_RUNNING / 4),
+                    Progress::Ready(_) if is_scarce => (KEPT_WHEN_SCARCE, may_fetch),
+                    Progress::Ready(_) => (KEPT, may_fetch && slot.used.elapsed() < KEPT_RUNNING),
+                    _ => (if lacks_memory { KEPT_WHEN_SCARCE } else { KEPT }, false),
+                };
+                let Some(partition) = slot.partition.upgrade() else { return false };
+                let stays = slot.used.elapsed() < kept;
+                if wakes || !stays {
+                    partition.wake();
+                }
+                stays
+            });
+        }
+    }
+
+    /// Counts and logs a failed read. Returns the partition's error, or `None` if it is worth trying again.
+    pub(super) fn failed(&self, remote: &RemoteLog, log: &Log, error: &ReadError) -> Option<ErrorCode> {
+        let error = match error {
+            ReadError::Store(error) => error,
+            ReadError::Memory(_) => return None,
+            // The local start moved under the read.
+            ReadError::Storage(StorageError::OffsetOutOfRange { .. }) => return None,
+            ReadError::Storage(error) => {
+                self.telemetry.storage_failed("read", log.topic_partition(), error);
+                return Some(storage_code(error));
+            }
+        };
+        self.counters.fetch_errors.inc();
+        match self.read_log.allow() {
+            Some(unsaid) if error.is_transient() => {
+                tracing::warn!(partition = %remote.id, unsaid, "cannot read from remote storage, will retry: {error}");
+            }
+            Some(unsaid) => {
+                tracing::error!(partition = %remote.id, unsaid, "cannot read from remote storage: {error}")
+            }
+            None => {}
+        }
+        match error.kind() {
+            _ if error.is_transient() => None,
+            ErrorKind::Corrupt => Some(ErrorCode::CORRUPT_MESSAGE),
+            _ => Some(ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+    }
+}
+
+impl RemoteLog {
+    /// The records that are ready for this fetch; none while they are being read.
+    pub(crate) fn fetch(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        fetch: RemoteFetch,
+    ) -> Result<PartitionRead, ErrorCode> {
+        let mut read = PartitionRead {
+            records: None,
+            withheld_bytes: 0,
+            aborted: Vec::new(),
+            high_watermark: partition.high_watermark(),
+            last_stable_offset: partition.last_stable_offset(),
+            log_start_offset: partition.log_start_offset(),
+        };
+        if let Some(ready) = self.take_or_start(partition, fetch)? {
+            let Ready { records, aborted, .. } = *ready;
+            let records = RecordSource::Remote(Box::new(records));
+            self.reads.quota.take(records.size_bytes());
+            self.reads.counters.fetch_bytes.inc_by(records.size_bytes());
+            (read.records, read.aborted) = (Some(records), aborted);
+        }
+        Ok(read)
+    }
+
+    fn take_or_start(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        fetch: RemoteFetch,
+    ) -> Result<Option<Box<Ready>>, ErrorCode> {
+        let (reads, key) = (&self.reads, (fetch.connection, self.id.topic_id, self.id.partition));
+        let (holder, wanted) =
+            (Holder::new("remote read", fetch.connection), (fetch.offset, fetch.read_committed));
+        let mut slots = reads.slots.lock();
+        let slot = match slots.entry(key) {
+            std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                let Ok(_lease) = reads.memory.try_lease(SLOT_BYTES, holder) else { return Ok(None) };
+                let (reader, partition) = (reads.new_reader(), Arc::downgrade(partition));
+                entry.insert(Slot {
+                    reader,
+                    wanted,
+                    progress: Progress::Idle(None),
+                    partition,
+                    used: Instant::now(),
+                    _lease,
+                })
+            }
+        };
+        slot.used = Instant::now();
+        let is_same = std::mem::replace(&mut slot.wanted, wanted) == wanted;
+        let cursor = match std::mem::replace(&mut slot.progress, Progress::Idle(None)) {
+            Progress::Idle(cursor) => cursor.filter(|cursor| cursor.offset == fetch.offset),
+            // The consumer has moved.
+            _ if !is_same => None,
+            Progress::Failed(code, until) => {
+                if slot.used < until {
+                    slot.progress = Progress::Failed(code, until);
+                }
+                return Err(code);
+            }
+            Progress::Ready(mut ready)
+                if (fetch.min_one_batch || ready.first_batch_bytes <= fetch.max_bytes.into())
+                    && !reads.quota.is_exceeded() =>
+            {
+                truncate_ranges(
+                    &mut ready.records.ranges,
+                    ready.first_batch_bytes.max(fetch.max_bytes.into()),
+                );
+                slot.progress = Progress::Idle(ready.next);
+                return Ok(Some(ready));
+            }
+            waiting => {
+                slot.progress = waiting;
+                return Ok(None);
+            }
+        };
+        let (remote, partition, reader) = (Arc::clone(self), Arc::clone(partition), slot.reader);
+        let work =
+            Box::pin(async move { remote.read_into_slot(&partition, key, reader, fetch, cursor).await });
+        let Ok(lease) = reads.memory.try_lease(size_of_val(&*work) as u64 + READ_BYTES, holder) else {
+            return Ok(None);
+        };
+        let task = reads.runtime.spawn(async move {
+            let _lease = lease;
+            work.await;
+        });
+        slot.progress = Progress::Running(RunningRead(task.abort_handle()));
+        Ok(None)
+    }
+
+    async fn read_into_slot(
+        &self,
+        partition: &Partition,
+        key: SlotKey,
+        reader: u64,
+        fetch: RemoteFetch,
+        cursor: Option<Cursor>,
+    ) {
+        let (reads, log, began) = (&self.reads, partition.log(), Instant::now());
+        reads.counters.fetch_requests.inc();
+        let progress = loop {
+            let error = match self.read(log, reader, fetch, cursor).await {
+                Ok(Some(ready)) => break Progress::Ready(Box::new(ready)),
+                // Nothing follows a gap in the offsets yet.
+                Ok(None) => None,
+                Err(error) => Some(error),
+            };
+            // Retention deleted it meanwhile, which the next fetch finds out.
+            if fetch.offset < log.log_start_offset().get() || log.is_out_of_service() {
+                break Progress::Idle(None);
+            }
+            if let Some(code) = error.and_then(|error| reads.failed(self, log, &error)) {
+                break Progress::Failed(code, Instant::now() + RETRY_AFTER);
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        };
+        reads.counters.fetch_times.note(began.elapsed());
+        if let Some(slot) = reads.slots.lock().get_mut(&key)
+            && matches!(&slot.progress, Progress::Running(running) if running.0.id() == tokio::task::id())
+        {
+            (slot.progress, slot.used) = (progress, Instant::now());
+        }
+        partition.wake();
+    }
+
+    async fn read(
+        &self,
+        log: &Log,
+        reader: u64,
+        fetch: RemoteFetch,
+        cursor: Option<Cursor>,
+    ) -> Result<Option<Ready>, ReadError> {
+        let mut lease = self.reads.memory.empty_lease(Holder::new("remote records", fetch.connection));
+        let mut offset = fetch.offset;
+        // A log that was compacted once may have no batch from the offset to the end of a segment.
+        while offset < log.local_start_offset() {
+            let Some(found) = self.find(log, offset) else {
+                let reason = format!("no remote segment holds offset {offset}");
+                return Err(StoreError::new(
+                    ErrorKind::NotFound,
+                    &layout::partition_prefix(&self.id),
+                    reason,
+                )
+                .into());
+            };
+            let segment = self.reads.segments.open(&self.id, found);
+            let first = match cursor.filter(|cursor| cursor.segment == found.segment.id) {
+                Some(cursor) => {
+                    let next = segment.batch_at(cursor.position).await?;
+                    segment.first_from(next, |header| header.last_offset() >= offset).await?
+                }
+                None => segment.locate(offset).await?,
+            };
+            let Some(first) = first else {
+                offset = found.end;
+                continue;
+            };
+            let mut batches =
+                segment.read(reader, &first, fetch.max_bytes.into(), fetch.read_committed).await?;
+            let ranges_bytes = batches.ranges.capacity() * size_of::<FileRange>();
+            lease.try_cover((size_of::<Ready>() + ranges_bytes) as u64 + batches.aborted.memory_bytes())?;
+            self.find_aborted(log, &mut batches.aborted).await?;
+            let next = Cursor {
+                offset: batches.next_offset,
+                segment: found.segment.id,
+                position: batches.next_position,
+            };
+            return Ok(Some(Ready {
+                records: RemoteRecords { ranges: batches.ranges, lease },
+                first_batch_bytes: first.size_bytes,
+                aborted: batches.aborted.into_found(),
+                next: Some(next),
+            }));
+        }
+        // One local batch takes the consumer past the gap.
+        let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
+        let local = log.read(offset, 0, true, isolation)?;
+        let Some(range) = local.range else { return Ok(None) };
+        let first_batch_bytes = range.length.into();
+        let mut records = RemoteRecords { ranges: vec![range], lease };
+        records.lease.try_cover((2 * size_of::<Ready>() + size_of_val(&*local.aborted)) as u64)?;
+        Ok(Some(Ready { records, first_batch_bytes, aborted: local.aborted, next: None }))
+    }
+
+    /// Walks the transaction indexes, first remote and then local, until the search is complete.
+    async fn find_aborted(&self, log: &Log, search: &mut AbortedSearch) -> Result<(), ReadError> {
+        let offsets = search.offsets();
+        let mut from = offsets.start;
+        while !search.is_complete() {
+            let (local_start, chain) = (log.local_start_offset(), log.leader_epochs());
+            let next =
+                self.state.lock().table.readable_from(from, chain.entries(), |it| !it.txn_index_empty).next();
+            if let Some(found) = next.filter(|found| from.max(found.segment.start_offset) < local_start) {
+                if !self.reads.segments.open(&self.id, found).find_aborted(search, from).await? {
+                    self.state.lock().table.note_no_transaction_index(&found.segment);
+                }
+                from = found.end;
+                continue;
+            }
+            let local = log.aborted_transactions(offsets.start, offsets.end)?;
+            // Otherwise retention may have deleted an index before it was read.
+            if log.local_start_offset() == local_start {
+                local.iter().for_each(|entry| search.offer(entry));
+                break;
+            }
+        }
+        // Segments that are being deleted were skipped.
+        if offsets.end <= log.log_start_offset().get() {
+            let (offset, topic_partition) = (offsets.start, log.topic_partition().clone());
+            let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+            return Err(StorageError::OffsetOutOfRange { topic_partition, offset, start, end }.into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! Replays `__remote_log_metadata` at startup. It reads the files directly, so that a refused startup writes nothing.
+
+use std::collections::HashMap;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use weir_budget::{Budget, BudgetError, Holder};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::tiering::METADATA_TOPIC;
+use weir_protocol::wire::Uuid;
+use weir_storage::checkpoint::RECOVERY_POINT_CHECKPOINT;
+use weir_storage::{LOG_SUFFIX, LogDir, LogManager, TopicPartition};
+use weir_tier::metadata::record::{self, Change, DECODE_FACTOR};
+use weir_tier::metadata::{PartitionId, SegmentState, SegmentTable};
+
+use crate::replica::replay::{ReplayError, StoredBatch, for_each_batch_in};
+
+/// What the metadata topic says.
+#[derive(Default)]
+pub(crate) struct Loaded {
+    /// The partitions that have segments, by topic id and index.
+    pub(crate) partitions: HashMap<(Uuid, i32), LoadedPartition>,
+    /// For each metadata partition, the offset up to which the tables know its records.
+    pub(super) ends: Vec<i64>,
+    /// Whether any copy was recorded by weir. Kafka's records come from an idempotent producer.
+    pub(crate) has_own_copies: bool,
+}
+
+pub(crate) struct LoadedPartition {
+    pub(crate) id: PartitionId,
+    pub(crate) table: SegmentTable,
+    /// The metadata partition of its records.
+    pub(super) home: i32,
+    pub(crate) has_custom_metadata: bool,
+}
+
+/// Why the metadata cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    #[error("the remote segments do not fit in memory.budget.bytes; raise it: {0}")]
+    Memory(#[from] BudgetError),
+    #[error("{0}")]
+    Unusable(String),
+}
+
+/// Builds the tables, charged to `segments`. `work` covers the batch that is being read.
+pub(crate) fn load(
+    logs: &LogManager,
+    image: &MetadataImage,
+    node_id: i32,
+    segments: &Budget,
+    work: &Budget,
+) -> Result<Loaded, LoadError> {
+    let mut loaded = Loaded::default();
+    let Some(topic) = image.topics().by_name(METADATA_TOPIC) else { return Ok(loaded) };
+    let online = || logs.partition_dirs().filter(|dir| dir.is_online());
+    let synced: Vec<_> = online().map(|dir| dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT)).collect();
+    for index in 0..topic.partitions().len() as i32 {
+        let name = TopicPartition::new(METADATA_TOPIC, index);
+        let home = topic.partition(index).and_then(|state| state.directory_of(node_id));
+        let holders = || online().filter(|dir| dir.path().join(name.dir_name()).is_dir());
+        let dir = holders().find(|dir| dir.id() == home).or_else(|| holders().next());
+        if dir.is_none() && home.is_some() && !online().any(|dir| dir.id() == home) {
+            return Err(LoadError::Unusable(format!(
+                "the log directory of {name} is missing or offline; bring it back"
+            )));
+        }
+        let mut replay = Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work };
+        let outcome = dir.map_or(Ok(()), |dir| replay.partition(dir));
+        let (end, synced) = (replay.next_offset, synced.iter().filter_map(|it| it.get(&name)).max().copied());
+        let has_crashed = dir.is_some_and(|dir| !dir.had_clean_shutdown());
+        match outcome {
+            // A torn write, which recovery cuts off.
+            Err(LoadError::Replay(ReplayError::Damaged { .. }))
+                if has_crashed && end >= synced.unwrap_or(0) => {}
+            outcome => outcome?,
+        }
+        if let Some(synced) = synced.filter(|synced| *synced > end) {
+            let text =
+                format!("{name} ends at offset {end} and had {synced} records; restore it from a backup");
+            return Err(LoadError::Unusable(text));
+        }
+        loaded.ends.push(end);
+    }
+    Ok(loaded)
+}
+
+struct Replay<'a> {
+    loaded: &'a mut Loaded,
+    name: &'a TopicPartition,
+    next_offset: i64,
+    segments: &'a Budget,
+    work: &'a Budget,
+}
+
+impl Replay<'_> {
+    fn partition(&mut self, dir: &LogDir) -> Result<(), LoadError> {
+        let path = dir.path().join(self.name.dir_name());
+        let io = |path: &Path, error| ReplayError::Io { what: path.display().to_string(), error };
+        let names = dir.disk().list(&path).map_err(|error| io(&path, error))?;
+        let mut bases: Vec<i64> =
+            names.iter().filter_map(|(name, _)| name.strip_suffix(LOG_SUFFIX)?.parse().ok()).collect();
+        bases.sort_unstable();
+        let start = dir.log_start_offset(self.name).max(bases.first().copied().unwrap_or(0));
+        self.next_offset = start;
+        let mut lease = self.work.empty_lease(Holder::new("remote log metadata", 0));
+        for base in &bases[bases.partition_point(|base| *base <= start).saturating_sub(1)..] {
+            let path = path.join(format!("{base:020}{LOG_SUFFIX}"));
+            let file = dir.disk().open_read(&path).map_err(|error| io(&path, error))?;
+            let size = file.metadata().map_err(|error| io(&path, error))?.len();
+            let what = path.display().to_string();
+            let reserve = |bytes| lease.try_cover(bytes).map_err(LoadError::from);
+            let read = |out: &mut [u8], at| file.read_exact_at(out, at);
+            for_each_batch_in(&read, size, &what, reserve, |batch| self.batch(batch, &what))?;
+        }
+        Ok(())
+    }
+
+    fn batch(&mut self, batch: &StoredBatch, what: &str) -> Result<(), LoadError> {
+        let header = &batch.header;
+        if header.next_offset() <= self.next_offset {
+            return Ok(());
+        }
+        if header.base_offset > self.next_offset {
+            let reason = format!("the records up to offset {} are missing", header.base_offset);
+            return Err(
+                ReplayError::Damaged { what: what.to_owned(), offset: self.next_offset, reason }.into()
+            );
+        }
+        if !header.is_control() {
+            batch
+                .for_each_record(what, |record| self.record(record.value.unwrap_or_default(), batch, what))?;
+        }
+        self.next_offset = header.next_offset();
+        Ok(())
+    }
+
+    fn record(&mut self, value: &[u8], batch: &StoredBatch, what: &str) -> Result<(), LoadError> {
+        const SMALL_BYTES: usize = 4096;
+        let (offset, home) = (batch.header.base_offset, self.name.partition());
+        let lease = || {
+            self.work.try_lease((value.len() * DECODE_FACTOR) as u64, Holder::new("remote log metadata", 0))
+        };
+        let _lease = (value.len() > SMALL_BYTES).then(lease).transpose()?;
+        let decoded = record::decode(value)
+            .map_err(|error| LoadError::Unusable(format!("{what} at offset {offset}: {error}")));
+        let Some(record) = decoded? else { return Ok(()) };
+        let key = (record.partition.topic_id, record.partition.partition);
+        let partition = self.loaded.partitions.entry(key).or_insert_with(|| LoadedPartition {
+            id: record.partition,
+            table: SegmentTable::new(self.segments.empty_lease(Holder::new("remote segments", 0))),
+            home,
+            has_custom_metadata: false,
+        });
+        if partition.home != home {
+            return Err(LoadError::Unusable(format!(
+                "{} has records in partitions {} and {home} of {METADATA_TOPIC}, so their order is unknown",
+                partition.id, partition.home
+            )));
+        }
+        partition.has_custom_metadata |= record.has_custom_metadata;
+        match record.change {
+            Change::Added(mut segment, epochs) => {
+                segment.record_offset = offset;
+                partition.table.add(segment, &epochs)?;
+            }
+            // Kafka drops illegal transitions too. A segment that is unknown was deleted and trimmed.
+            Change::Moved(id, state) => {
+                let is_finished = partition.table.advance(id, state) && state == SegmentState::CopyFinished;
+                self.loaded.has_own_copies |= is_finished && !batch.header.has_producer_id();
+            }
+        }
+        if partition.table.is_empty() {
+            self.loaded.partitions.remove(&key);
+        }
+        Ok(())
+    }
+}

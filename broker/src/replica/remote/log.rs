@@ -1,0 +1,112 @@
+//! The remote part of one partition's log, and how it fits to the local part.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use weir_protocol::wire::Uuid;
+use weir_storage::{Log, StorageError, Tiering};
+use weir_tier::metadata::{PartitionId, Readable, SegmentTable};
+
+use super::RemoteReads;
+use crate::runtime::now_ms;
+
+/// The remote segments of one partition.
+pub(crate) struct RemoteLog {
+    pub(super) id: PartitionId,
+    pub(super) state: Mutex<State>,
+    /// Its partition of the metadata topic, once it has a record.
+    pub(super) home: OnceLock<i32>,
+    /// Whether the copying and the deleting task have it in their queue.
+    pub(super) is_queued: [AtomicBool; 2],
+    pub(super) reads: Arc<RemoteReads>,
+}
+
+pub(super) struct State {
+    pub(super) table: SegmentTable,
+    /// The segment whose objects are being written; they must not be deleted meanwhile.
+    pub(super) uploading: Option<Uuid>,
+    /// Since when a closed segment has waited without any being copied.
+    pub(super) waiting_since: Option<Instant>,
+    /// Why the last step of each task failed.
+    pub(super) errors: [Option<Box<str>>; 2],
+}
+
+impl std::fmt::Debug for RemoteLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "RemoteLog({})", self.id)
+    }
+}
+
+impl RemoteLog {
+    pub(super) fn new(
+        id: PartitionId,
+        table: SegmentTable,
+        home: Option<i32>,
+        reads: Arc<RemoteReads>,
+    ) -> Self {
+        Self {
+            id,
+            state: Mutex::new(State { table, uploading: None, waiting_since: None, errors: [None, None] }),
+            home: home.map_or_else(OnceLock::new, OnceLock::from),
+            is_queued: Default::default(),
+            reads,
+        }
+    }
+
+    /// The segment that serves `offset`.
+    pub(super) fn find(&self, log: &Log, offset: i64) -> Option<Readable> {
+        let chain = log.leader_epochs();
+        self.state.lock().table.find(offset, chain.entries())
+    }
+
+    /// The first offset that is still to be copied. Local retention may delete what is below it from now on.
+    pub(crate) fn copied_end(&self, log: &Log) -> i64 {
+        let chain = log.leader_epochs();
+        let state = self.state.lock();
+        let end = state.table.copied_end(log.local_start_offset(), chain.entries());
+        // Under the lock, so that no segment is given up in between.
+        log.set_copied_end(end);
+        end
+    }
+
+    /// Gives all segments up if the topic is not tiered any more (KIP-950).
+    pub(super) fn abandon_if_disabled(&self, log: &Log) {
+        let mut state = self.state.lock();
+        if log.tiering() == Tiering::Off {
+            state.table.doom(|_| true);
+            log.set_copied_end(0);
+        }
+    }
+
+    /// Repairs what a crash or a lost file left inconsistent between the two parts.
+    pub(super) fn reconcile(&self, log: &Log) -> Result<(), StorageError> {
+        let (first, end) = {
+            let (state, log_start) = (self.state.lock(), log.log_start_offset().get());
+            let finished = || state.table.iter().filter(|it| it.is_finished() && it.end_offset >= log_start);
+            (finished().next().map(|it| it.start_offset), finished().map(|it| it.end_offset + 1).max())
+        };
+        if let (Some(first), Some(end), 0) = (first, end, log.log_end_offset().get()) {
+            tracing::warn!(partition = %self.id, end, "the local log is empty; continuing after its remote segments");
+            log.resume_after_remote(first, end, now_ms())?;
+        }
+        let start = first.unwrap_or(i64::MAX).min(log.local_start_offset());
+        if start > log.log_start_offset().get() {
+            tracing::info!(partition = %self.id, start, "raising the log start to the first offset that any segment has");
+            log.delete_records(start)?;
+        }
+        let known = log.leader_epochs().earliest();
+        let known_from = known.map_or(log.local_start_offset(), |entry| entry.start_offset);
+        if known_from > log.log_start_offset().get() {
+            let older =
+                self.state.lock().table.epochs_below(known_from, known.map_or(i32::MAX, |entry| entry.epoch));
+            if !older.is_empty() {
+                tracing::warn!(partition = %self.id, "restoring leader epochs from the metadata of remote segments");
+                log.restore_epochs(&older)?;
+            }
+        }
+        self.copied_end(log);
+        Ok(())
+    }
+}

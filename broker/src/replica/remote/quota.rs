@@ -1,0 +1,81 @@
+//! A broker-wide byte rate: a token bucket that holds one second and may be overdrawn.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+#[derive(Default)]
+pub(super) struct Quota(Mutex<Bucket>);
+
+#[derive(Default)]
+struct Bucket {
+    bytes_per_second: f64,
+    /// Bytes taken and not yet earned.
+    debt: f64,
+    updated: Option<Instant>,
+    /// Delays that were imposed since startup, and their sum.
+    throttled: (u64, Duration),
+}
+
+impl Bucket {
+    /// How long nothing more may be taken.
+    fn delay(&mut self, now: Instant) -> Duration {
+        let passed =
+            self.updated.replace(now).map_or(Duration::ZERO, |then| now.saturating_duration_since(then));
+        self.debt = (self.debt - passed.as_secs_f64() * self.bytes_per_second).max(0.0);
+        Duration::try_from_secs_f64((self.debt / self.bytes_per_second - 1.0).max(0.0))
+            .unwrap_or(Duration::MAX)
+    }
+}
+
+impl Quota {
+    pub(super) fn set_rate(&self, bytes_per_second: i64) {
+        let mut bucket = self.0.lock();
+        bucket.delay(Instant::now());
+        bucket.bytes_per_second = bytes_per_second.max(1) as f64;
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        !self.0.lock().delay(Instant::now()).is_zero()
+    }
+
+    pub(super) fn take(&self, bytes: u64) {
+        let (mut bucket, now) = (self.0.lock(), Instant::now());
+        bucket.delay(now);
+        bucket.debt += bytes as f64;
+        let delay = bucket.delay(now);
+        if !delay.is_zero() {
+            bucket.throttled = (bucket.throttled.0 + 1, bucket.throttled.1.saturating_add(delay));
+        }
+    }
+
+    /// Waits until bytes may be taken. It notices a new rate within a second.
+    pub(super) async fn wait(&self) {
+        loop {
+            let delay = self.0.lock().delay(Instant::now());
+            if delay.is_zero() {
+                return;
+            }
+            tokio::time::sleep(delay.min(Duration::from_secs(1))).await;
+        }
+    }
+
+    /// The average delay that was imposed, in milliseconds.
+    pub(super) fn average_throttle_ms(&self) -> f64 {
+        let (count, sum) = self.0.lock().throttled;
+        sum.as_secs_f64() * 1000.0 / count.max(1) as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_debt_beyond_one_second_is_paid_off_at_the_rate() {
+        let now = Instant::now();
+        let mut bucket = Bucket { bytes_per_second: 100.0, debt: 500.0, ..Bucket::default() };
+        let delays = [0, 3, 4, 100].map(|seconds| bucket.delay(now + Duration::from_secs(seconds)).as_secs());
+        assert_eq!((delays, bucket.debt), ([4, 1, 0, 0], 0.0));
+    }
+}

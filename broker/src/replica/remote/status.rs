@@ -1,0 +1,111 @@
+//! What `/metrics` and `/health` show of tiered storage. Lags are computed from state, so a stuck copy shows in them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_storage::Tiering;
+
+use super::RemoteLogManager;
+use crate::telemetry::metrics::{Counter, Times};
+
+/// Copying is stuck when a closed segment has waited this long, beyond two task intervals, without any being copied.
+const STUCK_AFTER: Duration = Duration::from_secs(300);
+/// Partitions whose problem is shown; the rest are counted.
+const MAX_NAMED: usize = 20;
+
+/// Events since startup.
+#[derive(Default)]
+pub(crate) struct RemoteCounters {
+    pub(crate) fetch_requests: Counter,
+    pub(crate) fetch_bytes: Counter,
+    pub(crate) fetch_errors: Counter,
+    pub(crate) fetch_times: Times,
+    pub(crate) copy_requests: Counter,
+    pub(crate) copy_bytes: Counter,
+    pub(crate) copy_errors: Counter,
+    pub(crate) delete_requests: Counter,
+    pub(crate) delete_errors: Counter,
+}
+
+/// Segments and their bytes, for a topic or for all.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RemoteStatus {
+    pub(crate) finished: (u64, u64),
+    pub(crate) copy_lag: (u64, u64),
+    pub(crate) delete_lag: (u64, u64),
+}
+
+fn add(sum: &mut (u64, u64), more: (u64, u64)) {
+    *sum = (sum.0 + more.0, sum.1 + more.1);
+}
+
+impl RemoteStatus {
+    fn add(&mut self, other: &RemoteStatus) {
+        add(&mut self.finished, other.finished);
+        add(&mut self.copy_lag, other.copy_lag);
+        add(&mut self.delete_lag, other.delete_lag);
+    }
+}
+
+impl RemoteLogManager {
+    /// The total, and the first `most` topics by name.
+    pub(crate) fn status(&self, most: usize) -> (RemoteStatus, BTreeMap<Arc<str>, RemoteStatus>) {
+        let (mut total, mut topics) = (RemoteStatus::default(), BTreeMap::<_, RemoteStatus>::new());
+        for remote in self.all() {
+            let mut status = RemoteStatus::default();
+            if let Some(partition) = self.led(&remote)
+                && matches!(partition.log().tiering(), Tiering::Copying { .. })
+            {
+                let (count, bytes, _) = partition.log().segments_above(remote.copied_end(partition.log()));
+                status.copy_lag = (count as u64, bytes);
+            }
+            for segment in remote.state.lock().table.iter() {
+                if segment.is_finished() {
+                    add(&mut status.finished, (1, segment.size_bytes.into()));
+                } else if segment.is_deleting() {
+                    add(&mut status.delete_lag, (1, segment.size_bytes.into()));
+                }
+            }
+            total.add(&status);
+            topics.entry(Arc::clone(&remote.id.topic)).or_default().add(&status);
+            if topics.len() > most {
+                topics.pop_last();
+            }
+        }
+        (total, topics)
+    }
+
+    /// How many partitions cannot copy or delete, and the first ones with the reason.
+    pub(crate) fn problems(&self) -> (usize, Vec<(String, String)>) {
+        let (mut count, mut named) = (0, Vec::new());
+        let limit = STUCK_AFTER.saturating_add(self.task_interval.saturating_mul(2));
+        for remote in self.all() {
+            let state = remote.state.lock();
+            let reason = match (&state.errors, state.waiting_since.map(|since| since.elapsed())) {
+                ([Some(error), _], _) => format!("copying fails: {error}"),
+                (_, Some(waited)) if waited > limit => format!(
+                    "no segment was copied for {} s; check the store, the copy quota and open transactions",
+                    waited.as_secs()
+                ),
+                ([_, Some(error)], _) => format!("deleting fails: {error}"),
+                _ => continue,
+            };
+            count += 1;
+            if named.len() < MAX_NAMED {
+                named.push((remote.id.to_string(), reason));
+            }
+        }
+        (count, named)
+    }
+
+    /// The share of copying and deleting slots that was idle lately.
+    pub(crate) fn idle_ratio(&self) -> f64 {
+        self.idle.update(0)
+    }
+
+    /// The average delay of the copy quota and of the fetch quota, in milliseconds.
+    pub(crate) fn throttle_ms(&self) -> [f64; 2] {
+        [self.copy_quota.average_throttle_ms(), self.reads.quota.average_throttle_ms()]
+    }
+}

@@ -1,0 +1,116 @@
+//! Schedules copying and deleting. Each has its own queue, in which partitions take turns step by step.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
+use weir_storage::StorageError;
+
+use super::{RemoteLog, RemoteLogManager, TaskError};
+
+/// Partitions that each task works on at once.
+const CONCURRENCY: usize = 4;
+/// The idle ratio follows about this long a period.
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Task {
+    Copy = 0,
+    Delete = 1,
+}
+
+/// A moving average of how many steps run.
+#[derive(Default)]
+pub(super) struct IdleMeter(Mutex<(Option<Instant>, usize, f64)>);
+
+impl IdleMeter {
+    /// Notes that the number of running steps changes by `more`, and returns the idle share of all slots.
+    pub(super) fn update(&self, more: isize) -> f64 {
+        let (since, running, average) = &mut *self.0.lock();
+        let passed = since.replace(Instant::now()).map_or(Duration::ZERO, |since| since.elapsed());
+        let kept = (-passed.div_duration_f64(IDLE_PERIOD)).exp();
+        *average = *average * kept + *running as f64 * (1.0 - kept);
+        *running = running.saturating_add_signed(more);
+        1.0 - *average / (2 * CONCURRENCY) as f64
+    }
+}
+
+impl RemoteLogManager {
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(
+            self.run_task(Task::Copy),
+            self.run_task(Task::Delete),
+            self.run_trimming(),
+            self.reads.run()
+        );
+    }
+
+    async fn run_trimming(&self) {
+        loop {
+            tokio::time::sleep(self.task_interval).await;
+            if let Err(error) = self.metadata.trim(|| self.all()).await {
+                tracing::warn!("{error}");
+            }
+        }
+    }
+
+    async fn run_task(self: &Arc<Self>, task: Task) {
+        let mut beat = interval(self.task_interval);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut queue, mut running) = (VecDeque::<Arc<RemoteLog>>::new(), JoinSet::new());
+        loop {
+            while running.len() < CONCURRENCY
+                && let Some(remote) = queue.pop_front()
+            {
+                let manager = Arc::clone(self);
+                running.spawn(async move { (manager.step(task, &remote).await, remote) });
+            }
+            tokio::select! {
+                _ = beat.tick() => {
+                    let is_new = |remote: &Arc<RemoteLog>| !remote.is_queued[task as usize].swap(true, Ordering::Relaxed);
+                    queue.extend(self.all().into_iter().filter(is_new));
+                }
+                Some(done) = running.join_next() => match done {
+                    Ok((true, remote)) => queue.push_back(remote),
+                    Ok((false, remote)) => remote.is_queued[task as usize].store(false, Ordering::Relaxed),
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Err(_) => {}
+                },
+            }
+        }
+    }
+
+    /// Returns whether the partition has more to do at once.
+    async fn step(&self, task: Task, remote: &Arc<RemoteLog>) -> bool {
+        self.idle.update(1);
+        let counters = &self.reads.counters;
+        let (outcome, errors, action) = match task {
+            Task::Copy => (self.copy_next(remote).await, &counters.copy_errors, "copy a segment to"),
+            Task::Delete => {
+                (self.expire_next(remote).await, &counters.delete_errors, "delete a segment from")
+            }
+        };
+        self.idle.update(-1);
+        let (has_more, error) = match outcome {
+            Ok(has_more) => (has_more, None),
+            // The topic was deleted meanwhile.
+            Err(TaskError::Storage(StorageError::Closed { .. })) => (false, None),
+            Err(error) => {
+                errors.inc();
+                if let Some(unsaid) = self.reads.task_log.allow() {
+                    tracing::warn!(partition = %remote.id, unsaid, "cannot {action} remote storage, will retry: {error}");
+                }
+                // Every partition may keep one.
+                let text = error.to_string();
+                (false, Some(text[..text.floor_char_boundary(240)].into()))
+            }
+        };
+        remote.state.lock().errors[task as usize] = error;
+        has_more
+    }
+}

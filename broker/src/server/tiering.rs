@@ -1,0 +1,221 @@
+//! Starts tiered storage, and refuses a directory whose remote segments this configuration could not read.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::tiering::{self, METADATA_TOPIC, StoreLocation, TopicTiering};
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_storage::checkpoint::LOG_START_OFFSET_CHECKPOINT;
+use weir_storage::{LOG_SUFFIX, LogManager};
+use weir_tier::cache::{Cache, CacheConfig};
+use weir_tier::layout::{self, Part};
+use weir_tier::segment::Segments;
+use weir_tier::store::{ErrorKind, Store, StoreConfig, StoreKind};
+
+use super::error::ServerError;
+use crate::broker::Broker;
+use crate::plan::{Feature, Memory};
+use crate::replica::remote::{self, Loaded};
+
+/// Topics that a refusal names; the rest are counted.
+const MAX_NAMED: usize = 20;
+/// How long startup waits to learn whether the store has Kafka's segments.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_PROBES: usize = 8;
+/// The steps of copying and deleting that run at once, and their records.
+const TASK_BYTES: u64 = 128 * 1024;
+/// The files of the segments that are being copied.
+const COPY_DESCRIPTORS: u64 = 24;
+
+fn is_enabled(config: &BrokerConfig) -> bool {
+    config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
+}
+
+/// `None` while tiered storage is disabled. A store that startup will refuse counts as S3.
+fn store_kind(config: &BrokerConfig) -> Option<StoreKind> {
+    is_enabled(config).then(|| match tiering::store_location(config) {
+        Ok(StoreLocation::Directory(_)) => StoreKind::File,
+        Ok(StoreLocation::Url(url)) => StoreKind::of_url(&url).unwrap_or(StoreKind::S3),
+        _ => StoreKind::S3,
+    })
+}
+
+/// The cache takes at most a sixth of `descriptors`.
+fn cache_config(config: &BrokerConfig, descriptors: u64) -> CacheConfig {
+    let dir = config.get(keys::REMOTE_LOG_CACHE_DIR).or_else(|| config.log_dirs().into_iter().next());
+    let mut cache =
+        CacheConfig::new(dir.unwrap_or_default(), config.get(keys::REMOTE_LOG_CACHE_BYTES).max(0) as u64);
+    cache.max_entries = cache.max_entries.min((descriptors / 6) as usize).max(32);
+    cache
+}
+
+/// What the memory plan must provide.
+pub(super) fn features(config: &BrokerConfig) -> Vec<Feature> {
+    let Some(kind) = store_kind(config) else { return Vec::new() };
+    let cache_bytes = cache_config(config, u64::MAX).memory_bytes() + Segments::MEMORY_BYTES;
+    let store_bytes = kind.base_bytes() + kind.reserve_bytes() + TASK_BYTES;
+    vec![Feature::Remote, Feature::RemoteStore { scheme: kind.scheme(), store_bytes, cache_bytes }]
+}
+
+/// How many of `limit` file descriptors it takes.
+pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
+    let own = |kind: StoreKind| {
+        (kind.descriptors() + cache_config(config, limit).max_entries) as u64 + COPY_DESCRIPTORS
+    };
+    store_kind(config).map_or(0, own)
+}
+
+/// Whether the topic's logs may begin in remote storage.
+pub(super) fn of_topic(config: &BrokerConfig, image: &MetadataImage, name: &str) -> Option<TopicTiering> {
+    TopicTiering::resolve(config, name, &image.configs().topic(name))
+}
+
+fn refusal<'a>(topics: impl IntoIterator<Item = &'a str>, reason: &str) -> ServerError {
+    let topics: BTreeSet<&str> = topics.into_iter().collect();
+    let named = topics.iter().take(MAX_NAMED).copied().collect::<Vec<_>>().join(", ");
+    ServerError::RemoteStorage(match topics.len() {
+        0 => reason.to_owned(),
+        1..=MAX_NAMED => format!("{reason}. Tiered topics: {named}. Nothing was changed"),
+        count => {
+            format!("{reason}. Tiered topics: {named} and {} more. Nothing was changed", count - MAX_NAMED)
+        }
+    })
+}
+
+/// Opens the store and its cache, and replays the remote segments. It changes nothing in the log directories.
+pub(super) async fn open(
+    config: &BrokerConfig,
+    logs: &LogManager,
+    image: &MetadataImage,
+    memory: &Memory,
+    descriptor_limit: u64,
+) -> Result<Option<(Store, Cache, Loaded)>, ServerError> {
+    let tiered = || {
+        image
+            .topics()
+            .iter_from("")
+            .map(|topic| topic.name())
+            .filter(|name| of_topic(config, image, name).is_some())
+    };
+    let Some(budgets) = &memory.remote else {
+        let reason = "remote.log.storage.system.enable is false, and starting would lose the remote history of topics with \
+                      remote.storage.enable=true. Enable it, or delete or untier those topics first";
+        return if tiered().next().is_some() { Err(refusal(tiered(), reason)) } else { Ok(None) };
+    };
+    let store_config = match tiering::store_location(config).map_err(|reason| refusal(tiered(), &reason))? {
+        StoreLocation::Url(url) => {
+            StoreConfig::parse(&url, &tiering::store_settings(config), &|name| std::env::var(name).ok())
+                .map_err(|error| refusal([], &error.to_string()))?
+        }
+        StoreLocation::Directory(dir) => StoreConfig::directory(Path::new(&dir)),
+        _ => unreachable!("every kind of location is handled"),
+    };
+    let requests = memory.root.child("remote store", store_config.kind().reserve_bytes())?;
+    let store = Store::open(&store_config, requests).map_err(|error| refusal([], &error.to_string()))?;
+    let loaded = remote::load(logs, image, config.node_id(), &budgets.segments, &memory.receive)
+        .map_err(|error| refusal(tiered(), &format!("cannot read {METADATA_TOPIC}: {error}")))?;
+    let custom: Vec<_> =
+        loaded.partitions.values().filter(|it| it.has_custom_metadata).map(|it| &*it.id.topic).collect();
+    if !custom.is_empty() {
+        return Err(refusal(
+            custom,
+            "remote segments were written by a storage plug-in whose layout weir cannot read",
+        ));
+    }
+    if image.topics().by_name(METADATA_TOPIC).is_none() {
+        refuse_unrecorded_history(config, logs, image)?;
+    }
+    if !loaded.has_own_copies {
+        refuse_other_layout(&store, &store_config, &loaded).await?;
+    }
+    let cache = Cache::open(store.clone(), &cache_config(config, descriptor_limit))
+        .map_err(|error| refusal([], &format!("{}: {error}", keys::REMOTE_LOG_CACHE_DIR.name)))?;
+    let segments: usize = loaded.partitions.values().map(|it| it.table.iter().len()).sum();
+    tracing::info!(store = %store_config, segments, "tiered storage is enabled");
+    Ok(Some((store, cache, loaded)))
+}
+
+/// Refuses logs that start below their first local segment although nothing records remote segments.
+fn refuse_unrecorded_history(
+    config: &BrokerConfig,
+    logs: &LogManager,
+    image: &MetadataImage,
+) -> Result<(), ServerError> {
+    let mut topics = BTreeSet::new();
+    for dir in logs.partition_dirs().filter(|dir| dir.is_online()) {
+        for (name, start) in dir.read_checkpoint(LOG_START_OFFSET_CHECKPOINT) {
+            if of_topic(config, image, name.topic()).is_none() {
+                continue;
+            }
+            let files = dir.disk().list(&dir.path().join(name.dir_name())).unwrap_or_default();
+            let first =
+                files.iter().filter_map(|(file, _)| file.strip_suffix(LOG_SUFFIX)?.parse::<i64>().ok()).min();
+            if first.is_some_and(|first| first > start) {
+                topics.insert(Arc::clone(name.topic_shared()));
+            }
+        }
+    }
+    let reason = format!(
+        "logs begin in remote storage, but {METADATA_TOPIC} does not exist: another metadata manager tiered them"
+    );
+    if topics.is_empty() { Ok(()) } else { Err(refusal(topics.iter().map(|name| &**name), &reason)) }
+}
+
+/// Refuses a store that has none of some segments that Kafka copied. A store that does not respond is let through.
+async fn refuse_other_layout(
+    store: &Store,
+    config: &StoreConfig,
+    loaded: &Loaded,
+) -> Result<(), ServerError> {
+    let mut missing = None;
+    let samples = loaded.partitions.values().flat_map(|it| {
+        let finished = || it.table.iter().filter(|segment| segment.is_finished());
+        [finished().next_back(), finished().next()]
+            .into_iter()
+            .flatten()
+            .map(|segment| layout::key(&it.id, segment, Part::Log))
+    });
+    let samples: Vec<String> = samples.take(MAX_PROBES).collect();
+    for key in samples {
+        match tokio::time::timeout(PROBE_TIMEOUT, store.size(&key)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) if error.kind() == ErrorKind::NotFound => missing = Some(key),
+            _ => {
+                tracing::warn!(store = %config, "the remote store does not respond; its layout was not checked");
+                return Ok(());
+            }
+        }
+    }
+    let Some(key) = missing else { return Ok(()) };
+    let reason = format!(
+        "{config} does not have the remote segments, such as {key}: it is the wrong store, or a plug-in wrote them in a layout \
+         that weir cannot read"
+    );
+    Err(refusal(loaded.partitions.values().map(|it| &*it.id.topic), &reason))
+}
+
+/// Starts the tasks of tiered storage, if it is enabled.
+pub(super) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
+    let (manager, own) = (broker.remote.clone()?, Arc::clone(broker));
+    let work = async move {
+        let create_metadata_topic = async {
+            loop {
+                let mut pause = Duration::from_millis(250);
+                if manager.needs_metadata_topic() {
+                    own.topic_creator().create_topics_on_demand([METADATA_TOPIC.to_owned()].into(), ()).await;
+                    pause = Duration::from_secs(5);
+                }
+                tokio::time::sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            () = create_metadata_topic => {}
+            () = Arc::clone(&manager).run() => {}
+        }
+    };
+    Some(broker.failure.watch("tiered storage", work))
+}

@@ -1,0 +1,230 @@
+//! The local part of a tiered log (KIP-405): its own start offset, its retention, and the segments to copy.
+//!
+//! `log start <= local start`. Only the caller knows what lies between them. As in Kafka, the log start of a tiered log
+//! is always checkpointed, and the leader epochs reach back to it.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::config::LogConfig;
+use crate::error::{IoContext, StorageError};
+use crate::log::Log;
+use crate::log::leader_epoch::{EpochEntry, LeaderEpochs};
+use crate::producer::snapshot;
+use crate::segment::LOG_SUFFIX;
+use crate::segment::offset_index::INDEX_SUFFIX;
+use crate::segment::time_index::TIME_INDEX_SUFFIX;
+use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
+
+/// How a log uses remote storage.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Tiering {
+    /// The whole log is local.
+    #[default]
+    Off,
+    /// Remote segments stay readable and nothing more is copied. Retention moves the log start, as for a local log.
+    ReadOnly,
+    /// Closed segments are copied, and local retention deletes only what has been.
+    Copying {
+        /// `local.retention.ms`, -1 for no limit.
+        local_retention_ms: i64,
+        /// `local.retention.bytes`, -1 for no limit.
+        local_retention_bytes: i64,
+    },
+}
+
+/// What a log knows about its remote part.
+#[derive(Debug)]
+pub(crate) struct TierState {
+    /// Changes under the writer's lock.
+    mode: Mutex<Tiering>,
+    /// No local segment begins below it.
+    pub(super) local_floor: AtomicI64,
+    /// Everything below it is durable in remote storage.
+    copied_end: AtomicI64,
+}
+
+impl TierState {
+    pub(super) fn new(is_tiered: bool, first_base: i64) -> Self {
+        // Nothing is deleted locally until the caller has set the mode and said what is copied.
+        let waiting = Tiering::Copying { local_retention_ms: -1, local_retention_bytes: -1 };
+        Self {
+            mode: Mutex::new(if is_tiered { waiting } else { Tiering::Off }),
+            local_floor: AtomicI64::new(if is_tiered { first_base } else { 0 }),
+            copied_end: AtomicI64::new(0),
+        }
+    }
+}
+
+/// A closed segment with its files open, so that they stay readable whatever happens to the log.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SealedSegment {
+    /// Its first offset.
+    pub base_offset: i64,
+    /// The base offset of the next segment.
+    pub next_offset: i64,
+    /// Bytes of `log` that hold batches.
+    pub size_bytes: u64,
+    /// Its largest timestamp or, without timestamps, the time of its last write.
+    pub max_timestamp_ms: i64,
+    /// The records.
+    pub log: File,
+    /// `.index`.
+    pub offset_index: File,
+    /// `.timeindex`.
+    pub time_index: File,
+    /// `.txnindex`, if a transaction was aborted in it.
+    pub transaction_index: Option<File>,
+    /// The producers as of `next_offset`, unless that snapshot was lost.
+    pub producer_snapshot: Option<File>,
+    /// The leader epochs from the log start to the end of the segment.
+    pub leader_epochs: LeaderEpochs,
+}
+
+impl Log {
+    /// How the log uses remote storage.
+    pub fn tiering(&self) -> Tiering {
+        *self.tier.mode.lock()
+    }
+
+    /// Changes how the log uses remote storage. [`Tiering::Off`] moves the log start to the local start.
+    pub fn set_tiering(&self, mode: Tiering) {
+        let mut writer = self.writer.lock();
+        *self.tier.mode.lock() = mode;
+        if mode == Tiering::Off {
+            self.tier.copied_end.store(0, Ordering::Release);
+            self.advance_log_start(&mut writer, self.local_start_offset());
+        }
+        self.note_log_start(&writer);
+    }
+
+    /// The first offset that can be read from local segments.
+    pub fn local_start_offset(&self) -> i64 {
+        self.tier.local_floor.load(Ordering::Acquire).max(self.log_start_offset().get())
+    }
+
+    /// Lets local retention delete segments below `offset`. Their copies and the metadata of those must be durable.
+    pub fn set_copied_end(&self, offset: i64) {
+        self.tier.copied_end.store(offset, Ordering::Release);
+    }
+
+    /// The settings by which local segments are deleted.
+    pub(super) fn local_retention(&self, config: Arc<LogConfig>) -> Arc<LogConfig> {
+        match self.tiering() {
+            Tiering::Copying { local_retention_ms, local_retention_bytes } => Arc::new(LogConfig {
+                retention_ms: local_retention_ms,
+                retention_bytes: local_retention_bytes,
+                ..LogConfig::clone(&config)
+            }),
+            _ => config,
+        }
+    }
+
+    /// While segments are copied, the offset above which retention must keep them.
+    pub(super) fn deletable_end(&self) -> Option<i64> {
+        let copied_end = self.tier.copied_end.load(Ordering::Acquire);
+        matches!(self.tiering(), Tiering::Copying { .. })
+            .then(|| copied_end.max(self.log_start_offset().get()))
+    }
+
+    /// The closed segments that end above `offset`: their number, their bytes, and the active segment's bytes.
+    pub fn segments_above(&self, offset: i64) -> (usize, u64, u64) {
+        let segments = self.segments.read();
+        let first = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
+        let Some((active, closed)) = segments.get(first..).unwrap_or_default().split_last() else {
+            return (0, 0, 0);
+        };
+        (closed.len(), closed.iter().map(|segment| segment.size_bytes()).sum(), active.size_bytes())
+    }
+
+    /// The segment that holds `offset`, if it is closed and ends at or below the last stable offset. It is synced first:
+    /// a crash must not leave the local log shorter than the remote one.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`], [`StorageError::Closed`]; [`StorageError::CorruptFile`] for an index that cannot be rebuilt.
+    pub fn segment_to_copy(&self, offset: i64, now_ms: i64) -> Result<Option<SealedSegment>, StorageError> {
+        self.beside_removals(|| self.segment_to_copy_once(offset, now_ms))
+    }
+
+    fn segment_to_copy_once(&self, offset: i64, now_ms: i64) -> Result<Option<SealedSegment>, StorageError> {
+        let (segment, next) = self.segment_for(offset);
+        let Some(next_offset) = next.filter(|next| *next <= self.last_stable_offset().get()) else {
+            return Ok(None);
+        };
+        self.flush_to(next_offset, now_ms)?;
+        let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
+        // Each of these rebuilds an index that is missing or corrupt.
+        let (timestamp, _) = self.max_timestamp_of(&segment)?;
+        self.check_transaction_index(&segment)?;
+        self.find_in(&segment, next_offset - 1, segment.size_bytes())?;
+        let path = place.path(LOG_SUFFIX);
+        let max_timestamp_ms =
+            if timestamp >= 0 { timestamp } else { disk.modified_ms(&path).context("look at", &path)? };
+        let open = |suffix| disk.open_read(&place.path(suffix)).context("open", &place.path(suffix));
+        let optional = |path: std::path::PathBuf| match disk.open_read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some).context("open", &path),
+        };
+        let mut leader_epochs = self.leader_epochs();
+        leader_epochs.truncate_from_end(next_offset);
+        let sealed = SealedSegment {
+            base_offset: segment.base_offset,
+            next_offset,
+            size_bytes: segment.size_bytes(),
+            max_timestamp_ms,
+            // Before the others: a deletion removes it last.
+            transaction_index: optional(place.path(TXN_INDEX_SUFFIX))?,
+            producer_snapshot: optional(snapshot::path(&self.dir, next_offset))?,
+            log: open(LOG_SUFFIX)?,
+            offset_index: open(INDEX_SUFFIX)?,
+            time_index: open(TIME_INDEX_SUFFIX)?,
+            leader_epochs,
+        };
+        // The paths of a deleted log may belong to a new topic.
+        self.ensure_in_service(&self.writer.lock())?;
+        Ok(Some(sealed))
+    }
+
+    fn check_transaction_index(&self, segment: &crate::segment::Segment) -> Result<(), StorageError> {
+        match crate::segment::transaction_index::scan(self.place(segment.base_offset), |_| true) {
+            Err(StorageError::CorruptFile { reason, .. }) => self.rebuild_transaction_index(segment, &reason),
+            scanned => scanned,
+        }
+    }
+
+    /// Puts the epochs of the remote part, oldest first, before the known ones: a checkpoint that was lost is rebuilt
+    /// from local batches only, and Kafka deletes remote segments whose epochs it does not know.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] when the checkpoint cannot be written.
+    pub fn restore_epochs(&self, older: &[EpochEntry]) -> Result<(), StorageError> {
+        let mut writer = self.writer.lock();
+        let mut epochs = self.epochs.lock();
+        let mut all = LeaderEpochs::default();
+        for entry in older.iter().chain(epochs.entries()) {
+            all.assign(entry.epoch, entry.start_offset);
+        }
+        all.truncate_from_start(self.log_start_offset().get());
+        all.write_if_missing(self.shared.handles.disk(), &self.dir)?;
+        writer.current_epoch = all.latest().map_or(-1, |entry| entry.epoch);
+        *epochs = all;
+        Ok(())
+    }
+
+    /// Lets a log whose directory was lost continue after its remote part, the offsets from `start` to below `end`.
+    ///
+    /// # Errors
+    /// As [`Self::truncate_fully_and_start_at`].
+    pub fn resume_after_remote(&self, start: i64, end: i64, now_ms: i64) -> Result<(), StorageError> {
+        self.truncate_fully_and_start_at(end, now_ms)?;
+        let writer = self.writer.lock();
+        self.log_start.store(start.min(end), Ordering::Release);
+        self.note_log_start(&writer);
+        Ok(())
+    }
+}

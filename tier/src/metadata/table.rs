@@ -1,0 +1,292 @@
+//! The remote segments of one partition, ordered by offset and charged to a budget.
+//!
+//! Replicas roll at different offsets, so segments may overlap, and after an unclean election they may hold records that
+//! the log no longer has. A segment serves an offset only where its leader epochs agree with the log's.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use weir_budget::{BudgetError, Lease};
+use weir_protocol::wire::Uuid;
+use weir_storage::leader_epoch::EpochEntry;
+
+use super::{RemoteSegment, SegmentState};
+
+/// The table's owner, its name and its places in maps and queues.
+const BASE_BYTES: usize = 1024;
+/// An entry of the epochs' map, whose nodes may be half empty.
+const EPOCHS_ENTRY_BYTES: usize = 96;
+
+/// A segment and the offset below which it belongs to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Readable {
+    /// The segment.
+    pub segment: RemoteSegment,
+    /// One after its last offset, unless the log's history diverges earlier.
+    pub end: i64,
+}
+
+/// The remote segments of one partition. `chain` is always the log's leader epochs.
+#[derive(Debug)]
+pub struct SegmentTable {
+    /// By start offset.
+    segments: VecDeque<RemoteSegment>,
+    /// Of the segments with more than one leader epoch.
+    epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
+    epoch_bytes: usize,
+    /// No segment's end is further from its start.
+    longest: i64,
+    lease: Lease,
+}
+
+fn epochs_bytes(epochs: &[EpochEntry]) -> usize {
+    if epochs.len() > 1 { EPOCHS_ENTRY_BYTES + size_of_val(epochs) } else { 0 }
+}
+
+fn epoch_at(epochs: &[EpochEntry], offset: i64) -> Option<i32> {
+    let after = epochs.partition_point(|entry| entry.start_offset <= offset);
+    epochs.get(after.checked_sub(1)?).map(|entry| entry.epoch)
+}
+
+impl SegmentTable {
+    /// An empty table that grows `lease`.
+    pub fn new(mut lease: Lease) -> Self {
+        // If this fails, so does the first `add`.
+        let _ = lease.try_cover(BASE_BYTES as u64);
+        Self { segments: VecDeque::new(), epochs: BTreeMap::new(), epoch_bytes: 0, longest: 0, lease }
+    }
+
+    /// All segments, in any state, by start offset.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &RemoteSegment> + ExactSizeIterator {
+        self.segments.iter()
+    }
+
+    /// Whether it has no segment in any state.
+    pub fn is_empty(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    fn bytes_for(&self, capacity: usize) -> u64 {
+        (BASE_BYTES + self.epoch_bytes + capacity * size_of::<RemoteSegment>()) as u64
+    }
+
+    /// Adds a segment, unless it is there.
+    ///
+    /// # Errors
+    /// The budget has no memory for it; nothing changes.
+    pub fn add(&mut self, mut segment: RemoteSegment, epochs: &[EpochEntry]) -> Result<(), BudgetError> {
+        let at = self.segments.partition_point(|other| other.start_offset <= segment.start_offset);
+        let mut same_start =
+            self.segments.range(..at).rev().take_while(|it| it.start_offset == segment.start_offset);
+        if segment.state == SegmentState::DeleteFinished || same_start.any(|other| other.id == segment.id) {
+            return Ok(());
+        }
+        let capacity = self.segments.capacity();
+        let more = if self.segments.len() == capacity { capacity / 8 + 4 } else { 0 };
+        // While the list grows, it may be in memory twice.
+        let peak = if more > 0 { 2 * capacity + more } else { capacity };
+        self.lease.try_cover(self.bytes_for(peak) + epochs_bytes(epochs) as u64)?;
+        self.segments.reserve_exact(more);
+        if epochs.len() > 1 {
+            self.epoch_bytes += epochs_bytes(epochs);
+            self.epochs.insert(segment.id, epochs.into());
+        }
+        segment.first_epoch = epochs.first().map_or(-1, |entry| entry.epoch);
+        self.longest = self.longest.max(segment.end_offset - segment.start_offset);
+        self.segments.insert(at, segment);
+        self.lease.shrink_to(self.bytes_for(self.segments.capacity()));
+        Ok(())
+    }
+
+    /// Copies finish at the end of the list and deletions at its start, so both are searched at once.
+    fn position(&self, id: Uuid) -> Option<usize> {
+        let len = self.segments.len();
+        (0..len.div_ceil(2))
+            .flat_map(|index| [index, len - 1 - index])
+            .find(|index| self.segments[*index].id == id)
+    }
+
+    /// Changes a segment's state; DELETE_FINISHED removes it. Returns false for an unknown segment and for a transition
+    /// that Kafka drops.
+    pub fn advance(&mut self, id: Uuid, state: SegmentState) -> bool {
+        let Some(at) = self.position(id).filter(|at| self.segments[*at].state.may_become(state)) else {
+            return false;
+        };
+        self.segments[at].state = state;
+        if state == SegmentState::DeleteFinished {
+            self.remove_at(at);
+        }
+        true
+    }
+
+    /// Takes back a segment whose record could not be written.
+    pub fn remove(&mut self, id: Uuid) {
+        if let Some(at) = self.position(id) {
+            self.remove_at(at);
+        }
+    }
+
+    fn remove_at(&mut self, at: usize) {
+        if let Some(epochs) = self.segments.remove(at).and_then(|segment| self.epochs.remove(&segment.id)) {
+            self.epoch_bytes -= epochs_bytes(&epochs);
+        }
+        let (len, capacity) = (self.segments.len(), self.segments.capacity());
+        if len <= capacity / 2 && self.lease.try_cover(self.bytes_for(capacity + len)).is_ok() {
+            self.segments.shrink_to_fit();
+        }
+        self.lease.shrink_to(self.bytes_for(self.segments.capacity()));
+    }
+
+    /// Marks segments for deletion. They are not read any more.
+    pub fn doom(&mut self, is_due: impl Fn(&RemoteSegment) -> bool) {
+        for segment in &mut self.segments {
+            segment.is_doomed |= is_due(segment);
+        }
+    }
+
+    /// Remembers that a segment has no transaction index, which Kafka 3.9 does not record.
+    pub fn note_no_transaction_index(&mut self, segment: &RemoteSegment) {
+        let first = self.segments.partition_point(|other| other.start_offset < segment.start_offset);
+        let mut same_start =
+            self.segments.range_mut(first..).take_while(|it| it.start_offset == segment.start_offset);
+        if let Some(found) = same_start.find(|other| other.id == segment.id) {
+            found.txn_index_empty = true;
+        }
+    }
+
+    fn with_epochs<T>(&self, segment: &RemoteSegment, look: impl FnOnce(&[EpochEntry]) -> T) -> T {
+        match self.epochs.get(&segment.id) {
+            Some(epochs) => look(epochs),
+            None if segment.first_epoch < 0 => look(&[]),
+            None => look(&[EpochEntry { epoch: segment.first_epoch, start_offset: segment.start_offset }]),
+        }
+    }
+
+    /// An unfinished copy of the same segment, which can be continued under its id.
+    pub fn unfinished_copy(&self, of: &RemoteSegment, epochs: &[EpochEntry]) -> Option<RemoteSegment> {
+        let facts = |it: &RemoteSegment| (it.start_offset, it.end_offset, it.size_bytes, it.max_timestamp_ms);
+        let later = self.segments.iter().rev().take_while(|it| it.start_offset >= of.start_offset);
+        later.copied().find(|it| {
+            it.state == SegmentState::CopyStarted
+                && !it.is_doomed
+                && facts(it) == facts(of)
+                && (of.txn_index_empty || !it.txn_index_empty)
+                && self
+                    .with_epochs(it, |own| own.iter().map(|it| it.epoch).eq(epochs.iter().map(|it| it.epoch)))
+        })
+    }
+
+    /// The segment from `offset` on, if it is finished and agrees with the log there. An unknown epoch agrees with any.
+    fn readable(&self, segment: &RemoteSegment, offset: i64, chain: &[EpochEntry]) -> Option<Readable> {
+        if !segment.is_finished() || offset > segment.end_offset {
+            return None;
+        }
+        self.with_epochs(segment, |own| {
+            let differ =
+                |at: i64| matches!((epoch_at(own, at), epoch_at(chain, at)), (Some(a), Some(b)) if a != b);
+            let first_difference = |epochs: &[EpochEntry]| {
+                let later = &epochs[epochs.partition_point(|entry| entry.start_offset <= offset)..];
+                let starts = later.iter().map(|entry| entry.start_offset);
+                starts
+                    .take_while(|at| *at <= segment.end_offset)
+                    .find(|at| differ(*at))
+                    .unwrap_or(segment.end_offset + 1)
+            };
+            (!differ(offset)).then(|| Readable {
+                segment: *segment,
+                end: first_difference(own).min(first_difference(chain)),
+            })
+        })
+    }
+
+    /// The segments whose offsets include `offset`, latest start first.
+    fn around(&self, offset: i64) -> impl Iterator<Item = &RemoteSegment> {
+        let after = self.segments.partition_point(|segment| segment.start_offset <= offset);
+        let near = move |segment: &&RemoteSegment| offset - segment.start_offset <= self.longest;
+        self.segments
+            .range(..after)
+            .rev()
+            .take_while(near)
+            .filter(move |segment| segment.end_offset >= offset)
+    }
+
+    /// The segment that serves `offset`.
+    pub fn find(&self, offset: i64, chain: &[EpochEntry]) -> Option<Readable> {
+        self.around(offset).find_map(|segment| self.readable(segment, offset, chain))
+    }
+
+    /// The segments that serve offsets from `offset` on and satisfy `filter`, in order.
+    pub fn readable_from<'a>(
+        &'a self,
+        offset: i64,
+        chain: &'a [EpochEntry],
+        filter: impl Fn(&RemoteSegment) -> bool + 'a,
+    ) -> impl Iterator<Item = Readable> + 'a {
+        let first = self
+            .segments
+            .partition_point(|segment| segment.start_offset < offset.saturating_sub(self.longest));
+        let candidates = self.segments.range(first..).filter(move |segment| filter(segment));
+        candidates.filter_map(move |segment| self.readable(segment, offset.max(segment.start_offset), chain))
+    }
+
+    /// The first offset from `offset` on that no segment serves.
+    pub fn copied_end(&self, mut offset: i64, chain: &[EpochEntry]) -> i64 {
+        while let Some(found) = self.find(offset, chain) {
+            offset = found.end;
+        }
+        offset
+    }
+
+    /// The leader epochs below `end`, oldest first, as the segments record them: going back, the highest one that is at
+    /// most `latest_epoch` wins.
+    pub fn epochs_below(&self, mut end: i64, mut latest_epoch: i32) -> Vec<EpochEntry> {
+        let mut found: Vec<EpochEntry> = Vec::new();
+        loop {
+            let epoch_there =
+                |segment: &RemoteSegment| self.with_epochs(segment, |own| epoch_at(own, end - 1));
+            let candidates = self.around(end - 1).filter(|segment| segment.is_finished());
+            let best = candidates
+                .filter_map(|segment| {
+                    Some((epoch_there(segment).filter(|epoch| *epoch <= latest_epoch)?, segment))
+                })
+                .max_by_key(|(epoch, _)| *epoch);
+            let Some((_, segment)) = best else { break };
+            self.with_epochs(segment, |own| {
+                for entry in own.iter().rev().filter(|entry| entry.start_offset < end) {
+                    found.pop_if(|later| later.epoch == entry.epoch);
+                    found.push(*entry);
+                }
+            });
+            (end, latest_epoch) = (segment.start_offset, segment.first_epoch);
+        }
+        found.reverse();
+        found
+    }
+
+    /// The log start that retention asks for: segments go oldest first, while their largest timestamp is at most
+    /// `expired_ms` or the log stays at least `limit_bytes` without them. `local_bytes` is what is not copied yet.
+    pub fn retained_start(
+        &self,
+        log_start: i64,
+        chain: &[EpochEntry],
+        expired_ms: Option<i64>,
+        limit_bytes: Option<u64>,
+        local_bytes: u64,
+    ) -> i64 {
+        let all = || self.readable_from(log_start, chain, |_| true);
+        let size = |found: &Readable| u64::from(found.segment.size_bytes);
+        let total = || all().map(|found| size(&found)).sum::<u64>() + local_bytes;
+        let mut excess = limit_bytes.map_or(0, |limit| total().saturating_sub(limit));
+        let mut start = log_start;
+        for found in all() {
+            let is_expired = expired_ms.is_some_and(|ms| found.segment.max_timestamp_ms <= ms);
+            // Offsets before a segment that no segment serves are still local, and have their own age.
+            if found.segment.start_offset > start || !(is_expired || (excess > 0 && excess >= size(&found))) {
+                break;
+            }
+            excess = excess.saturating_sub(size(&found));
+            start = start.max(found.end);
+        }
+        start
+    }
+}

@@ -1,0 +1,302 @@
+//! Reads one remote segment through the cache: from an offset or a timestamp to verified batches in local files.
+//!
+//! An index entry is checked against the batch that it names. No call has a timeout of its own.
+
+pub(crate) mod batches;
+pub(crate) mod indexes;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES, ReadAt};
+use weir_storage::FileRange;
+
+use self::batches::{MAX_TRANSACTIONAL_BATCHES, Unusable, WINDOW_BYTES, parse_header, size_of_batch};
+pub use self::indexes::AbortedSearch;
+use crate::cache::{Cache, Object, until_ready};
+use crate::layout::{self, Part};
+use crate::metadata::{PartitionId, Readable};
+use crate::store::{ErrorKind, StoreError};
+
+/// Blocking threads that read cached files at once.
+const THREADS: usize = 2;
+
+/// Fills `out` from a position in consecutive file ranges.
+///
+/// # Errors
+/// What the system says, or that the ranges end too early.
+pub fn read_ranges(ranges: &[FileRange], mut out: &mut [u8], mut position: u64) -> io::Result<()> {
+    for range in ranges {
+        let length = u64::from(range.length);
+        if position < length && !out.is_empty() {
+            let count = (out.len() as u64).min(length - position) as usize;
+            if range.read_at(out, position as u32)? < count {
+                break;
+            }
+            out = &mut out[count..];
+        }
+        position = position.saturating_sub(length);
+    }
+    if out.is_empty() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+}
+
+/// Shortens consecutive file ranges to `bytes` in all.
+pub fn truncate_ranges(ranges: &mut Vec<FileRange>, mut bytes: u64) {
+    ranges.retain_mut(|range| {
+        range.length = u64::from(range.length).min(bytes) as u32;
+        bytes -= u64::from(range.length);
+        range.length > 0
+    });
+}
+
+/// Opens remote segments for reading.
+#[derive(Debug)]
+pub struct Segments {
+    cache: Cache,
+    threads: Arc<Semaphore>,
+}
+
+impl Segments {
+    /// The windows of its threads, which the plan must charge.
+    pub const MEMORY_BYTES: u64 = (THREADS * (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES)) as u64;
+
+    /// Reads through `cache`.
+    pub fn new(cache: Cache) -> Self {
+        Self { cache, threads: Arc::new(Semaphore::new(THREADS)) }
+    }
+
+    /// The cache.
+    pub fn cache(&self) -> &Cache {
+        &self.cache
+    }
+
+    /// A reader of one segment.
+    pub fn open<'a>(&'a self, partition: &'a PartitionId, found: Readable) -> SegmentReader<'a> {
+        SegmentReader {
+            segments: self,
+            partition,
+            found,
+            log_key: layout::key(partition, &found.segment, Part::Log),
+        }
+    }
+}
+
+/// A batch in a remote segment.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Located {
+    /// Where it begins.
+    pub position: u64,
+    /// Its whole size.
+    pub size_bytes: u64,
+    /// Its header.
+    pub header: BatchHeader,
+}
+
+/// Whole batches with the right CRC, pinned in the cache.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Batches {
+    /// Their bytes, in order.
+    pub ranges: Vec<FileRange>,
+    /// The position after them in the segment.
+    pub next_position: u64,
+    /// The offset after them.
+    pub next_offset: i64,
+    /// Complete from the start, unless the read was `read_committed` and met transactions.
+    pub aborted: AbortedSearch,
+}
+
+/// Reads one remote segment. Every error names the object's key.
+#[derive(Debug)]
+pub struct SegmentReader<'a> {
+    segments: &'a Segments,
+    partition: &'a PartitionId,
+    found: Readable,
+    log_key: String,
+}
+
+impl SegmentReader<'_> {
+    fn key(&self, part: Part) -> String {
+        layout::key(self.partition, &self.found.segment, part)
+    }
+
+    fn object(&self) -> Object<'_> {
+        Object { key: &self.log_key, size_bytes: u64::from(self.found.segment.size_bytes) }
+    }
+
+    /// The cached bytes are dropped, so that a repaired object is read again.
+    fn corrupt(&self, key: &str, reason: impl std::fmt::Display) -> StoreError {
+        self.segments.cache.invalidate(&layout::segment_prefix(self.partition, &self.found.segment));
+        StoreError::new(ErrorKind::Corrupt, key, reason)
+    }
+
+    /// Runs `work` on cached bytes of the object `key`, on a thread that may wait for the disk.
+    async fn examine<T: Send + 'static>(
+        &self,
+        key: &str,
+        ranges: Vec<FileRange>,
+        work: impl FnOnce(&ReadAt<'_>, u64) -> Result<T, Unusable> + Send + 'static,
+    ) -> Result<(T, Vec<FileRange>), StoreError> {
+        let turn = Arc::clone(&self.segments.threads).acquire_owned().await;
+        let task = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            let length = ranges.iter().map(|range| u64::from(range.length)).sum();
+            let result = work(&|out: &mut [u8], at| read_ranges(&ranges, out, at), length);
+            result.map(|result| (result, ranges))
+        });
+        match task.await {
+            Ok(Ok(done)) => Ok(done),
+            Ok(Err(Unusable::Corrupt(reason))) => Err(self.corrupt(key, reason)),
+            Ok(Err(Unusable::Io(error))) => {
+                self.segments.cache.invalidate(key);
+                Err(StoreError::new(ErrorKind::Local, key, error))
+            }
+            Err(error) => Err(StoreError::new(ErrorKind::Local, key, error)),
+        }
+    }
+
+    async fn in_index<T: Send + 'static>(
+        &self,
+        part: Part,
+        work: impl FnOnce(&ReadAt<'_>, u64) -> Result<T, Unusable> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let key = self.key(part);
+        let index = until_ready(|| self.segments.cache.whole(&key)).await?;
+        Ok(self.examine(&key, vec![index], work).await?.0)
+    }
+
+    /// The batch that begins at `position`; `None` at the end of the segment.
+    pub async fn batch_at(&self, position: u64) -> Result<Option<Located>, StoreError> {
+        let (object, segment) = (self.object(), &self.found.segment);
+        if position >= object.size_bytes {
+            return Ok(None);
+        }
+        // A walk through cached headers never waits otherwise.
+        tokio::task::coop::consume_budget().await;
+        let mut bytes = [0; HEADER_SIZE_BYTES];
+        let bytes = &mut bytes[..(object.size_bytes - position).min(HEADER_SIZE_BYTES as u64) as usize];
+        until_ready(|| self.segments.cache.peek(object, position, bytes)).await?;
+        let corrupt = |reason: String| self.corrupt(object.key, format_args!("at byte {position}, {reason}"));
+        let header = parse_header(bytes).map_err(corrupt)?;
+        let (base, last, size_bytes) = (header.base_offset, header.last_offset(), size_of_batch(&header));
+        if base < segment.start_offset
+            || last > segment.end_offset
+            || size_bytes > object.size_bytes - position
+        {
+            return Err(corrupt(format!(
+                "a batch of {size_bytes} bytes and offsets {base} to {last} does not fit in it"
+            )));
+        }
+        Ok(Some(Located { position, size_bytes, header }))
+    }
+
+    /// From `batch` on, the first one that is `wanted` and belongs to the log.
+    pub async fn first_from(
+        &self,
+        mut batch: Option<Located>,
+        wanted: impl Fn(&BatchHeader) -> bool,
+    ) -> Result<Option<Located>, StoreError> {
+        while let Some(skipped) = batch.filter(|batch| !wanted(&batch.header)) {
+            batch = self.batch_at(skipped.position + skipped.size_bytes).await?;
+            if let Some(next) = batch.filter(|next| next.header.base_offset <= skipped.header.last_offset()) {
+                return Err(
+                    self.corrupt(&self.log_key, format_args!("offsets go back at byte {}", next.position))
+                );
+            }
+        }
+        Ok(batch.filter(|batch| batch.header.base_offset < self.found.end))
+    }
+
+    /// The batch that holds `offset`, or the next one in a log that was compacted once.
+    pub async fn locate(&self, offset: i64) -> Result<Option<Located>, StoreError> {
+        let base = self.found.segment.start_offset;
+        let mut hint = None;
+        if offset > base {
+            let search =
+                move |read: &ReadAt<'_>, length| indexes::position_before(read, length, base, offset);
+            hint = self.in_index(Part::OffsetIndex, search).await?;
+        }
+        let first = match (hint, self.batch_at(hint.map_or(0, |hint| hint.position.into())).await) {
+            (None, first) => first?,
+            (Some(hint), Ok(Some(batch))) if batch.header.last_offset() <= hint.offset => Some(batch),
+            (Some(_), Err(error)) if error.kind() != ErrorKind::Corrupt => return Err(error),
+            (Some(hint), found) => {
+                let cause = found.err().map(|error| format!(", or {error}")).unwrap_or_default();
+                let reason = format!("offset {} is not at byte {}{cause}", hint.offset, hint.position);
+                return Err(self.corrupt(&self.key(Part::OffsetIndex), reason));
+            }
+        };
+        self.first_from(first, |header| header.last_offset() >= offset).await
+    }
+
+    /// The first batch with offsets from `from` on whose largest timestamp reaches `timestamp`.
+    pub async fn locate_time(&self, timestamp: i64, from: i64) -> Result<Option<Located>, StoreError> {
+        let segment = self.found.segment;
+        let search = move |read: &ReadAt<'_>, length| {
+            indexes::offset_before(read, length, segment.start_offset, timestamp)
+        };
+        let hint = self.in_index(Part::TimeIndex, search).await?;
+        let hint = hint.filter(|hint| {
+            hint.offset >= from && !(self.found.end..=segment.end_offset).contains(&hint.offset)
+        });
+        let first = self.locate(hint.map_or(from, |hint| hint.offset)).await?;
+        if let Some(hint) =
+            hint.filter(|hint| first.is_none_or(|batch| batch.header.max_timestamp != hint.timestamp))
+        {
+            let reason = format!("offset {} does not have timestamp {}", hint.offset, hint.timestamp);
+            return Err(self.corrupt(&self.key(Part::TimeIndex), reason));
+        }
+        self.first_from(first, |header| header.max_timestamp >= timestamp).await
+    }
+
+    /// `first`, and the batches after it that are cached and fit in `max_bytes`. `reader` is as for [`Cache::read`].
+    pub async fn read(
+        &self,
+        reader: u64,
+        first: &Located,
+        max_bytes: u64,
+        read_committed: bool,
+    ) -> Result<Batches, StoreError> {
+        let cache = &self.segments.cache;
+        let ranges =
+            until_ready(|| cache.read(reader, self.object(), first.position, first.size_bytes, max_bytes))
+                .await?;
+        let offsets = first.header.base_offset..self.found.end;
+        let verify = move |read: &ReadAt<'_>, length| batches::verify(read, length, &offsets, read_committed);
+        let (verified, mut ranges) = self.examine(&self.log_key, ranges, verify).await?;
+        truncate_ranges(&mut ranges, verified.bytes);
+        let count = verified.producers.len();
+        Ok(Batches {
+            ranges,
+            next_position: first.position + verified.bytes,
+            next_offset: verified.next_offset,
+            aborted: AbortedSearch::new(
+                first.header.base_offset..verified.next_offset,
+                verified.producers,
+                count,
+            ),
+        })
+    }
+
+    /// Continues `search` with this segment's markers from offset `from` on. Returns false if it has no transaction index.
+    pub async fn find_aborted(&self, search: &mut AbortedSearch, from: i64) -> Result<bool, StoreError> {
+        let key = self.key(Part::TransactionIndex);
+        let index = match until_ready(|| self.segments.cache.whole(&key)).await {
+            // A store that has lost everything, such as an unmounted directory, says the same.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return self.batch_at(0).await.map(|_| false);
+            }
+            index => index?,
+        };
+        let (base, markers): (i64, Range<i64>) = (self.found.segment.start_offset, from..self.found.end);
+        let mut moved = std::mem::replace(search, AbortedSearch::new(0..0, Vec::new(), 0));
+        let scan = move |read: &ReadAt<'_>, length| moved.scan(read, length, base, &markers).map(|()| moved);
+        *search = self.examine(&key, vec![index], scan).await?.0;
+        Ok(true)
+    }
+}
