@@ -118,7 +118,6 @@ fn what_is_not_served_yet_is_refused_by_its_property_all_of_it_at_once() {
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n",
     );
     for part in [
-        "listeners asks for SSL on the listener REPLICATION-9091",
         "process.roles asks for a broker beside controllers",
         "controller.quorum.voters asks for a quorum of 3",
         "authorizer.class.name asks for authorization",

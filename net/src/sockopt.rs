@@ -32,6 +32,15 @@ pub(crate) fn free_send_bytes(socket: &impl AsFd) -> usize {
     size.saturating_sub(queued) as usize
 }
 
+/// The bytes of the send queue that have not left yet, which `TCP_NOTSENT_LOWAT` limits. Zero if the kernel does not tell.
+pub(crate) fn unsent_bytes(socket: &impl AsFd) -> usize {
+    const SIOCOUTQNSD: libc::Ioctl = 0x894b;
+    let mut bytes: c_int = 0;
+    // SAFETY: the descriptor is open, and this request writes one `c_int`.
+    unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), SIOCOUTQNSD, &raw mut bytes) };
+    bytes.max(0) as usize
+}
+
 /// Whether the socket is writable or has failed. If not, the kernel will signal when it is, as after a failed send.
 pub(crate) fn is_writable(socket: &impl AsFd) -> bool {
     let mut entry = libc::pollfd { fd: socket.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };

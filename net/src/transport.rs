@@ -41,7 +41,9 @@ impl Transport {
     }
 
     /// Everything from now on passes through `session`.
-    pub(crate) fn secure(&self, session: Session) {
+    pub(crate) fn secure(&self, mut session: Session) {
+        let limit = socket2::SockRef::from(&self.stream).tcp_notsent_lowat().ok();
+        session.unsent_limit = limit.filter(|bytes| *bytes > 0).map(|bytes| bytes as usize);
         assert!(self.tls.set(Box::new(AssertUnwindSafe(session))).is_ok(), "a connection has one handshake");
     }
 
@@ -172,11 +174,15 @@ impl Transport {
         self.stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, flags)?))
     }
 
-    /// The free space of the send buffer. `WouldBlock` if that is less than `enough` and the socket is not writable.
-    pub(crate) fn send_capacity(&self, enough: usize) -> io::Result<usize> {
-        self.stream.try_io(Interest::WRITABLE, || match sockopt::free_send_bytes(&self.stream) {
-            free if free >= enough || sockopt::is_writable(&self.stream) => Ok(free),
-            _ => Err(io::ErrorKind::WouldBlock.into()),
+    /// About how much the socket would take now. `WouldBlock` if that is less than `enough` and it is not writable.
+    pub(crate) fn send_capacity(&self, enough: usize, unsent_limit: Option<usize>) -> io::Result<usize> {
+        self.stream.try_io(Interest::WRITABLE, || {
+            let allowed =
+                unsent_limit.map_or(usize::MAX, |it| it.saturating_sub(sockopt::unsent_bytes(&self.stream)));
+            match sockopt::free_send_bytes(&self.stream).min(allowed) {
+                free if free >= enough || sockopt::is_writable(&self.stream) => Ok(free),
+                _ => Err(io::ErrorKind::WouldBlock.into()),
+            }
         })
     }
 

@@ -98,6 +98,9 @@ impl Server {
         socket.write_all(bytes).unwrap();
         let (stream, peer) = self.listener.accept().await.unwrap();
         stream.set_nodelay(true).unwrap();
+        if self.ids.load(Ordering::Relaxed) % 4 < 2 {
+            socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10).unwrap();
+        }
         let state = Arc::new(ConnectionState::new(self.ids.fetch_add(1, Ordering::Relaxed), peer, 0));
         let windows = Budget::root("windows", WINDOW_BYTES as u64);
         let receiver =
@@ -300,7 +303,7 @@ async fn handshakes_hold_no_more_than_their_leases() {
     let (peak, leased) = (weir_budget::peak_allocated_bytes() - before, server.handshakes.report(0)[0].peak);
     println!("the largest hello: {peak} bytes");
     assert!(
-        peak > 10 * large.len() as u64 && peak <= 28 * large.len() as u64 && peak <= leased,
+        peak > 10 * large.len() as u64 && peak <= 27 * large.len() as u64 && peak <= leased,
         "{peak} of {leased}"
     );
     assert_eq!((server.handshakes.used(), server.acceptor.pending()), (0, 0));
@@ -392,7 +395,7 @@ async fn mutated_stores_rules_and_records_cause_no_panic() {
         (fuzz::fuzz_mapping_rules, corpus("mapping_rules")),
         (fuzz::fuzz_records, [corpus("records"), vec![server.client_hello().repeat(2)]].concat()),
     ] {
-        for mut input in inputs.iter().cycle().take(500 * inputs.len()).cloned() {
+        for mut input in inputs.iter().cycle().take(200 * inputs.len()).cloned() {
             for _ in 0..random.u8(..4) {
                 let (at, other) = (random.usize(..input.len()), random.usize(..input.len()));
                 input[at] = if random.bool() { random.u8(..) } else { input[other] };

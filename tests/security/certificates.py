@@ -25,9 +25,9 @@ class Identity:
         self.authority, self.name = authority, name
         self.key, self.certificate, self.pem = (authority.directory / f"{name}.{end}" for end in ("key", "crt", "pem"))
 
-    def encrypted_key(self, password):
+    def encrypted_key(self, password, *options):
         path = self.key.with_suffix(".p8")
-        run("openssl", "pkcs8", "-topk8", "-in", self.key, "-passout", f"pass:{password}", "-out", path)
+        run("openssl", "pkcs8", "-topk8", "-in", self.key, "-passout", f"pass:{password}", "-out", path, *options)
         return path
 
     def pkcs12(self, password=PASSWORD, *options):

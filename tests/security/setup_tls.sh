@@ -5,7 +5,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=tests/install.sh
 source "$root/tests/install.sh"
 
-debian openssl openssl
+debian openssl openssl ca-certificates /etc/ssl/certs/ca-certificates.crt
 inputs=("$root"/tests/security/{TlsClients.java,franz_tls.go} "$root"/tests/interop/go/go.{mod,sum})
 if ! done_with tls "${inputs[@]}" || [ ! -x "$dir/tls/franz_tls" ]; then
   say "building the TLS clients"

@@ -345,6 +345,17 @@ mod tests {
     }
 
     #[test]
+    fn tls_is_in_the_plan_only_when_it_is_on() {
+        let terms = |features| {
+            let layout = Layout::with_features(&inputs(32 * MIB), features).unwrap();
+            assert_eq!(layout.plan.sum(), 32 * MIB);
+            assert_eq!(layout.memory().unwrap().tls.is_some(), !features.is_empty());
+            layout.plan.terms.iter().filter(|term| term.name.starts_with("tls")).count()
+        };
+        assert_eq!((terms(&[]), terms(&[Feature::Tls])), (0, 4));
+    }
+
+    #[test]
     fn the_defaults_fit_every_sensible_budget_and_the_sum_never_exceeds_it() {
         for budget in [32 * MIB, 48 * MIB, 64 * MIB, 100 * MIB, 256 * MIB, 1024 * MIB, 64 * 1024 * MIB] {
             let layout = Layout::new(&inputs(budget)).unwrap();

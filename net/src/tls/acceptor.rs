@@ -25,8 +25,8 @@ use crate::{ConnectionState, Principal, Receiver};
 
 /// rustls's state and the future of an admitted handshake, beside what either end has sent.
 const BASE_BYTES: u64 = 8 * 1024;
-/// What rustls keeps of each byte received: the input itself, the transcript and certificates.
-const KEPT_PER_BYTE: u64 = 4;
+/// What rustls keeps of each byte received: a certificate, and the transcript with its spare capacity.
+const KEPT_PER_BYTE: u64 = 3;
 /// Parsing makes a list entry of as few as two bytes.
 const PARSED_PER_BYTE: u64 = 24;
 /// Key exchange, signatures and the copies of a flight, beside its certificates.

@@ -55,6 +55,8 @@ pub(crate) struct Session {
     state: Mutex<State>,
     memory: TlsMemory,
     connection: u64,
+    /// The socket's `TCP_NOTSENT_LOWAT`.
+    pub(crate) unsent_limit: Option<usize>,
     _lease: Lease,
 }
 
@@ -133,7 +135,13 @@ impl Session {
             is_closed: false,
             failure: None,
         };
-        Ok(Session { state: Mutex::new(state), memory: memory.clone(), connection, _lease })
+        Ok(Session {
+            state: Mutex::new(state),
+            memory: memory.clone(),
+            connection,
+            unsent_limit: None,
+            _lease,
+        })
     }
 
     fn holder(&self) -> Holder {
@@ -296,7 +304,7 @@ impl Session {
         let mut count = length.min(SEND_BYTES);
         if count > SMALL_SEND_BYTES {
             // An eighth is left for the kernel's own memory per packet.
-            let free = socket.send_capacity(2 * PLAINTEXT_BYTES)? / 8 * 7;
+            let free = socket.send_capacity(2 * PLAINTEXT_BYTES, self.unsent_limit)? / 8 * 7;
             count = count.min(if free < PLAINTEXT_BYTES {
                 free.max(SMALL_SEND_BYTES)
             } else {

@@ -250,13 +250,33 @@ fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<
         "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.into()),
         "ENCRYPTED PRIVATE KEY" => {
             let password = password.ok_or("the key is encrypted, and ssl.key.password is not set")?;
-            let encrypted = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der.as_slice())
-                .map_err(|_| format!("the key's encryption is not supported; {CONVERT}"))?;
-            let key = encrypted.decrypt(password).map_err(|_| {
+            let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(&der), password).ok();
+            let bag = archive.and_then(|archive| archive.keys.into_iter().next()).ok_or_else(|| {
                 format!("cannot decrypt the key: ssl.key.password is wrong; if it is right, {CONVERT}")
             })?;
-            PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())
+            PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())
         }
         _ => return Err("the key is not RSA, ECDSA or Ed25519".to_owned()),
     }))
+}
+
+/// A PKCS12 file (RFC 7292) around an encrypted PKCS#8 key. Its reader also knows PBE-SHA1-3DES, which is what Kafka
+/// needs on older JDKs, and it limits the cost of key derivation.
+fn as_pkcs12(key: &[u8]) -> Vec<u8> {
+    const VERSION_3: &[u8] = b"\x02\x01\x03";
+    const DATA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
+    const SHROUDED_KEY_OID: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
+    const EXPLICIT: u8 = 0xa0;
+    const OCTET_STRING: u8 = 0x04;
+    let tagged = |tag: u8, content: &[u8]| {
+        let length: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+        match content.len() {
+            short @ ..0x80 => [&[tag, short as u8], content].concat(),
+            _ => [&[tag, 0x80 | length.len() as u8], &length[..], content].concat(),
+        }
+    };
+    let pair = |first: &[u8], second: &[u8]| tagged(DER_SEQUENCE, &[first, second].concat());
+    let list_of =
+        |item: &[u8]| pair(DATA_OID, &tagged(EXPLICIT, &tagged(OCTET_STRING, &tagged(DER_SEQUENCE, item))));
+    pair(VERSION_3, &list_of(&list_of(&pair(SHROUDED_KEY_OID, &tagged(EXPLICIT, key)))))
 }

@@ -401,7 +401,7 @@ def connection_errors(t):
     topic.fails("request.timeout.ms", *with_file)
     topic(*with_file, "-X", "request.timeout.ms=60000")
     equal(topic.stderr, 'weir: warning: ignoring unknown property "linger.ms"\n', "the warning")
-    for content, text in [(b"security.protocol=SASL_SSL", "PLAINTEXT"), (b"\xef\xbb\xbfsecurity.protocol=SSL", "PLAINTEXT"),
+    for content, text in [(b"security.protocol=SASL_SSL", "SASL"), (b"\xef\xbb\xbfsecurity.protocol=SSL", "TLS"),
                           ("security.protocol=SSL".encode("utf-16"), "UTF-16"), (b"ssl.key.password=hunter2", "TLS"),
                           (b"sasl.jaas.config=x \\\n password=hunter2", "SASL"), (b"#" * (2 << 20), "larger than 1 MiB")]:
         file.write_bytes(content)

@@ -32,7 +32,9 @@ def start(test, listeners, overrides=None, **own):
 def stores(identity):
     """Kafka's properties for each store format, with a trust store of the same format."""
     authority = identity.authority
-    text = [" ".join(path.read_text().split("\n")) for path in (identity.encrypted_key(KEY_PASSWORD), identity.certificate, authority.certificate)]
+    # The only encryption that Kafka reads on JDK 17.
+    key = identity.encrypted_key(KEY_PASSWORD, "-v1", "PBE-SHA1-3DES")
+    text = [" ".join(path.read_text().split("\n")) for path in (key, identity.certificate, authority.certificate)]
     return {
         "PEM": identity.properties(),
         "INLINE": {"ssl.keystore.type": "PEM", "ssl.keystore.key": text[0], "ssl.key.password": KEY_PASSWORD,
@@ -131,7 +133,8 @@ def formats(test):
     check(server.said("WARN", "TLSv1.1") and server.said("WARN", "TLS_RSA_WITH_AES_128_CBC_SHA"), server.tail())
     test.prove("ssl.enabled.protocols and ssl.cipher.suites are applied")
 
-    names = {"ssl.ca.location": authority.certificate, "ssl.certificate.location": identity.certificate, "ssl.key.location": identity.key}
+    names = {"ssl.ca.location": authority.certificate, "ssl.certificate.location": identity.certificate, "ssl.key.password": KEY_PASSWORD,
+             "ssl.key.location": identity.encrypted_key(KEY_PASSWORD)}
     file = client_file(test, listeners.addresses["PEM"], names)
     for arguments in (["topic", "--list"], ["group", "--list"], ["bench", "produce", "--num-records", 100], ["bench", "fetch"]):
         succeeds(*arguments, "--command-config", file)

@@ -76,7 +76,7 @@ def large_batches(server, listeners, count):
     return [client.socket for client in clients]
 
 
-def stopped_readers(_, listeners, count):
+def stopped_readers(server, listeners, count):
     context, wanted = listeners.context(), {"index": 0, "leader_epoch": -1, "offset": 0, "log_start": -1, "max_bytes": 100 * MIB}
     clients = [listeners.connect(LISTENER, context) for _ in range(count)]
     for client in clients:
@@ -87,6 +87,7 @@ def stopped_readers(_, listeners, count):
         # The broker may have closed it already for the kernel's memory.
         with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
             check(int.from_bytes(client.socket.recv(4)) > 79 * MIB, "the response lacks the batch")
+    check(used(server, "tls buffers") <= count * (24 << 10), "stopped readers hold more than a record each")
     return [client.socket for client in clients]
 
 
