@@ -108,6 +108,7 @@ class Provider:
             def respond(self, status, document):
                 body = json.dumps(document).encode()
                 self.send_response(status)
+                self.send_header("Content-Type", "application/json")
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 with contextlib.suppress(OSError):

@@ -42,6 +42,7 @@ Examples:
   weir group -b localhost:9092 --describe --group billing
   seq 3 | weir produce -b localhost:9092 -t orders
   weir consume -b localhost:9092 -t orders --from-beginning
+  weir user create admin --offline server.properties
   weir bench produce --producers 4 --throughput 50000
   weir doctor heap.hprof                         which threads of a JVM broker hold which bytes of direct memory
   weir doctor --compare before/ after/           what changed between two captures, in exact bytes

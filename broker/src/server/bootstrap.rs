@@ -2,6 +2,7 @@
 //! `bootstrap.checkpoint`.
 
 use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records};
+use weir_metadata::image::MetadataImage;
 use weir_metadata::metadata_version::{self, DEFAULT_LEVEL, FEATURE_NAME};
 use weir_metadata::{MetadataRecord, VersionedRecord};
 use weir_storage::LogDir;
@@ -9,11 +10,14 @@ use weir_storage::LogDir;
 use super::error::ServerError;
 use crate::cluster::quorum;
 
-/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+/// The records for an empty log in `dir`.
 pub(super) fn records(dir: &LogDir) -> Result<Vec<VersionedRecord>, ServerError> {
-    let Some(image) = quorum::read_bootstrap(dir.disk(), dir.path())? else {
-        return Ok(bootstrap_records(DEFAULT_LEVEL, &[]));
-    };
+    let image = quorum::read_bootstrap(dir.disk(), dir.path())?;
+    Ok(image.map_or_else(|| bootstrap_records(DEFAULT_LEVEL, &[]), |image| records_of(&image)))
+}
+
+/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+pub(super) fn records_of(image: &MetadataImage) -> Vec<VersionedRecord> {
     let is_supported = |name: &str, level: i16| {
         SUPPORTED_FEATURES.iter().any(|it| it.name == name && (it.min_level..=it.max_level).contains(&level))
     };
@@ -40,5 +44,5 @@ pub(super) fn records(dir: &LogDir) -> Result<Vec<VersionedRecord>, ServerError>
         .credentials()
         .values()
         .map(|user| MetadataRecord::from((**user).clone()).at_level(level));
-    Ok(bootstrap_records(level, &features).into_iter().chain(users).collect())
+    bootstrap_records(level, &features).into_iter().chain(users).collect()
 }

@@ -98,7 +98,11 @@ pub(super) fn lead(
         false => Vec::new(),
     };
     log.lead(node_id, voter.as_ref(), now_ms())?;
-    let records = activation_records(log.replay(), &bootstrap);
+    let mut records = activation_records(log.replay(), &bootstrap);
+    // Kafka 4.4 formats into the snapshot at offset 0, and ignores that once the log has records.
+    if log.lacks_bootstrap() && !log.image().is_empty() {
+        records.extend(super::bootstrap::records_of(log.image()));
+    }
     log.append(&records, now_ms())?;
     Ok(())
 }

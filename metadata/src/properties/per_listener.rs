@@ -27,7 +27,12 @@ impl fmt::Debug for ListenerSetting {
 pub(super) fn is_per_listener(property: &str) -> bool {
     property.starts_with("ssl.")
         || property.starts_with("sasl.")
-        || ["connections.max.reauth.ms", "max.connection.creation.rate"].contains(&property)
+        || [
+            "connection.failed.authentication.delay.ms",
+            "connections.max.reauth.ms",
+            "max.connection.creation.rate",
+        ]
+        .contains(&property)
 }
 
 impl BrokerConfig {

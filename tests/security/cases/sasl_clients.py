@@ -6,8 +6,7 @@ import subprocess
 import brokers
 from certificates import Authority
 from kit import case, check, equal, wait_until
-from logins import (BINARY, CANARY, DRIVERS, METRIC, ONLY_ALICE, PASSWORD, SCRAM, Connection, Provider, Realm, Secured, check_no_secret, jaas,
-                    weir)
+from logins import BINARY, CANARY, DRIVERS, METRIC, ONLY_ALICE, PASSWORD, SCRAM, Connection, Provider, Realm, Secured, check_no_secret, jaas, weir
 
 
 def everything(test, identity=None):
@@ -92,11 +91,11 @@ def others(test):
     test.prove("franz-go: all five mechanisms accepted and refused")
 
 
-def own_client(test, secured):
+def own_client(test, secured, **wrong_kerberos):
     weir("topic", "--create", "--topic", "own", "--command-config", secured.client("PLAIN"))
     for name in secured.mechanisms:
         weir("produce", "-t", "own", "--command-config", secured.client(name), stdin=name)
-        wrong = secured.client(name, is_valid=False)
+        wrong = secured.client(name, is_valid=False, **(wrong_kerberos if name == "GSSAPI" else {}))
         for command in (["topic", "--list"], ["produce", "-t", "own"], ["consume", "-t", "own"]):
             error = weir(*command, "--command-config", wrong, stdin="x", code=1)
             check(f"{name} authentication" in error and "timed out" not in error, error)
@@ -130,8 +129,8 @@ def stream(test, secured, mechanism, is_enough):
     file, sent = secured.client(mechanism), 0
     weir("topic", "--create", "--topic", mechanism, "--command-config", file)
     consumer = test.spawn(BINARY, "consume", "-t", mechanism, "--from-beginning", "--command-config", file)
-    producer = subprocess.Popen([BINARY, "produce", "-t", mechanism, "--command-config", file], stdin=subprocess.PIPE, text=True,
-                                preexec_fn=brokers.die_with_parent)
+    producer = subprocess.Popen([*brokers.DIE_WITH_PARENT, BINARY, "produce", "-t", mechanism, "--command-config", file],
+                                stdin=subprocess.PIPE, text=True)
 
     def pass_one():
         nonlocal sent
@@ -158,10 +157,11 @@ def own_reauthentication(test):
 @case("sasl", "weir's client on Kafka 4.4.0 (full)", seconds=60)
 def own_client_on_kafka(test):
     secured = everything(test)
-    kafka = secured.kafka("4.4.0", {**ONLY_ALICE, "connections.max.reauth.ms": 2000})
+    kafka = secured.kafka("4.4.0", {"connections.max.reauth.ms": 2000})
     weir("user", "create", "alice", "-b", kafka.bootstrap, stdin=PASSWORD)
     wait_until(lambda: Connection(secured.address).login(SCRAM[1])["error"] == 0, "the new user")
-    own_client(test, secured)
+    # Kafka lets an unmapped principal log in and then closes the connection, so here the KDC does the refusing.
+    own_client(test, secured, **{"sasl.kerberos.service.name": "unknown"})
     rounds = iter(range(100, -1, -1))
     stream(test, secured, SCRAM[0], lambda: next(rounds) == 0)
     equal([user["user"] for user in json.loads(weir("user", "list", "-b", kafka.bootstrap, "--format", "json"))], ["alice"], "users")

@@ -143,6 +143,7 @@ def tokens(test):
     check(3_000_000 < login(provider.token(groups=[f"group-{n}" for n in range(500)]))["lifetime_ms"] <= 3_600_000, "the token's lifetime")
     header, claims, signature = provider.token().split(".")
     for token in (provider.token(exp=int(time.time()) - 60), provider.token(iss="other"), provider.token(aud="other"), "opaque",
+                  provider.token(padding="x" * (64 << 10)),
                   f"{header}.{provider.token(sub='admin').split('.')[1]}.{signature}", base64url(b'{"alg":"none"}') + f".{claims}."):
         equal(login(token)["error"], 58, token)
     equal(provider.key_requests, 1, "requests for keys")

@@ -8,7 +8,7 @@ import subprocess
 import brokers
 import frames
 from kit import case, check, equal, wait_until
-from logins import (BINARY, CANARY, MODULES, PACKAGE, PASSWORD, SCRAM, Connection, Secured, check_no_secret, jaas, weir, write_properties)
+from logins import BINARY, CANARY, MODULES, PACKAGE, PASSWORD, SCRAM, Connection, Secured, check_no_secret, jaas, weir, write_properties
 from weir import Weir
 
 PROVIDERS = {"config.providers": "env,file,dir", **{
@@ -68,6 +68,8 @@ def users(test):
     many = [{"name": f"{n:01000}", "mechanism": 1, "iterations": 4096, "salt": b"salt", "salted": bytes(32)} for n in range(100)]
     results = Connection(server.bootstrap).call("AlterScram", deletions=[], upsertions=many)["results"]
     check(results[0]["error"] == 0 and "max.metadata.bytes" in results[-1]["message"], results[-1]["error"])
+    dump = weir("log", "dump", server.segments("__cluster_metadata")[0], "--deep")
+    check(dump.count("stored_key: []") == dump.count("stored_key") > 0, "the dump shows keys")
     check_no_secret(server)
     test.prove("weir user takes passwords from four sources; users survive kill -9; Kafka's errors; max.metadata.bytes limits them")
 
@@ -76,7 +78,9 @@ def users(test):
 def first_user(test):
     port = brokers.free_port()
     file = write_properties(test.scratch / "server.properties", {
-        "node.id": 1, "listeners": f"SASL_PLAINTEXT://127.0.0.1:{port}", "sasl.enabled.mechanisms": SCRAM[1], "http.listener": "",
+        "node.id": 1, "listeners": f"SASL_PLAINTEXT://127.0.0.1:{port},BROKER://127.0.0.1:{brokers.free_port()}",
+        "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,BROKER:SASL_PLAINTEXT", "inter.broker.listener.name": "BROKER",
+        "sasl.mechanism.inter.broker.protocol": SCRAM[1], "sasl.enabled.mechanisms": SCRAM[1], "http.listener": "",
         "log.dirs": test.scratch / "data"})
 
     def login(user):
@@ -201,6 +205,9 @@ def refusals(test):
     for changes, part in refused:
         error = weir("server", write_properties(test.scratch / "server.properties", base | changes), code=1, env={"SECRET": PASSWORD})
         check(part in error.splitlines()[-1] and not data.exists(), changes, error.splitlines()[-1])
+    (test.scratch / "libgssapi_krb5.so.2").touch()
+    kerberos = write_properties(test.scratch / "server.properties", base | {only: "GSSAPI", prefix + "gssapi.sasl.jaas.config": jaas("GSSAPI", principal="a")})
+    check("libgssapi-krb5-2" in weir("server", kerberos, code=1, env={"LD_LIBRARY_PATH": str(test.scratch)}), "an unusable Kerberos library")
     server = secured.weir({"delegation.token.secret.key": CANARY})
     check(server.said("WARN", "delegation tokens are not supported"), server.tail())
     check_no_secret(server)

@@ -1,7 +1,8 @@
 //! What records of the internal topics and control records say. Input is untrusted.
 
 use weir_coordinator::{Decoded, decode_record};
-use weir_metadata::VersionedRecord;
+use weir_metadata::properties::{Property, properties};
+use weir_metadata::{MetadataRecord, VersionedRecord};
 use weir_protocol::messages::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
 };
@@ -59,13 +60,28 @@ pub(super) fn describe(
         }
         Content::Metadata => {
             let value = record.value.ok_or("it has no value")?;
-            let decoded =
+            let mut decoded =
                 VersionedRecord::decode(value, decode_bytes(value)).map_err(|error| error.to_string())?;
+            hide_secrets(&mut decoded.record);
             let text = format!("{:?}", decoded.record);
             // Debug of the enum is Name(Struct { .. }): the name is a field of its own already.
             let text = text.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')')).unwrap_or(&text);
             Ok(Some((format!("{} v{}", decoded.record.name(), decoded.version), without_empty_tags(text))))
         }
+    }
+}
+
+/// Dumps get pasted into tickets.
+fn hide_secrets(record: &mut MetadataRecord) {
+    match record {
+        MetadataRecord::UserScramCredential(user) => (user.stored_key, user.server_key) = Default::default(),
+        MetadataRecord::Config(config) => {
+            let is_secret = |row: &Property| row.kind.is_sensitive() && config.name.ends_with(row.name);
+            if config.value.is_some() && properties().iter().any(is_secret) {
+                config.value = Some("[hidden]".to_owned());
+            }
+        }
+        _ => {}
     }
 }
 

@@ -86,6 +86,8 @@ pub(crate) struct MetadataLog {
     quorum: Quorum,
     /// Nothing was ever written: neither a record nor a snapshot.
     is_new: bool,
+    /// The log is read from its start, and had no feature level when it was opened.
+    lacks_bootstrap: bool,
     bytes_since_snapshot: u64,
     removed_topics: HashSet<Uuid>,
     /// From here on the log holds a batch that was refused because it could not be synced, and must not stand.
@@ -168,6 +170,7 @@ impl MetadataLog {
         let mut bytes_since_snapshot = 0;
         let mut last_epoch = old_state.map_or(0, |state| state.leader_epoch);
         let mut removed_topics = HashSet::new();
+        let mut lacks_bootstrap = first == 0;
         // Nobody is served yet: what the shares are for is free.
         let room = |_| Ok(());
         for_each_batch(&log, first, room, |batch| {
@@ -181,6 +184,7 @@ impl MetadataLog {
             batch.for_each_record(TOPIC, |record| {
                 let decoded = snapshot::decode(TOPIC, record.offset, record.value.unwrap_or_default())?;
                 let offset = record.offset;
+                lacks_bootstrap &= !matches!(decoded.record, MetadataRecord::FeatureLevel(_));
                 if let MetadataRecord::RemoveTopic(removed) = &decoded.record {
                     removed_topics.insert(removed.topic_id);
                 }
@@ -204,10 +208,16 @@ impl MetadataLog {
             replay,
             quorum,
             is_new,
+            lacks_bootstrap,
             bytes_since_snapshot,
             removed_topics,
             refused: None,
         })
+    }
+
+    /// Whether the log itself has no bootstrap records. The image may have them from the snapshot at offset 0.
+    pub(crate) fn lacks_bootstrap(&self) -> bool {
+        self.lacks_bootstrap
     }
 
     /// Becomes the leader, in the next epoch; comes before the first append. A log in which nothing was written yet becomes

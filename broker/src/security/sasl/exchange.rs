@@ -11,6 +11,9 @@ use super::listener::{Method, Verifier};
 use crate::runtime::executor::block_in_place;
 use crate::runtime::{lease_with_timeout, now_ms};
 
+/// Parsing a token can take many times its size, from memory that authenticated clients use too.
+const MAX_TOKEN_BYTES: usize = 64 << 10;
+
 /// What a mechanism remembers between a client's messages.
 #[derive(Debug, Default)]
 pub(crate) struct Exchange {
@@ -52,6 +55,10 @@ impl Exchange {
                     Ok(Step::Challenge(challenge))
                 }
             },
+            Method::Bearer(..) if message.len() > MAX_TOKEN_BYTES => Err(Refusal::new(format!(
+                "the token has {} bytes, more than {MAX_TOKEN_BYTES}",
+                message.len()
+            ))),
             Method::Bearer(validator, keys) => {
                 let (keys, mut is_refreshed) = (keys.as_deref(), false);
                 loop {

@@ -62,11 +62,11 @@ impl SaslListener {
     pub(super) fn new(
         config: &BrokerConfig,
         name: &str,
-        file: &Sections,
         memory: &Memory,
         all_keys: &mut Vec<Arc<Keys>>,
     ) -> Result<Self, String> {
         let common = Settings { config, listener: name, mechanism: None };
+        let file = &jaas::load(common.text("sasl.jaas.config.file").as_deref())?.unwrap_or_default();
         let mut verifiers: Vec<Verifier> = Vec::new();
         for text in common.list("sasl.enabled.mechanisms") {
             let mechanism: Mechanism =

@@ -8,7 +8,6 @@ mod logins;
 use std::sync::Arc;
 
 use weir_metadata::properties::{BrokerConfig, is_authentication_property};
-use weir_net::sasl::jaas;
 use weir_net::sasl::scram::Hash;
 
 pub(crate) use self::exchange::Exchange;
@@ -35,11 +34,9 @@ impl Sasl {
         if !bound.iter().any(|listener| listener.security_protocol.uses_sasl()) {
             return Ok(sasl);
         }
-        let path = config.written().get("sasl.jaas.config.file").map(|setting| setting.value.trim());
-        let file = jaas::load(path.filter(|path| !path.is_empty()))?.unwrap_or_default();
         for listener in bound {
             let built = (listener.security_protocol.uses_sasl())
-                .then(|| SaslListener::new(config, &listener.name, &file, memory, &mut sasl.keys));
+                .then(|| SaslListener::new(config, &listener.name, memory, &mut sasl.keys));
             sasl.listeners
                 .push(built.transpose().map_err(|error| format!("listener {}: {error}", listener.name))?);
         }
