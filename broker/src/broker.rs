@@ -30,6 +30,7 @@ use crate::replica::remote::RemoteLogManager;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
+use crate::security::quotas::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
 use crate::telemetry::Telemetry;
@@ -61,6 +62,7 @@ pub(crate) struct Broker {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) authorizer: Authorizer,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,
@@ -151,7 +153,12 @@ impl Broker {
     }
 
     pub(crate) fn topic_creator(&self) -> TopicCreator<'_> {
-        TopicCreator { controller: &self.controller, config: &self.config, telemetry: &self.telemetry }
+        TopicCreator {
+            controller: &self.controller,
+            config: &self.config,
+            telemetry: &self.telemetry,
+            quota: None,
+        }
     }
 
     /// Whether a metadata request may create topics.

@@ -16,6 +16,7 @@ mod producer;
 pub mod raw;
 mod storage;
 
+pub use admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaEntity};
 pub use admin::{
     Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
     ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,

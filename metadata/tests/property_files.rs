@@ -98,10 +98,10 @@ fn what_distributions_add_is_told_apart_from_a_slip_of_the_pen() {
          rsm.config.bucket=b\nnum.partition=3\n",
     )
     .unwrap();
-    assert_eq!(warned(&loaded), ["num.partition"]);
+    assert_eq!(warned(&loaded), ["allow.everyone.if.no.acl.found", "num.partition", "super.users"]);
     let text = |name: &str| loaded.notes.iter().find(|note| note.property == name).unwrap().text.clone();
     assert!(text("confluent.license").contains("Confluent"));
-    assert!(text("allow.everyone.if.no.acl.found").contains("everybody is let in"));
+    assert!(text("allow.everyone.if.no.acl.found").contains("every client may do everything"));
     assert!(text("num.partition").contains("did you mean num.partitions?"));
 }
 
@@ -115,12 +115,12 @@ fn what_is_not_served_yet_is_refused_by_its_property_all_of_it_at_once() {
          listener.security.protocol.map=CONTROLPLANE-9090:SSL,REPLICATION-9091:SSL,PLAIN-9092:PLAINTEXT\n\
          controller.listener.names=CONTROLPLANE-9090\ncontroller.quorum.voters=3@c3:9090,4@c4:9090,5@c5:9090\n\
          inter.broker.listener.name=REPLICATION-9091\n\
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n",
+         authorizer.class.name=io.strimzi.kafka.oauth.server.authorizer.KeycloakAuthorizer\n",
     );
     for part in [
         "process.roles asks for a broker beside controllers",
         "controller.quorum.voters asks for a quorum of 3",
-        "authorizer.class.name asks for authorization",
+        "authorizer.class.name asks for the Java class",
     ] {
         assert!(operators.iter().any(|error| error.starts_with(part)), "{part}: {operators:#?}");
     }

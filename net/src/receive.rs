@@ -86,6 +86,8 @@ pub struct Receiver {
     end: usize,
     // The last batch was larger than a window: the next one's header is all that should be read into a buffer.
     batches_are_large: bool,
+    // The window is to be given back as soon as its bytes are consumed.
+    is_draining: bool,
 }
 
 impl Receiver {
@@ -94,7 +96,17 @@ impl Receiver {
         let transport = Arc::new(transport);
         state.reads_from(&transport);
         let storage = Storage::None;
-        Receiver { transport, state, windows, pool, storage, start: 0, end: 0, batches_are_large: false }
+        Receiver {
+            transport,
+            state,
+            windows,
+            pool,
+            storage,
+            start: 0,
+            end: 0,
+            batches_are_large: false,
+            is_draining: false,
+        }
     }
 
     /// Bytes received and not yet consumed.
@@ -151,9 +163,13 @@ impl Receiver {
 
     /// Puts a buffer with free space in place: a window if there is one now, else the small one.
     fn make_room(&mut self) {
+        if self.is_draining {
+            self.put_window_back();
+        }
         let pending = self.end - self.start;
         if let Storage::None | Storage::Small(_) = self.storage
             && !self.batches_are_large
+            && !self.is_draining
             && let Ok(lease) =
                 self.windows.try_lease(WINDOW_BYTES as u64, Holder::new("window", self.state.id))
         {
@@ -201,6 +217,14 @@ impl Receiver {
     /// Notes the size of a batch, which the next one's will be like.
     pub fn note_batch(&mut self, bytes: usize) {
         self.batches_are_large = bytes > WINDOW_BYTES - SMALL_BYTES;
+    }
+
+    /// Gives the window back before a long pause. Returns false if more than [`SMALL_BYTES`] of it are unread; no more is then
+    /// read into a window until a call returns true.
+    pub fn release_window(&mut self) -> bool {
+        self.put_window_back();
+        self.is_draining = matches!(self.storage, Storage::Window(..));
+        !self.is_draining
     }
 
     /// Gives the window back if it holds nothing; called before a request waits for something else than the peer.

@@ -66,6 +66,10 @@ enum Command {
     Topic(commands::topic::Arguments),
     /// List and delete consumer groups, show their lag and members, and reset their offsets
     Group(commands::group::Arguments),
+    /// List, add and remove ACLs
+    Acl(Box<commands::acl::Arguments>),
+    /// Describe and change client quotas
+    Quota(commands::quota::Arguments),
     /// Describe and change the configs of topics and brokers
     Config(commands::config::Arguments),
     /// List, create and delete SCRAM users, also without a running server
@@ -97,6 +101,8 @@ fn main() -> ExitCode {
         Command::Bench(arguments) => commands::bench::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Acl(arguments) => commands::acl::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Quota(arguments) => commands::quota::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::User(arguments) => commands::user::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),

@@ -6,6 +6,7 @@
 //! and nothing else; what waits for the peer beyond the plan's charge of a connection holds a lease.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Instant;
 
 use weir_budget::{Holder, Lease};
@@ -17,6 +18,7 @@ use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, cli
 use super::error::ConnectionError;
 use super::login::{self, Session};
 use super::table::{self, Api, Handler, Handling};
+use super::throttle::{Throttle, mute};
 use crate::api::handlers::{k00_produce, k18_api_versions};
 use crate::api::request::{Request, lease_bytes};
 use crate::api::response::{FREE_REPLY_BYTES, Reply};
@@ -120,7 +122,11 @@ async fn run(
         Some(login) => login::authenticate(broker, receiver, login, None).await?,
         None => None,
     };
+    let mut throttle = Throttle::default();
     loop {
+        if let Some(delay_ms) = throttle.due(receiver) {
+            Box::pin(mute(receiver, delay_ms)).await;
+        }
         if let Err(error) = receiver.ensure(4).await {
             return match error {
                 ReceiveError::Closed if receiver.available().is_empty() => Ok(()),
@@ -171,9 +177,12 @@ async fn run(
             client_id: client_id(&receiver.available()[..end]).to_owned(),
         });
         broker.telemetry.metrics.apis.began(api.key, version);
+        throttle.begin(broker, &context);
         let took = match api.handler {
-            Handler::Produce => serve_produce(broker, receiver, &context, size).await,
-            Handler::Buffered(handle) => serve_request(broker, receiver, (api, handle), context, size).await,
+            Handler::Produce => serve_produce(broker, receiver, &context, size, &mut throttle).await,
+            Handler::Buffered(handle) => {
+                serve_request(broker, receiver, (api, handle), context, size, &mut throttle).await
+            }
         };
         broker.telemetry.metrics.apis.ended(api.key, took.as_ref().ok().copied());
         took?;
@@ -206,6 +215,7 @@ async fn serve_produce(
     receiver: &mut Receiver,
     context: &RequestContext,
     size: usize,
+    throttle: &mut Throttle,
 ) -> Result<Took, ConnectionError> {
     let began = Instant::now();
     // One that has arrived whole waits for nobody between its batches.
@@ -215,10 +225,11 @@ async fn serve_produce(
             Some(broker.budgets.streams.lease(STREAM_BYTES, Holder::new("produce", receiver.state.id)).await?)
         }
     };
-    let reply = Box::pin(stream(broker, receiver, context, size, lease)).await?;
+    let reply = throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
+    let reply = throttle.charge(broker, (context.api, context.version), size, reply);
     receiver.release_if_empty();
     let local_us = micros(began);
-    let send_us = answer(broker, receiver, ApiKey::Produce, reply).await?;
+    let send_us = throttle.timed(answer(broker, receiver, ApiKey::Produce, reply)).await?;
     Ok(Took { local_us, send_us, ..Took::default() })
 }
 
@@ -242,8 +253,9 @@ async fn serve_request(
     (api, handle): (&Api, fn(Request) -> Handling),
     context: Box<RequestContext>,
     size: usize,
+    throttle: &mut Throttle,
 ) -> Result<Took, ConnectionError> {
-    let began = Instant::now();
+    let (began, version) = (Instant::now(), context.version);
     let share = if size <= SMALL_BYTES { &broker.budgets.small } else { &broker.budgets.control };
     let lease = lease_or_retry(
         share,
@@ -256,12 +268,15 @@ async fn serve_request(
     let queue_us = micros(began);
     let began = Instant::now();
     let handling = handle(request);
-    let reply =
-        if api.is_delayed { Box::pin(unless_gone(handling, receiver)).await? } else { handling.await? };
+    let reply = match api.is_delayed {
+        true => throttle.timed(Box::pin(unless_gone(handling, receiver))).await?,
+        false => throttle.timed(handling).await?,
+    };
+    let reply = throttle.charge(broker, (api.key, version), size, reply);
     receiver.state.active();
     let remote_us = receiver.state.take_waited_us();
     let local_us = micros(began).saturating_sub(remote_us);
-    let send_us = answer(broker, receiver, api.key, reply).await?;
+    let send_us = throttle.timed(answer(broker, receiver, api.key, reply)).await?;
     Ok(Took { queue_us, local_us, remote_us, send_us })
 }
 
@@ -291,21 +306,29 @@ fn limit_behind(api: ApiKey, code: i16) -> Option<&'static str> {
     }
 }
 
-/// Sends a reply, and counts what it tells. Returns the microseconds that took.
-async fn answer(
+/// Sends a reply, and counts what it tells. Yields the microseconds that took. Not an `async fn`, whose future would make every
+/// connection's task larger by the reply.
+fn answer<'a>(
     broker: &Broker,
-    receiver: &Receiver,
+    receiver: &'a Receiver,
     api: ApiKey,
     reply: Option<Reply>,
-) -> Result<u32, ConnectionError> {
-    let Some(mut reply) = reply else { return Ok(0) };
-    note_answer(broker, receiver, api, reply.first_error);
+) -> impl Future<Output = Result<u32, ConnectionError>> + Unpin + use<'a> {
     let began = Instant::now();
-    if !reply.try_send(receiver)? {
+    let begin = |mut reply: Reply| -> Result<_, ConnectionError> {
+        note_answer(broker, receiver, api, reply.first_error);
+        if reply.try_send(receiver)? {
+            return Ok(None);
+        }
         let lease = reply.lease_to_wait(&broker.budgets.replies, receiver.state.id)?;
-        Box::pin(reply.send(receiver, lease)).await?;
-    }
-    Ok(micros(began))
+        Ok(Some(Box::pin(reply.send(receiver, lease))))
+    };
+    let mut rest: Result<_, Option<ConnectionError>> = reply.map_or(Ok(None), begin).map_err(Some);
+    std::future::poll_fn(move |context| match &mut rest {
+        Ok(Some(sending)) => sending.as_mut().poll(context).map_ok(|()| micros(began)),
+        Ok(None) => Poll::Ready(Ok(micros(began))),
+        Err(error) => Poll::Ready(error.take().map_or(Ok(0), Err)),
+    })
 }
 
 fn note_answer(broker: &Broker, receiver: &Receiver, api: ApiKey, first_error: Option<i16>) {

@@ -12,7 +12,7 @@ pub(super) const FIXED_HEADER_BYTES: usize = 8;
 /// Position of the client id, after its length.
 pub(super) const CLIENT_ID_POSITION: usize = FIXED_HEADER_BYTES + 2;
 /// Bytes of a client id that are kept without a lease, as part of the connection's charge.
-pub(super) const CLIENT_ID_BYTES: usize = 128;
+pub(super) const CLIENT_ID_BYTES: usize = crate::security::quotas::CLIENT_ID_BYTES;
 
 /// The context of one request. Every API has one, Produce included.
 pub(crate) struct RequestContext {

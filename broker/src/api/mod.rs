@@ -10,3 +10,4 @@ mod request;
 mod respond;
 mod response;
 pub(crate) mod table;
+mod throttle;

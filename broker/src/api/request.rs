@@ -23,6 +23,7 @@ use crate::cluster::quorum::ControllerError;
 use crate::coordinators::groups::Slot;
 use crate::runtime::lease_with_timeout;
 use crate::security::authorizer::Access;
+use crate::security::quotas::Mutations;
 
 /// A handler's future, on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
@@ -124,6 +125,12 @@ impl Request {
     /// Declares that a response which names no resource needs no check.
     pub(super) fn authorized(&self) {
         self.is_authorized.store(true, Ordering::Relaxed);
+    }
+
+    /// The client's `controller_mutation_rate`, which refuses mutations from version `strict_from` of this API on (KIP-599).
+    pub(crate) fn mutations(&self, strict_from: i16) -> Arc<Mutations> {
+        let quotas = &self.broker.quotas;
+        quotas.mutations(quotas.client(&self.connection, &self.client_id), self.version >= strict_from)
     }
 
     /// The header of the response.

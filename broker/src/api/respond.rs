@@ -144,7 +144,18 @@ impl Request {
         let work_bytes = if work_bytes > SMALL_WORK_BYTES { work_bytes as u64 } else { 0 };
         let encode = Box::new(encode);
         let head = self.head();
-        let parts = Parts { broker, made_of, work, replies, head, items, body_bytes: 0, work_bytes, encode };
+        let parts = Parts {
+            broker,
+            made_of,
+            work,
+            replies,
+            head,
+            items,
+            body_bytes: 0,
+            work_bytes,
+            encode,
+            throttle_ms: 0,
+        };
         Reply::in_parts(parts).await
     }
 }

@@ -1,9 +1,10 @@
 //! Topics that the broker creates by itself: on demand of a metadata request, and its own offsets topic.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use weir_metadata::controller::{Controller, ControllerResult};
+use weir_metadata::controller::{Controller, ControllerResult, MutationQuota};
 use weir_metadata::properties::{BrokerConfig, keys, tiering};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k19_create_topics::{
@@ -20,9 +21,15 @@ pub(crate) struct TopicCreator<'a> {
     pub(crate) controller: &'a ControllerHandle,
     pub(crate) config: &'a ArcSwap<BrokerConfig>,
     pub(crate) telemetry: &'a Telemetry,
+    pub(crate) quota: Option<Arc<dyn MutationQuota + Send>>,
 }
 
 impl TopicCreator<'_> {
+    /// The same creator for a client, whose new partitions count against `quota`.
+    pub(crate) fn limited_by(self, quota: Arc<dyn MutationQuota + Send>) -> Self {
+        TopicCreator { quota: Some(quota), ..self }
+    }
+
     /// Creates the topics with the broker's defaults; the offsets topic with settings of its own. What fails is logged.
     /// `held` covers their memory, if it is not small.
     pub(crate) async fn create_topics_on_demand(
@@ -103,7 +110,10 @@ impl TopicCreator<'_> {
         request: CreateTopicsRequest,
         held: impl Send + 'static,
     ) -> Result<CreateTopicsResponse, ControllerError> {
+        let quota = self.quota.clone();
         let create = move |controller: Controller<'_>| -> ControllerResult<CreateTopicsResponse> {
+            let controller =
+                quota.as_deref().map_or(controller, |quota| controller.with_mutation_quota(quota));
             controller.create_topics(&request, &mut random_uuid)
         };
         self.controller.run_holding(held, create).await

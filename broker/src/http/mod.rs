@@ -7,6 +7,7 @@
 //!
 //! Invariant: whatever clients of this side do, it takes no more than the base term of the plan has for it.
 
+mod admission;
 mod document;
 mod health;
 mod memory_page;
@@ -26,21 +27,22 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use weir_budget::Holder;
 
 use crate::broker::Broker;
 use crate::net::listener::bind;
+use admission::{Slot, Slots, is_local_host};
 use document::Document;
 use text::{PAGE_BYTES, Page};
 
-/// Connections served at once; further ones wait in the kernel.
+/// Connections served at once; further ones take the place of a silent one, or wait.
 const MAX_CONNECTIONS: usize = 8;
 /// Connections that the kernel may keep waiting.
 const BACKLOG: i32 = 32;
@@ -69,12 +71,13 @@ pub(crate) async fn open(host: &str, port: u16) -> std::io::Result<TcpListener> 
 
 /// Serves until the task is ended.
 pub(crate) async fn serve(broker: Arc<Broker>, listener: TcpListener) {
-    let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut slots = Slots::new(MAX_CONNECTIONS);
+    let is_loopback = listener.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     loop {
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, peer)) => {
-                tokio::spawn(serve_connection(Arc::clone(&broker), stream, peer, slot));
+                let slot = slots.take().await;
+                tokio::spawn(serve_connection(Arc::clone(&broker), stream, peer, slot, is_loopback));
             }
             Err(error) => {
                 if let Some(unsaid) = broker.telemetry.client_log.allow() {
@@ -90,11 +93,13 @@ async fn serve_connection(
     broker: Arc<Broker>,
     stream: TcpStream,
     peer: SocketAddr,
-    _slot: OwnedSemaphorePermit,
+    slot: Arc<Slot>,
+    checks_host: bool,
 ) {
     let service = service_fn(|request| {
+        slot.note_request();
         let broker = Arc::clone(&broker);
-        async move { Ok::<_, Infallible>(answer(&broker, &request).await) }
+        async move { Ok::<_, Infallible>(answer(&broker, &request, checks_host).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -102,7 +107,13 @@ async fn serve_connection(
         .keep_alive(false)
         .max_buf_size(HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
-    match tokio::time::timeout(CONNECTION_DEADLINE, connection).await {
+    let ended = tokio::select! {
+        // First, so that a request that has arrived is seen before its connection is taken for silent.
+        biased;
+        ended = tokio::time::timeout(CONNECTION_DEADLINE, connection) => ended,
+        () = slot.evicted() => return tracing::debug!(%peer, "silent http connection closed for a new one"),
+    };
+    match ended {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%peer, "http connection ended: {error}"),
         Err(_) => tracing::debug!(%peer, "http connection cut off after {CONNECTION_DEADLINE:?}"),
@@ -142,7 +153,14 @@ impl Body for Content {
     }
 }
 
-async fn answer(broker: &Arc<Broker>, request: &Request<Incoming>) -> Response<Content> {
+async fn answer(broker: &Arc<Broker>, request: &Request<Incoming>, checks_host: bool) -> Response<Content> {
+    if let Some(host) = request.headers().get(HOST).filter(|_| checks_host) {
+        let own = broker.config.load().http_listener().map(|(host, _)| host).unwrap_or_default();
+        if !is_local_host(host.as_bytes(), &own) {
+            let text = "http.listener is on loopback and refuses this Host header; send localhost or an IP address\n";
+            return plain(StatusCode::FORBIDDEN, TEXT, text);
+        }
+    }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused = plain(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is served here\n");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));

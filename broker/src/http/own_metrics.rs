@@ -9,6 +9,7 @@ use weir_budget::{
 use super::process::{cpu_seconds, open_descriptors, process_memory};
 use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
+use crate::security::quotas::Kind as QuotaKind;
 use crate::telemetry::metrics::{TIME_BUCKETS, bucket_us};
 
 type Written = Result<(), Gone>;
@@ -23,6 +24,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     requests(page, broker).await?;
     spool(page, broker).await?;
     authorization(page, broker).await?;
+    quotas(page, broker).await?;
     storage(page, broker).await
 }
 
@@ -30,6 +32,27 @@ async fn authorization(page: &mut Page, broker: &Broker) -> Written {
     page.gauge("weir_acls", "Stored ACLs", broker.image().security().acls().len()).await?;
     let denials = broker.telemetry.metrics.denials.get();
     page.counter("weir_authorization_denials", "Operations that the authorizer denied", denials).await
+}
+
+async fn quotas(page: &mut Page, broker: &Broker) -> Written {
+    let by_kind = || QuotaKind::ALL.map(QuotaKind::key).into_iter().zip(&broker.quotas.throttled);
+    page.gauge("weir_quota_meters", "Meters of clients that have a quota", broker.quotas.meter_count())
+        .await?;
+    page.family(
+        "weir_quota_throttled",
+        "Requests that a quota delayed, or connections that it refused",
+        Kind::Counter,
+    )
+    .await?;
+    for (quota, throttled) in by_kind() {
+        page.value(&[("quota", quota)], throttled.count.get()).await?;
+    }
+    page.family("weir_quota_throttle_seconds", "Sum of the delays that a quota demanded", Kind::Counter)
+        .await?;
+    for (quota, throttled) in by_kind() {
+        page.value(&[("quota", quota)], throttled.total_ms.get() as f64 / 1000.0).await?;
+    }
+    Ok(())
 }
 
 async fn spool(page: &mut Page, broker: &Broker) -> Written {

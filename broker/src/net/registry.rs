@@ -60,9 +60,28 @@ pub(crate) struct ConnectionLimits {
 
 /// The connections that may still be accepted in this second.
 #[derive(Debug)]
-struct Allowance {
+pub(crate) struct Allowance {
     since: Instant,
     accepted: u32,
+}
+
+impl Allowance {
+    pub(crate) fn new() -> Self {
+        Allowance { since: Instant::now(), accepted: 0 }
+    }
+
+    /// Counts a connection, or says how long it must wait so that no more than `rate` are accepted in a second.
+    pub(crate) fn pause(&mut self, rate: u32, now: Instant) -> Option<Duration> {
+        const SECOND: Duration = Duration::from_secs(1);
+        if now.duration_since(self.since) >= SECOND {
+            *self = Allowance { since: now, accepted: 0 };
+        }
+        if self.accepted >= rate {
+            return Some(SECOND.saturating_sub(now.duration_since(self.since)));
+        }
+        self.accepted += 1;
+        None
+    }
 }
 
 #[derive(Debug)]
@@ -108,7 +127,7 @@ impl Registry {
         Arc::new(Registry {
             next_id: AtomicU64::new(1),
             limits: RwLock::new(limits),
-            allowance: Mutex::new(Allowance { since: Instant::now(), accepted: 0 }),
+            allowance: Mutex::new(Allowance::new()),
             open: Mutex::new(Open {
                 lease: budget.empty_lease(Holder::new("connections", 0)),
                 entries: HashMap::new(),
@@ -127,17 +146,8 @@ impl Registry {
 
     /// How long the next connection must wait so that no more than the rate are accepted in a second.
     pub(crate) fn pause(&self, now: Instant) -> Option<Duration> {
-        const SECOND: Duration = Duration::from_secs(1);
         let rate = self.limits.read().rate;
-        let mut allowance = self.allowance.lock();
-        if now.duration_since(allowance.since) >= SECOND {
-            *allowance = Allowance { since: now, accepted: 0 };
-        }
-        if allowance.accepted >= rate {
-            return Some(SECOND.saturating_sub(now.duration_since(allowance.since)));
-        }
-        allowance.accepted += 1;
-        None
+        self.allowance.lock().pause(rate, now)
     }
 
     /// Counts a new connection in, unless a limit is reached.

@@ -415,6 +415,11 @@ impl FetchSessions {
         units <= self.max_units && table.lease.try_cover(units as u64 * SESSION_PARTITION_BYTES).is_ok()
     }
 
+    /// Ends a session whose id its client was never told.
+    pub(crate) fn close(&self, id: i32) {
+        self.table.lock().remove(id);
+    }
+
     /// Evicts every session that has been idle long enough.
     pub(crate) fn evict_idle(&self, now: Instant) {
         let mut table = self.table.lock();

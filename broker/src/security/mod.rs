@@ -1,6 +1,6 @@
 //! Who may connect and what they may do: TLS, SASL, authorization and quotas.
 
 pub(crate) mod authorizer;
-
+pub(crate) mod quotas;
 pub(crate) mod sasl;
 pub(crate) mod tls;

@@ -11,21 +11,38 @@ use weir_net::Transport;
 use crate::api::connection;
 use crate::broker::Broker;
 use crate::net::listener::configure;
-use crate::net::registry::Refused;
+use crate::net::registry::{Allowance, Refused};
 
 /// How long to rest after the system refused to accept, for example because descriptors ran out.
 const REST: Duration = Duration::from_millis(100);
 
+const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
+
 /// Accepts until the task is ended.
 pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index: usize) {
+    let mut allowance = Allowance::new();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 // A client of the older family on a socket of both.
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                if !broker.quotas.admits_connection(peer.ip()) {
+                    broker.telemetry.metrics.refused_connection();
+                    let what = format_args!(
+                        "refused {peer}: its address is over its connection_creation_rate quota"
+                    );
+                    broker.telemetry.limit_reached(RATE.name, &what);
+                    continue;
+                }
+                while let Some(rate) = listener_rate(&broker, index)
+                    && let Some(pause) = allowance.pause(rate, Instant::now())
+                {
+                    note_rate(&broker, peer, rate.into());
+                    tokio::time::sleep(pause).await;
+                }
                 while let Some(pause) = broker.registry.pause(Instant::now()) {
                     // Those behind it wait in the kernel.
-                    note_rate(&broker, peer);
+                    note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
                 let is_login = broker.sasl.listener(index).is_some();
@@ -43,9 +60,13 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
     }
 }
 
-fn note_rate(broker: &Broker, peer: SocketAddr) {
-    const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
-    let rate = broker.config.load().get(RATE);
+/// The rate that is set with the listener's prefix. It applies in addition to the broker's.
+fn listener_rate(broker: &Broker, index: usize) -> Option<u32> {
+    let setting = broker.config.load().listener_setting(broker.listener_name(index), None, RATE.name)?;
+    setting.value.parse().ok().filter(|_| setting.name != RATE.name)
+}
+
+fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
     let what = format_args!("{peer} waits: {rate} connections were accepted in this second");
     broker.telemetry.limit_reached(RATE.name, &what);
 }

@@ -89,6 +89,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.pool.trim();
         broker.appender.scratches.trim();
         broker.window_pool.trim();
+        broker.quotas.expire();
         let (passed, now) = (since.elapsed(), busy());
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
         let most = passed.as_micros().max(1) as u64 * threads.max(1) as u64;

@@ -59,6 +59,7 @@ use crate::replica::remote::RemoteLogManager;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
 use crate::security::authorizer::Authorizer;
+use crate::security::quotas::Quotas;
 use crate::security::sasl::Sasl;
 use crate::telemetry::Telemetry;
 
@@ -172,6 +173,7 @@ impl Server {
                 config.get(keys::SOCKET_SEND_BUFFER_BYTES),
             ),
             authorizer: Authorizer::new(&config, &image, &telemetry),
+            quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
             executor,
             fetch_sessions: FetchSessions::new(
                 config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,

@@ -83,6 +83,7 @@ impl Broker {
         let delta = MetadataDelta::between(old, new);
         if delta.security_changed {
             self.authorizer.follow(new);
+            self.quotas.follow(new);
         }
         if delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
@@ -152,6 +153,12 @@ impl Broker {
                 let partitions = topic.partitions().len();
                 tracing::info!(topic = topic.name(), partitions, unsaid, "topic has more partitions");
             }
+        }
+        if delta.security_changed
+            && let Some(unsaid) = say()
+        {
+            let (acls, quotas) = (new.security().acls().len(), new.security().quotas().len());
+            tracing::info!(acls, quotas, unsaid, "ACLs, quotas or credentials changed");
         }
         let is_known = |name: &str| new.topics().by_name(name).is_some_and(|it| !created.contains(&it.id()));
         for changed in &delta.configs_changed {

@@ -1,23 +1,27 @@
 //! The admin client, and how its calls reach the controller, a coordinator or any broker.
 
+mod acls;
 mod brokers;
 mod configs;
 mod groups;
 mod offsets;
+mod quotas;
 mod topics;
 mod users;
 
 use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
+pub use self::acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 pub use self::brokers::{Broker, ClusterDescription};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, Configs};
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
+pub use self::quotas::QuotaEntity;
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};
 pub use self::users::{ScramCredentials, ScramMechanism, ScramPassword};
 use crate::cluster::{Cluster, address_of, retry};
 use crate::{ClientConfig, Error, Result};
 
-/// Manages topics, configs, groups and offsets. Clones share their connections, and calls may run concurrently.
+/// Manages topics, configs, groups, offsets, ACLs and quotas. Clones share their connections, and calls may run concurrently.
 ///
 /// Each step of a call is retried for up to `default.api.timeout.ms` while brokers are unreachable or the controller, a
 /// leader or a coordinator moves. A topic or group that does not exist is an error at once; [`Error::code`] identifies it.

@@ -72,6 +72,11 @@ apis! {
     IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse 0..=1;
     DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse 0..=0;
     AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse 0..=0;
+    DescribeAclsRequest DescribeAclsResponse 1..=3;
+    CreateAclsRequest CreateAclsResponse 1..=3;
+    DeleteAclsRequest DeleteAclsResponse 1..=3;
+    DescribeClientQuotasRequest DescribeClientQuotasResponse 0..=1;
+    AlterClientQuotasRequest AlterClientQuotasResponse 0..=1;
     ListGroupsRequest ListGroupsResponse 0..=5;
     DescribeGroupsRequest DescribeGroupsResponse 0..=6;
     ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse 0..=1;

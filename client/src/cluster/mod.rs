@@ -26,7 +26,7 @@ pub(crate) use self::api::Request;
 use self::connection::ConnectionMemory;
 pub(crate) use self::connection::{Connection, RequestWriter, ResponseReader, Sent};
 pub(crate) use self::metadata::{Leadership, Metadata};
-pub(crate) use self::retry::{Backoff, deadline, retry};
+pub(crate) use self::retry::{Backoff, deadline, retry, throttle};
 use crate::{ClientConfig, Error, Result};
 
 const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 2;

@@ -40,6 +40,12 @@ impl Backoff {
     }
 }
 
+/// The pause that a response's `throttle_time_ms` asks for (KIP-219). The broker reads nothing meanwhile, so a request sent
+/// earlier would only time out. Beyond ten request timeouts the value is not trusted.
+pub(crate) fn throttle(config: &ClientConfig, throttle_time_ms: i32) -> Duration {
+    Duration::from_millis(throttle_time_ms.max(0) as u64).min(config.request_timeout.saturating_mul(10))
+}
+
 /// The instant after `timeout`. Timeouts that would overflow mean about 30 years.
 pub(crate) fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(Duration::from_secs(1 << 30))

@@ -369,7 +369,7 @@ impl Accumulator {
         let broker = self.brokers.entry(request.broker).or_default();
         broker.in_flight -= 1;
         if !throttle.is_zero() {
-            broker.throttled_until = Some(now + throttle.min(self.settings.config.client.request_timeout));
+            broker.throttled_until = Some(now + throttle);
         }
         for (key, attempt) in request.batches {
             let (response, topic) = (respond(&attempt), &mut self.topics[key.topic]);

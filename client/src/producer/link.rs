@@ -46,6 +46,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, mut requests: Unbounde
             address: &address,
             version,
             written: Mutex::default(),
+            muted_until: Mutex::default(),
             changed: Notify::new(),
         };
         let mut writing = Some(first);
@@ -104,6 +105,8 @@ struct Pipeline<'a> {
     /// The requests that await a response.
     written: Mutex<VecDeque<(Sent, Request)>>,
     changed: Notify,
+    /// The end of the last throttle time. Until then the broker reads nothing, so request timeouts count from there.
+    muted_until: Mutex<Option<Instant>>,
 }
 
 impl Pipeline<'_> {
@@ -168,8 +171,22 @@ impl Pipeline<'_> {
 
     async fn within<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
         let limit = self.shared.settings.config.client.request_timeout;
-        let result = timeout(limit, step).await;
-        result.unwrap_or_else(|_| Err(Error::timeout(format!("Produce to {}", self.address), limit, None)))
+        let mut step = std::pin::pin!(step);
+        let mut left = limit;
+        while !left.is_zero() {
+            if let Ok(result) = timeout(left, &mut step).await {
+                return result;
+            }
+            let muted_until = *self.muted_until.lock();
+            let now = Instant::now();
+            left = muted_until.map_or(Duration::ZERO, |until| {
+                until
+                    .saturating_duration_since(now)
+                    .saturating_add(limit)
+                    .saturating_sub(now.saturating_duration_since(until))
+            });
+        }
+        Err(Error::timeout(format!("Produce to {}", self.address), limit, None))
     }
 
     fn report(&self, request: Request, response: &ProduceResponse) {
@@ -188,7 +205,11 @@ impl Pipeline<'_> {
                 }
             }
         };
-        let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0));
+        let throttle =
+            crate::cluster::throttle(&self.shared.settings.config.client, response.throttle_time_ms);
+        if !throttle.is_zero() {
+            *self.muted_until.lock() = Some(Instant::now() + throttle);
+        }
         self.shared.state.lock().resolve(request, respond, throttle, Instant::now());
     }
 }

@@ -55,6 +55,20 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
             notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         }
     }
+    let rate = keys::MAX_CONNECTION_CREATION_RATE.name;
+    for (name, setting) in config.written().iter() {
+        if name.starts_with("listener.name.")
+            && name.ends_with(rate)
+            && setting.value.trim().parse::<u32>().is_err()
+        {
+            let reason = "expected a number of connections per second".to_owned();
+            errors.push(MetadataError::InvalidValue {
+                name: name.to_owned(),
+                value: setting.value.clone(),
+                reason,
+            });
+        }
+    }
     if !config.has_authorizer() {
         for name in
             [SUPER_USERS, ALLOW_EVERYONE].into_iter().filter(|name| config.written().get(name).is_some())

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Write};
 
+pub(crate) mod acl;
 mod admin;
 pub(crate) mod bench;
 pub(crate) mod config;
@@ -14,6 +15,7 @@ pub(crate) mod log;
 pub(crate) mod plan;
 mod plan_jvm;
 pub(crate) mod produce;
+pub(crate) mod quota;
 pub(crate) mod server;
 pub(crate) mod topic;
 pub(crate) mod user;

@@ -25,7 +25,7 @@ use crate::replica::append::{PartitionResponse, PendingBatch};
 use crate::replica::{Partition, Topic};
 use crate::telemetry::metrics::Traffic;
 
-/// Produce requests are not throttled: they wait for memory instead.
+/// The request loop writes the delay of a quota over it.
 const THROTTLE_TIME_MS: i32 = 0;
 /// Bytes of one request after which other connections get a turn.
 const TURN_BYTES: usize = 512 << 10;

@@ -64,6 +64,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
     let max_bytes = fetch.max_bytes.min(broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
+    let client = broker.quotas.client(&request.connection, &request.client_id);
+    let max_bytes = max_bytes.min(broker.quotas.max_fetch_bytes(client));
     let params = FetchParams {
         connection: request.connection.id,
         version: request.version,
@@ -130,15 +132,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             waiting = may_wait(&request, needs);
         }
         if is_due || waiting.is_none() {
+            let delay_ms = match broker.quotas.fetch(client, plan.record_bytes) {
+                Ok(delay_ms) => delay_ms,
+                Err(delay_ms) => return Ok(Some(over_quota(&request, &context)?.throttled(delay_ms))),
+            };
             plan.count(&broker.telemetry.metrics);
             let throttle = if is_due { Duration::ZERO } else { params.throttle() };
-            return Ok(Some(plan.into_reply(
-                &context,
-                &params,
-                throttle,
-                request.head(),
-                needs.holding(),
-            )?));
+            let reply = plan.into_reply(&context, &params, throttle, request.head(), needs.holding())?;
+            return Ok(Some(reply.throttled(delay_ms)));
         }
         drop(plan);
         match &watch {
@@ -254,6 +255,16 @@ fn note_limit(request: &Request, property: Option<&'static str>) {
     broker
         .telemetry
         .limit_reached(property, &format_args!("{peer} gets no fetch session: {property} = {limit}"));
+}
+
+/// The empty response to a client that is over its quota. Only an incremental session goes on.
+fn over_quota(request: &Request, context: &Context) -> Result<Reply, ConnectionError> {
+    let mut session_id = context.session_id();
+    if matches!(context, Context::Full(_)) {
+        request.broker.fetch_sessions.close(std::mem::take(&mut session_id));
+    }
+    let response = FetchResponse { session_id, ..FetchResponse::default() };
+    Reply::small(request.head(), |w| response.encode(w, request.version))
 }
 
 /// The answer of a session about which nothing can be found out now.

@@ -142,7 +142,11 @@ async fn create_missing(
         let (missing, later) = some_missing(&broker.image(), rest, may_create);
         rest = later;
         if !missing.is_empty() {
-            broker.topic_creator().create_topics_on_demand(missing, Arc::clone(&work)).await;
+            broker
+                .topic_creator()
+                .limited_by(request.mutations(0))
+                .create_topics_on_demand(missing, Arc::clone(&work))
+                .await;
         }
     }
     Ok(())

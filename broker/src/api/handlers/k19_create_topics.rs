@@ -22,6 +22,7 @@ use crate::api::request::{Request, Shared};
 use crate::api::response::{Part, Reply};
 use crate::cluster::errors::controller_code;
 use crate::security::authorizer::Access;
+use crate::security::quotas::Mutations;
 
 /// Most topics that the controller is asked to create at once.
 const TOPICS_AT_ONCE: usize = 64;
@@ -63,17 +64,18 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             permitted.is_ok()
         });
     }
+    let mutations = request.mutations(6);
     let mut rest = order.as_slice();
     while !rest.is_empty() {
         let (now, later) = rest.split_at(portion(&asked, rest));
         rest = later;
         let before = outcomes.len();
-        create(&request, &asked, now, &mut outcomes).await?;
+        create(&request, &asked, now, &mutations, &mut outcomes).await?;
         let messages: usize = outcomes[before..].iter().map(|outcome| outcome.message_bytes()).sum();
         leases.push(request.lease_some(messages).await?);
     }
     drop(order);
-    Ok(Some(reply(&request, access, asked, outcomes, leases).await?))
+    Ok(Some(reply(&request, access, asked, outcomes, leases).await?.throttled(mutations.delay_ms())))
 }
 
 impl Outcome {
@@ -138,6 +140,7 @@ async fn create(
     request: &Request,
     asked: &Shared<CreateTopicsRequest>,
     indexes: &[usize],
+    mutations: &Arc<Mutations>,
     outcomes: &mut Vec<Outcome>,
 ) -> Result<(), ConnectionError> {
     let topics = || indexes.iter().filter_map(|index| asked.topics.get(*index));
@@ -149,7 +152,12 @@ async fn create(
         validate_only: asked.validate_only,
         ..CreateTopicsRequest::default()
     };
-    let created = request.broker.topic_creator().create_topics(portion, Arc::clone(&work)).await;
+    let created = request
+        .broker
+        .topic_creator()
+        .limited_by(mutations.clone())
+        .create_topics(portion, Arc::clone(&work))
+        .await;
     let outcome = |topic, result: &CreatableTopicResult| Outcome {
         topic,
         error_code: result.error_code,

@@ -1,5 +1,7 @@
 //! DeleteTopics, by name or by id.
 
+use std::sync::Arc;
+
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k20_delete_topics::{
@@ -26,8 +28,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let denied = remove_denied(&request, &mut asked);
     let asked = request.share(asked);
     let version = request.version;
-    let for_controller = asked.clone();
-    let deleted = request.command(move |controller| controller.delete_topics(&for_controller, version)).await;
+    let mutations = request.mutations(5);
+    let (for_controller, quota) = (asked.clone(), Arc::clone(&mutations));
+    let deleted = request
+        .command(move |controller| {
+            controller.with_mutation_quota(&*quota).delete_topics(&for_controller, version)
+        })
+        .await;
     let mut response = deleted.unwrap_or_else(|error| {
         let refused = |name: Option<String>, topic_id: Uuid| DeletableTopicResult {
             name,
@@ -44,7 +51,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         }
     });
     response.responses.extend(denied);
-    Ok(Some(request.reply(|w| response.encode(w, version)).await?))
+    Ok(Some(request.reply(|w| response.encode(w, version)).await?.throttled(mutations.delay_ms())))
 }
 
 /// Takes the topics that the client may not delete out of the request, and returns their results.

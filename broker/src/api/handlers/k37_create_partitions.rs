@@ -1,5 +1,7 @@
 //! CreatePartitions: topics grow.
 
+use std::sync::Arc;
+
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k37_create_partitions::{
@@ -33,12 +35,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         false
     });
     let asked = request.share(asked);
-    let for_controller = asked.clone();
-    let created = request.command(move |controller| controller.create_partitions(&for_controller)).await;
+    let mutations = request.mutations(3);
+    let (for_controller, quota) = (asked.clone(), Arc::clone(&mutations));
+    let created = request
+        .command(move |controller| controller.with_mutation_quota(&*quota).create_partitions(&for_controller))
+        .await;
     let mut response =
         created.unwrap_or_else(|error| refuse_all(&asked, controller_code(&error), &error.to_string()));
     response.results.append(&mut denied);
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?.throttled(mutations.delay_ms())))
 }
 
 /// Memory of one topic of a request while it is decided on. The records of new partitions are part of their own charge.

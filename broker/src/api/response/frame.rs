@@ -4,6 +4,7 @@ use std::os::fd::AsFd;
 
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_net::{Receiver, SMALL_BYTES};
+use weir_protocol::messages::ApiKey;
 use weir_protocol::wire::{EncodeError, Sink};
 
 use super::header::ReplyHead;
@@ -28,6 +29,8 @@ pub(crate) struct Reply {
     pub(super) holding: Option<Holding>,
     /// The first error code in it, for the metrics.
     pub(crate) first_error: Option<i16>,
+    /// The delay that the handler's own quota demands.
+    pub(crate) throttle_ms: u32,
 }
 
 impl Reply {
@@ -50,6 +53,19 @@ impl Reply {
         let size = head.size_bytes() + count(&encode)?;
         debug_assert!(size <= SMALL_BYTES);
         Reply::write(head, None, size, &encode)
+    }
+
+    /// The same response, after which the client must pause for `throttle_ms`.
+    pub(crate) fn throttled(self, throttle_ms: u32) -> Reply {
+        Reply { throttle_ms, ..self }
+    }
+
+    /// Sets `throttle_time_ms`, if this version of the response has it.
+    pub(in crate::api) fn report_throttle(&mut self, api: ApiKey, version: i16, throttle_ms: u32) {
+        match &mut self.parts {
+            Some(parts) => parts.throttle_ms = throttle_ms,
+            None => super::throttle_time::report(&mut self.bytes, api, version, throttle_ms),
+        }
     }
 
     /// Sends what its reader takes without a wait, where it is made of bytes alone. True when that was all.

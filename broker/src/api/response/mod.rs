@@ -7,6 +7,7 @@ mod memory;
 mod parts;
 mod sinks;
 mod snapshot;
+mod throttle_time;
 
 pub(super) use frame::Reply;
 pub(super) use growing::Growing;

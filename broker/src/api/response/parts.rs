@@ -97,6 +97,7 @@ pub(in crate::api) struct Parts {
     /// Memory of one call of `encode`.
     pub(in crate::api) work_bytes: u64,
     pub(in crate::api) encode: EncodePart,
+    pub(in crate::api) throttle_ms: u32,
 }
 
 /// Passes over what was sent before, takes what fits, and counts all.
@@ -184,6 +185,9 @@ impl Parts {
             }
             self.fill(&mut window, bytes, &mut place)?;
             drop(work);
+            if sent == 0 && self.throttle_ms > 0 {
+                super::throttle_time::report(&mut window, self.head.api, self.head.version, self.throttle_ms);
+            }
             if window.is_empty() {
                 return Err(ConnectionError::ReplyChanged(self.head.api));
             }

@@ -91,8 +91,7 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
             fruitless + 1
         };
         if summary.throttle_time_ms > 0 {
-            sleep(Duration::from_millis(summary.throttle_time_ms as u64).min(config.client.request_timeout))
-                .await;
+            sleep(crate::cluster::throttle(&config.client, summary.throttle_time_ms)).await;
         } else if is_partial && !summary.has_progress {
             let _ = timeout_at(deadline(config.fetch_max_wait), changed).await;
         } else if fruitless > MAX_FRUITLESS_FETCHES {

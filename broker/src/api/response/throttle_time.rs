@@ -1,0 +1,51 @@
+//! Writes `throttle_time_ms` into an encoded response, so that no handler has to know about the request quota.
+
+use weir_protocol::messages::ApiKey;
+
+/// The first version whose response starts with the field. `None` where it is elsewhere, or absent.
+fn leads_from(api: ApiKey) -> Option<i16> {
+    use ApiKey::*;
+    match api {
+        Produce | OffsetDelete | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers
+        | DescribeQuorum => None,
+        Metadata | OffsetCommit | OffsetFetch => Some(3),
+        ListOffsets | OffsetForLeaderEpoch | JoinGroup | CreateTopics => Some(2),
+        Fetch | FindCoordinator | Heartbeat | LeaveGroup | SyncGroup | DescribeGroups | ListGroups
+        | DeleteTopics => Some(1),
+        _ => Some(0),
+    }
+}
+
+/// Raises the field to `throttle_ms`. `frame` starts with the size prefix; for Produce it is the whole response.
+pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u32) {
+    let body = 8 + usize::from(api.response_header_version(version) >= 1);
+    let position = match api {
+        ApiKey::Produce => frame.len().checked_sub(4 + usize::from(api.is_flexible(version))),
+        ApiKey::OffsetDelete => Some(body + 2),
+        _ => leads_from(api).filter(|first| version >= *first).map(|_| body),
+    };
+    if let Some(field) = position.and_then(|position| frame.get_mut(position..)?.first_chunk_mut()) {
+        *field = throttle_ms.max(u32::from_be_bytes(*field)).to_be_bytes();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_position_agrees_with_the_schema_for_every_supported_api() {
+        let schemas = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/schema")).unwrap();
+        let text: String =
+            schemas.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
+        for (api, _) in crate::api::table::advertised() {
+            let title = format!("response {}Response ", api.name());
+            let mut fields = text.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
+            let first = fields.find(|line| !line.trim_start().starts_with('#')).expect(&title);
+            let from = first
+                .strip_prefix("  throttle_time_ms int32")
+                .map(|rest| rest.split_once('+').map_or(0, |(version, _)| version.trim().parse().unwrap()));
+            assert_eq!(leads_from(api), from, "{api:?}");
+        }
+    }
+}

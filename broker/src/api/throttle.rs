@@ -1,0 +1,107 @@
+//! Applies quotas to a connection: meters each request, reports the delay in its response, and then stops reading (KIP-219).
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use weir_net::Receiver;
+use weir_protocol::messages::ApiKey;
+
+use super::context::RequestContext;
+use super::response::Reply;
+use crate::broker::Broker;
+use crate::security::quotas::Client;
+
+/// How often a muted connection shows the reaper that it is alive, and checks whether its peer has gone.
+const TICK_MS: u32 = 250;
+
+/// A connection's state of throttling.
+#[derive(Default)]
+pub(super) struct Throttle {
+    /// Whom the current request is metered for.
+    client: Option<Client>,
+    /// Time that threads worked for this connection since it was last recorded.
+    busy_us: u32,
+    /// The pause that is owed.
+    delay_ms: u32,
+}
+
+impl Throttle {
+    /// A request has arrived. Those that precede authentication are exempt.
+    #[inline]
+    pub(super) fn begin(&mut self, broker: &Broker, context: &RequestContext) {
+        let is_exempt =
+            || matches!(context.api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+        self.client = broker.quotas.client(&context.connection, &context.client_id).filter(|_| !is_exempt());
+    }
+
+    /// Runs `work`, and counts the time in which it occupies a thread; waits do not count.
+    pub(super) fn timed<F: Future + Unpin>(&mut self, mut work: F) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| {
+            let began = self.client.map(|_| Instant::now());
+            let poll = Pin::new(&mut work).poll(context);
+            if let Some(began) = began {
+                let us = u32::try_from(began.elapsed().as_nanos().div_ceil(1000)).unwrap_or(u32::MAX);
+                self.busy_us = self.busy_us.saturating_add(us);
+            }
+            poll
+        })
+    }
+
+    /// Records a handled request of `size` bytes, and writes the longest of its delays into `reply`.
+    #[inline]
+    pub(super) fn charge(
+        &mut self,
+        broker: &Broker,
+        (api, version): (ApiKey, i16),
+        size: usize,
+        mut reply: Option<Reply>,
+    ) -> Option<Reply> {
+        let Some(client) = self.client else { return reply };
+        let busy = Duration::from_micros(std::mem::take(&mut self.busy_us).into());
+        let own_ms = match api {
+            ApiKey::Produce => broker.quotas.produced(client, size),
+            _ => reply.as_ref().map_or(0, |reply| reply.throttle_ms),
+        };
+        let delay_ms = own_ms.max(broker.quotas.worked(client, busy));
+        self.delay_ms = self.delay_ms.max(delay_ms);
+        if let Some(reply) = reply.as_mut().filter(|_| delay_ms > 0) {
+            reply.report_throttle(api, version, delay_ms);
+        }
+        reply
+    }
+
+    /// The pause to make now. It is put off while requests are left in a read window, so that a muted connection holds none.
+    #[inline]
+    pub(super) fn due(&mut self, receiver: &mut Receiver) -> Option<u32> {
+        (self.delay_ms > 0 && receiver.release_window()).then(|| std::mem::take(&mut self.delay_ms))
+    }
+}
+
+/// Reads nothing for `delay_ms`, or until the peer has closed: what it sent before that is still handled.
+pub(super) async fn mute(receiver: &Receiver, mut delay_ms: u32) {
+    while delay_ms > 0 {
+        let step_ms = delay_ms.min(TICK_MS);
+        tokio::time::sleep(Duration::from_millis(step_ms.into())).await;
+        delay_ms -= step_ms;
+        receiver.state.active();
+        if poll_fn(|context| Poll::Ready(pin!(receiver.peer_gone()).poll(context).is_ready())).await {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_takes_no_more_memory_than_the_request_before_it() {
+        fn size_of_mute<'a, F>(_: impl Fn(&'a Receiver, u32) -> F) -> usize {
+            size_of::<F>()
+        }
+        let size = size_of_mute(mute);
+        assert!(size <= size_of::<RequestContext>() + crate::api::context::CLIENT_ID_BYTES, "{size}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Who gets served on `http.listener`: silent connections give way to new ones, and a loopback listener checks `Host`.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+/// Time that a new connection has for its request before it can be closed for another.
+const GRACE: Duration = Duration::from_millis(100);
+/// How often a waiting connection looks for a silent one.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// The place of one connection.
+pub(super) struct Slot {
+    opened: Instant,
+    has_request: AtomicBool,
+    eviction: Notify,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Slot {
+    /// From now on the connection keeps its place.
+    pub(super) fn note_request(&self) {
+        self.has_request.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns when the connection must give way.
+    pub(super) async fn evicted(&self) {
+        self.eviction.notified().await;
+        if self.has_request.load(Ordering::Relaxed) {
+            std::future::pending().await
+        }
+    }
+}
+
+/// A fixed number of places.
+pub(super) struct Slots {
+    free: Arc<Semaphore>,
+    /// Oldest first.
+    silent: VecDeque<Weak<Slot>>,
+}
+
+impl Slots {
+    pub(super) fn new(count: usize) -> Self {
+        Slots { free: Arc::new(Semaphore::new(count)), silent: VecDeque::with_capacity(count) }
+    }
+
+    /// Waits for a place. While there is none, closes the oldest connection that has sent no request.
+    pub(super) async fn take(&mut self) -> Arc<Slot> {
+        loop {
+            self.silent
+                .retain(|slot| slot.upgrade().is_some_and(|slot| !slot.has_request.load(Ordering::Relaxed)));
+            if self.free.available_permits() == 0
+                && let Some(oldest) = self.silent.front().and_then(Weak::upgrade)
+                && oldest.opened.elapsed() >= GRACE
+            {
+                oldest.eviction.notify_one();
+            }
+            if let Ok(Ok(_permit)) = tokio::time::timeout(RETRY, Arc::clone(&self.free).acquire_owned()).await
+            {
+                let (has_request, eviction) = (AtomicBool::new(false), Notify::new());
+                let slot = Arc::new(Slot { opened: Instant::now(), has_request, eviction, _permit });
+                self.silent.push_back(Arc::downgrade(&slot));
+                return slot;
+            }
+        }
+    }
+}
+
+/// Whether a `Host` header cannot come from a web page that has rebound its own DNS name to loopback: it is an address, a
+/// name without a domain, one under `localhost`, or the listener's `own` name. Input is untrusted.
+pub(super) fn is_local_host(header: &[u8], own: &str) -> bool {
+    let Ok(authority) = hyper::http::uri::Authority::try_from(header) else { return false };
+    let host = authority.host().trim_matches(['[', ']']).to_ascii_lowercase();
+    host.parse::<IpAddr>().is_ok()
+        || !host.contains('.')
+        || host.trim_end_matches('.').rsplit('.').next() == Some("localhost")
+        || host.eq_ignore_ascii_case(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_that_a_web_site_cannot_own_are_local() {
+        for host in [
+            "localhost:9404",
+            "LOCALHOST.",
+            "a.localhost",
+            "127.0.0.1",
+            "[::1]:9404",
+            "broker-1",
+            "own.example",
+        ] {
+            assert!(is_local_host(host.as_bytes(), "own.example"), "{host}");
+        }
+        for host in ["example.com:9404", "localhost.example.com", "127.0.0.1.example.com", "a b", ""] {
+            assert!(!is_local_host(host.as_bytes(), "own.example"), "{host}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Kafka's two ways to measure usage: a rate over sampled windows, and a token bucket. Pure: time is an argument.
+
+use std::collections::VecDeque;
+
+/// `quota.window.num` samples of `quota.window.size.seconds`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Windows {
+    pub(super) count: u64,
+    pub(super) size_ms: u64,
+}
+
+impl Windows {
+    pub(super) fn span_ms(self) -> u64 {
+        self.count.saturating_mul(self.size_ms)
+    }
+
+    /// The shortest time that a rate is averaged over, so that a new client may use that much of its quota at once.
+    pub(super) fn least_ms(self) -> u64 {
+        (self.count - 1).max(1).saturating_mul(self.size_ms)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Sample {
+    start_ms: u64,
+    sum: f64,
+}
+
+/// What one client used recently. Quotas are amounts per second.
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    /// Oldest first. They start at least a window apart, so at most `Windows::count` are live.
+    samples: VecDeque<Sample>,
+    /// Of a token bucket: the tokens missing from a full one, as of `spent_at_ms`.
+    spent: f64,
+    spent_at_ms: u64,
+    /// From this time on it says the same as a new meter.
+    pub(super) expires_ms: u64,
+}
+
+impl Meter {
+    fn purge(&mut self, windows: Windows, now_ms: u64) {
+        while self.samples.front().is_some_and(|oldest| now_ms - oldest.start_ms >= windows.span_ms()) {
+            self.samples.pop_front();
+        }
+    }
+
+    pub(super) fn record(&mut self, amount: f64, windows: Windows, now_ms: u64) {
+        self.purge(windows, now_ms);
+        match self.samples.back_mut() {
+            Some(newest) if now_ms - newest.start_ms < windows.size_ms => newest.sum += amount,
+            _ => {
+                self.samples.reserve_exact(1);
+                self.samples.push_back(Sample { start_ms: now_ms, sum: amount });
+                self.expires_ms = now_ms.saturating_add(windows.span_ms());
+            }
+        }
+    }
+
+    /// The amount in the live samples.
+    pub(super) fn sum(&mut self, windows: Windows, now_ms: u64) -> f64 {
+        self.purge(windows, now_ms);
+        self.samples.iter().map(|sample| sample.sum).sum()
+    }
+
+    /// How long the client would have to pause, after `more`, for its rate to fall to `quota`.
+    pub(super) fn delay_ms(&mut self, more: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
+        let sum = self.sum(windows, now_ms) + more;
+        let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
+        let padded_ms = age_ms.max(windows.least_ms().saturating_add(age_ms % windows.size_ms));
+        (sum / quota * 1000.0 - padded_ms as f64).max(0.0)
+    }
+
+    /// Takes `amount` tokens from a bucket of `quota` × the windows' span, which may go into debt. Returns how long the debt
+    /// lasts.
+    pub(super) fn spend(&mut self, amount: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
+        let refilled = (now_ms - self.spent_at_ms) as f64 / 1000.0 * quota;
+        (self.spent, self.spent_at_ms) = ((self.spent - refilled).max(0.0) + amount, now_ms);
+        let refill_ms = self.spent / quota * 1000.0;
+        self.expires_ms = now_ms.saturating_add(refill_ms.ceil() as u64);
+        (refill_ms - windows.span_ms() as f64).max(0.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const WINDOWS: Windows = Windows { count: 11, size_ms: 1000 };
+
+    #[test]
+    fn a_new_client_may_use_ten_seconds_at_once() {
+        let mut meter = Meter::default();
+        assert_eq!(meter.delay_ms(1e6, 1e5, WINDOWS, 0), 0.0);
+        meter.record(2.5e6, WINDOWS, 0);
+        assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 0), 15_000.0);
+        assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 3500), 14_500.0);
+        assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 11_000), 0.0);
+    }
+
+    #[test]
+    fn a_bucket_goes_into_debt_and_refills() {
+        let mut meter = Meter::default();
+        assert_eq!(meter.spend(22.0, 2.0, WINDOWS, 500), 0.0);
+        assert_eq!(meter.spend(10.0, 2.0, WINDOWS, 500), 5000.0);
+        assert_eq!(meter.spend(0.0, 2.0, WINDOWS, 3500), 2000.0);
+        assert_eq!(meter.expires_ms, 16_500);
+    }
+
+    proptest! {
+        #[test]
+        fn a_client_that_obeys_its_delays_gets_its_quota(sizes in prop::collection::vec(1000..20_000_u32, 1..20)) {
+            let (mut meter, mut now_ms, mut total) = (Meter::default(), 0, 0.0);
+            for size in sizes.iter().cycle().map(|size| f64::from(*size)) {
+                meter.record(size, WINDOWS, now_ms);
+                total += size;
+                now_ms += 1 + meter.delay_ms(0.0, 1e5, WINDOWS, now_ms) as u64;
+                prop_assert!(meter.samples.capacity() <= 11);
+                if now_ms > 200_000 {
+                    break;
+                }
+            }
+            let rate = total / now_ms as f64 * 1000.0;
+            prop_assert!((0.9e5..1.25e5).contains(&rate), "{rate}");
+        }
+    }
+}

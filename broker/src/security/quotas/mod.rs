@@ -1,0 +1,322 @@
+//! Client quotas: finds a client's quota, meters its usage and says how long it must pause.
+//!
+//! Meters are leased from the budget of sessions and expire once they are idle. Those whose number clients control get a
+//! quarter of it; beyond that, new client ids share one meter, so rotating ids gains neither memory nor quota.
+
+mod meter;
+mod rules;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::num::NonZeroU64;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use weir_budget::{Budget, Holder, Lease};
+use weir_metadata::controller::{MutationQuota, quota_names};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::{BrokerConfig, Key, keys};
+use weir_net::ConnectionState;
+
+use self::meter::{Meter, Sample, Windows};
+use self::rules::{ABSENT, DEFAULT, Names, Rule, Rules};
+use crate::telemetry::Telemetry;
+use crate::telemetry::metrics::Counter;
+
+/// Client ids are told apart by this many bytes, which is what a streamed request keeps of them.
+pub(crate) const CLIENT_ID_BYTES: usize = 128;
+
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Kind {
+    Produce,
+    Fetch,
+    Request,
+    Mutation,
+    Connection,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Kind; 5] =
+        [Kind::Produce, Kind::Fetch, Kind::Request, Kind::Mutation, Kind::Connection];
+
+    /// The quota's key in the admin API.
+    pub(crate) fn key(self) -> &'static str {
+        match self {
+            Kind::Produce => quota_names::PRODUCER_BYTE_RATE,
+            Kind::Fetch => quota_names::CONSUMER_BYTE_RATE,
+            Kind::Request => quota_names::REQUEST_PERCENTAGE,
+            Kind::Mutation => quota_names::CONTROLLER_MUTATION_RATE,
+            Kind::Connection => quota_names::CONNECTION_CREATION_RATE,
+        }
+    }
+}
+
+/// A user and a client id.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Client {
+    user: NonZeroU64,
+    id: u64,
+}
+
+/// How often, and for how long in all, clients were throttled by one kind of quota.
+#[derive(Debug, Default)]
+pub(crate) struct Throttled {
+    pub(crate) count: Counter,
+    pub(crate) total_ms: Counter,
+}
+
+type MeterKey = (Kind, (u64, u64));
+
+#[derive(Debug)]
+struct Meters {
+    by_key: HashMap<MeterKey, Meter>,
+    /// Covers `by_key`.
+    lease: Lease,
+    /// For each kind, the meter of the clients for which there is no memory at all.
+    last_resort: [Meter; Kind::ALL.len()],
+}
+
+/// The quotas of a broker.
+#[derive(Debug)]
+pub(crate) struct Quotas {
+    /// Whether any quota applies to requests. Without one, this is all that a request reads.
+    is_active: AtomicBool,
+    rules: ArcSwap<Rules>,
+    names: Names,
+    meters: Mutex<Meters>,
+    windows: Windows,
+    mutation_windows: Windows,
+    clock: Instant,
+    telemetry: Arc<Telemetry>,
+    /// By kind.
+    pub(crate) throttled: [Throttled; Kind::ALL.len()],
+}
+
+impl Quotas {
+    /// No quotas yet. Meters are leased from `budget`.
+    pub(crate) fn new(config: &BrokerConfig, budget: &Budget, telemetry: &Arc<Telemetry>) -> Arc<Self> {
+        let windows = |count: Key<i32>, seconds: Key<i32>| Windows {
+            count: config.get(count).max(1) as u64,
+            size_ms: config.get(seconds).max(1) as u64 * 1000,
+        };
+        let lease = budget.empty_lease(Holder::new("quota meters", 0));
+        Arc::new(Quotas {
+            is_active: AtomicBool::new(false),
+            rules: ArcSwap::default(),
+            names: Names::default(),
+            meters: Mutex::new(Meters { by_key: HashMap::new(), lease, last_resort: Default::default() }),
+            windows: windows(keys::QUOTA_WINDOW_NUM, keys::QUOTA_WINDOW_SIZE_SECONDS),
+            mutation_windows: windows(
+                keys::CONTROLLER_QUOTA_WINDOW_NUM,
+                keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS,
+            ),
+            clock: Instant::now(),
+            telemetry: Arc::clone(telemetry),
+            throttled: Default::default(),
+        })
+    }
+
+    /// The quotas of `image` apply from now on. Meters keep what they have measured.
+    pub(crate) fn follow(&self, image: &MetadataImage) {
+        let rules = Rules::of(image.security(), &self.names);
+        let is_active = Kind::ALL.into_iter().any(|kind| kind != Kind::Connection && rules.has(kind));
+        self.rules.store(Arc::new(rules));
+        self.is_active.store(is_active, Ordering::Relaxed);
+    }
+
+    /// Whom a request is metered for; `None` while there are no quotas.
+    #[inline]
+    pub(crate) fn client(&self, connection: &ConnectionState, client_id: &str) -> Option<Client> {
+        self.is_active.load(Ordering::Relaxed).then(|| Client {
+            user: self.names.of(connection.principal().name()),
+            id: self.names.of_client_id(client_id),
+        })
+    }
+
+    /// Records a produce request of `bytes`. Returns the delay in ms.
+    pub(crate) fn produced(&self, client: Client, bytes: usize) -> u32 {
+        let delay_ms = self.with_meter(Kind::Produce, client, |meter, quota, now_ms| {
+            meter.record(bytes as f64, self.windows, now_ms);
+            meter.delay_ms(0.0, quota, self.windows, now_ms)
+        });
+        self.throttle(Kind::Produce, delay_ms.unwrap_or(0.0))
+    }
+
+    /// Records the time that a thread worked for the client. Returns the delay in ms, which is at most one window.
+    pub(crate) fn worked(&self, client: Client, busy: Duration) -> u32 {
+        let delay_ms = self.with_meter(Kind::Request, client, |meter, percent, now_ms| {
+            meter.record(busy.as_secs_f64() * 100.0, self.windows, now_ms);
+            meter.delay_ms(0.0, percent, self.windows, now_ms).min(self.windows.size_ms as f64)
+        });
+        self.throttle(Kind::Request, delay_ms.unwrap_or(0.0))
+    }
+
+    /// The largest fetch response that the client's quota can ever admit.
+    pub(crate) fn max_fetch_bytes(&self, client: Option<Client>) -> u64 {
+        let rule = client.and_then(|client| self.rules.load().find(Kind::Fetch, client));
+        rule.map_or(u64::MAX, |rule| (rule.per_second * self.windows.least_ms() as f64 / 1000.0) as u64)
+    }
+
+    /// Asks to send `bytes` of records. `Ok`: they are recorded. `Err`: the response must be empty. Both hold the delay in ms.
+    pub(crate) fn fetch(&self, client: Option<Client>, bytes: u64) -> Result<u32, u32> {
+        let Some(client) = client else { return Ok(0) };
+        let outcome = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
+            let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);
+            // A batch above `max_fetch_bytes` passes once the meter is empty. In Kafka it never does.
+            let is_admitted = delay_ms < 1.0 || meter.sum(self.windows, now_ms) == 0.0;
+            if is_admitted {
+                meter.record(bytes as f64, self.windows, now_ms);
+                return (true, delay_ms);
+            }
+            // By then the meter is empty.
+            (false, delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
+        });
+        let (is_admitted, delay_ms) = outcome.unwrap_or((true, 0.0));
+        let delay_ms = self.throttle(Kind::Fetch, delay_ms);
+        if is_admitted { Ok(delay_ms) } else { Err(delay_ms) }
+    }
+
+    /// Whether `address` may open another connection now; if so, it is recorded.
+    pub(crate) fn admits_connection(&self, address: IpAddr) -> bool {
+        if !self.rules.load().has(Kind::Connection) {
+            return true;
+        }
+        let client = Client { user: NonZeroU64::MAX, id: self.names.of_address(address) };
+        let is_admitted = self.with_meter(Kind::Connection, client, |meter, quota, now_ms| {
+            let is_admitted = meter.delay_ms(1.0, quota, self.windows, now_ms) == 0.0;
+            if is_admitted {
+                meter.record(1.0, self.windows, now_ms);
+            }
+            is_admitted
+        });
+        if is_admitted == Some(false) {
+            self.throttled[Kind::Connection as usize].count.inc();
+        }
+        is_admitted.unwrap_or(true)
+    }
+
+    /// The mutation quota of one request. A strict one refuses mutations while the client is in debt; otherwise it only delays.
+    pub(crate) fn mutations(self: &Arc<Self>, client: Option<Client>, is_strict: bool) -> Arc<Mutations> {
+        let quotas = AssertUnwindSafe(Arc::clone(self));
+        Arc::new(Mutations { quotas, client, is_strict, delay_ms: AtomicU32::new(0) })
+    }
+
+    pub(crate) fn meter_count(&self) -> usize {
+        self.meters.lock().by_key.len()
+    }
+
+    /// Frees the meters that hold nothing any more.
+    pub(crate) fn expire(&self) {
+        self.expire_at(self.now_ms());
+    }
+
+    fn expire_at(&self, now_ms: u64) {
+        let Meters { by_key, lease, .. } = &mut *self.meters.lock();
+        by_key.retain(|_, meter| meter.expires_ms > now_ms);
+        by_key.shrink_to_fit();
+        lease.shrink_to(by_key.len() as u64 * self.meter_bytes());
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.elapsed().as_millis() as u64
+    }
+
+    /// With the slots that a growing hash table holds twice.
+    fn meter_bytes(&self) -> u64 {
+        4 * size_of::<(MeterKey, Meter)>() as u64 + self.windows.count * size_of::<Sample>() as u64 * 5 / 4
+    }
+
+    /// Calls `measure` with the client's meter, its quota and the time, if it has a quota of this kind.
+    fn with_meter<R>(
+        &self,
+        kind: Kind,
+        client: Client,
+        measure: impl FnOnce(&mut Meter, f64, u64) -> R,
+    ) -> Option<R> {
+        let rule = self.rules.load().find(kind, client)?;
+        let mut meters = self.meters.lock();
+        // Read under the lock, so that no meter sees the time go back.
+        let now_ms = self.now_ms();
+        let key = self.place(&mut meters, kind, rule);
+        let meter = match key {
+            Some(key) => meters.by_key.entry(key).or_default(),
+            None => &mut meters.last_resort[kind as usize],
+        };
+        let result = measure(meter, rule.per_second, now_ms);
+        drop(meters);
+        if key != Some((kind, rule.meter)) {
+            let what = format_args!("no memory for more {} meters: new clients share one quota", kind.key());
+            self.telemetry.state_refused(keys::MEMORY_BUDGET_BYTES.name, &what);
+        }
+        Some(result)
+    }
+
+    /// The key of a meter that exists or has just been leased: the rule's own, else the one its user's other clients share.
+    fn place(&self, meters: &mut Meters, kind: Kind, rule: Rule) -> Option<MeterKey> {
+        let (own, bytes) = ((kind, rule.meter), self.meter_bytes());
+        if meters.by_key.contains_key(&own) {
+            return Some(own);
+        }
+        let is_crowded =
+            rule.is_per_client && meters.lease.bytes() + bytes > meters.lease.budget().limit() / 4;
+        if !is_crowded && meters.lease.try_grow(bytes).is_ok() {
+            return Some(own);
+        }
+        let shared = (kind, (rule.meter.0, DEFAULT));
+        let is_placed = rule.meter.1 != ABSENT
+            && (meters.by_key.contains_key(&shared) || meters.lease.try_grow(bytes).is_ok());
+        is_placed.then_some(shared)
+    }
+
+    /// Rounds a delay to what a response can hold, and counts it.
+    fn throttle(&self, kind: Kind, delay_ms: f64) -> u32 {
+        let delay_ms = (delay_ms as i32).max(0) as u32;
+        if delay_ms > 0 {
+            self.throttled[kind as usize].count.inc();
+            self.throttled[kind as usize].total_ms.inc_by(delay_ms.into());
+        }
+        delay_ms
+    }
+}
+
+/// Meters the partitions that one request creates or deletes.
+#[derive(Debug)]
+pub(crate) struct Mutations {
+    quotas: AssertUnwindSafe<Arc<Quotas>>,
+    client: Option<Client>,
+    is_strict: bool,
+    delay_ms: AtomicU32,
+}
+
+impl Mutations {
+    /// The delay for the response, in ms. To be called once.
+    pub(crate) fn delay_ms(&self) -> u32 {
+        self.quotas.throttle(Kind::Mutation, self.delay_ms.load(Ordering::Relaxed).into())
+    }
+}
+
+impl MutationQuota for Mutations {
+    fn admit(&self, partitions: usize) -> bool {
+        let Some(client) = self.client else { return true };
+        let windows = self.quotas.mutation_windows;
+        let outcome = self.quotas.with_meter(Kind::Mutation, client, |meter, quota, now_ms| {
+            let debt_ms = meter.spend(0.0, quota, windows, now_ms);
+            if self.is_strict && debt_ms > 0.0 {
+                return (false, debt_ms.ceil());
+            }
+            let debt_ms = meter.spend(partitions as f64, quota, windows, now_ms);
+            (true, if self.is_strict { 0.0 } else { debt_ms })
+        });
+        let (is_admitted, delay_ms) = outcome.unwrap_or((true, 0.0));
+        self.delay_ms.fetch_max(delay_ms as u32, Ordering::Relaxed);
+        is_admitted
+    }
+}

@@ -1,0 +1,296 @@
+//! Creates, lists and deletes ACLs.
+
+use weir_protocol::messages::{
+    AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
+};
+
+use super::{Admin, check, entry};
+use crate::{Error, Result};
+
+/// The wire code that matches everything in a filter.
+const ANY: i8 = 1;
+
+macro_rules! coded {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $code:literal $text:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum $name {
+            /// A value that this client does not know. Brokers refuse it.
+            Unknown = 0,
+            $(#[doc = concat!("`", $text, "`")] $variant = $code,)*
+        }
+
+        impl $name {
+            fn from_code(code: i8) -> Self {
+                match code {
+                    $($code => Self::$variant,)*
+                    _ => Self::Unknown,
+                }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(match self {
+                    Self::Unknown => "UNKNOWN",
+                    $(Self::$variant => $text,)*
+                })
+            }
+        }
+
+        impl std::str::FromStr for $name {
+            type Err = Error;
+
+            /// Kafka's name in any case, with or without underscores.
+            fn from_str(text: &str) -> Result<Self> {
+                let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
+                let known = [$(($text, Self::$variant)),*];
+                let found = known.iter().find(|(name, _)| plain(name) == plain(text));
+                found.map(|(_, value)| *value).ok_or_else(|| {
+                    Error::Usage(format!("{text:?} is not one of {}", known.map(|(name, _)| name).join(", ")))
+                })
+            }
+        }
+    };
+}
+
+coded! {
+    /// The kind of resource that an ACL protects.
+    AclResourceType {
+        Topic = 2 "TOPIC",
+        Group = 3 "GROUP",
+        Cluster = 4 "CLUSTER",
+        TransactionalId = 5 "TRANSACTIONAL_ID",
+        DelegationToken = 6 "DELEGATION_TOKEN",
+        User = 7 "USER",
+    }
+}
+
+coded! {
+    /// How an ACL's name is compared with a resource's. `Match` is for filters: it selects every pattern that applies to a name.
+    AclPatternType {
+        Match = 2 "MATCH",
+        Literal = 3 "LITERAL",
+        Prefixed = 4 "PREFIXED",
+    }
+}
+
+coded! {
+    /// What an ACL allows or denies.
+    AclOperation {
+        All = 2 "ALL",
+        Read = 3 "READ",
+        Write = 4 "WRITE",
+        Create = 5 "CREATE",
+        Delete = 6 "DELETE",
+        Alter = 7 "ALTER",
+        Describe = 8 "DESCRIBE",
+        ClusterAction = 9 "CLUSTER_ACTION",
+        DescribeConfigs = 10 "DESCRIBE_CONFIGS",
+        AlterConfigs = 11 "ALTER_CONFIGS",
+        IdempotentWrite = 12 "IDEMPOTENT_WRITE",
+        CreateTokens = 13 "CREATE_TOKENS",
+        DescribeTokens = 14 "DESCRIBE_TOKENS",
+        TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
+    }
+}
+
+coded! {
+    /// Whether an ACL allows or denies. Any matching denial wins.
+    AclPermission {
+        Deny = 2 "DENY",
+        Allow = 3 "ALLOW",
+    }
+}
+
+/// One access control entry on one resource pattern.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct Acl {
+    /// The kind of resource.
+    pub resource_type: AclResourceType,
+    /// A name or a prefix. The literal `*` matches all; the cluster's name is `kafka-cluster`.
+    pub resource_name: String,
+    /// Literal or prefixed.
+    pub pattern_type: AclPatternType,
+    /// Such as `User:alice`; `User:*` is everyone.
+    pub principal: String,
+    /// The client's IP address, or `*`.
+    pub host: String,
+    /// The operation.
+    pub operation: AclOperation,
+    /// Allow or deny.
+    pub permission: AclPermission,
+}
+
+impl Acl {
+    /// Allows `principal` an operation on the resource of this literal name, from any host.
+    pub fn allow(
+        principal: impl Into<String>,
+        operation: AclOperation,
+        resource_type: AclResourceType,
+        resource_name: impl Into<String>,
+    ) -> Self {
+        Self {
+            resource_type,
+            resource_name: resource_name.into(),
+            pattern_type: AclPatternType::Literal,
+            principal: principal.into(),
+            host: "*".to_owned(),
+            operation,
+            permission: AclPermission::Allow,
+        }
+    }
+
+    /// Sets whether it allows or denies.
+    #[must_use]
+    pub fn permission(self, permission: AclPermission) -> Self {
+        Self { permission, ..self }
+    }
+
+    /// Sets how its name is compared.
+    #[must_use]
+    pub fn pattern_type(self, pattern_type: AclPatternType) -> Self {
+        Self { pattern_type, ..self }
+    }
+
+    /// Restricts it to one client address.
+    #[must_use]
+    pub fn host(self, host: impl Into<String>) -> Self {
+        Self { host: host.into(), ..self }
+    }
+}
+
+/// Selects ACLs by the fields of [`Acl`]. `None` matches everything, so the default selects all ACLs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "documented on Acl")]
+pub struct AclFilter {
+    pub resource_type: Option<AclResourceType>,
+    pub resource_name: Option<String>,
+    pub pattern_type: Option<AclPatternType>,
+    pub principal: Option<String>,
+    pub host: Option<String>,
+    pub operation: Option<AclOperation>,
+    pub permission: Option<AclPermission>,
+}
+
+impl From<Acl> for AclFilter {
+    /// Selects exactly this ACL.
+    fn from(acl: Acl) -> Self {
+        Self {
+            resource_type: Some(acl.resource_type),
+            resource_name: Some(acl.resource_name),
+            pattern_type: Some(acl.pattern_type),
+            principal: Some(acl.principal),
+            host: Some(acl.host),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+        }
+    }
+}
+
+/// A filter as one of the two messages that have its fields.
+macro_rules! on_the_wire {
+    ($message:ident, $filter:expr) => {
+        $message {
+            resource_type_filter: $filter.resource_type.map_or(ANY, |value| value as i8),
+            resource_name_filter: $filter.resource_name.clone(),
+            pattern_type_filter: $filter.pattern_type.map_or(ANY, |value| value as i8),
+            principal_filter: $filter.principal.clone(),
+            host_filter: $filter.host.clone(),
+            operation: $filter.operation.map_or(ANY, |value| value as i8),
+            permission_type: $filter.permission.map_or(ANY, |value| value as i8),
+            ..Default::default()
+        }
+    };
+}
+
+/// An ACL from the parts of a response that hold its pattern and its entry.
+macro_rules! acl_of {
+    ($pattern:expr, $entry:expr) => {
+        Acl {
+            resource_type: AclResourceType::from_code($pattern.resource_type),
+            resource_name: $pattern.resource_name.clone(),
+            pattern_type: AclPatternType::from_code($pattern.pattern_type),
+            principal: $entry.principal.clone(),
+            host: $entry.host.clone(),
+            operation: AclOperation::from_code($entry.operation),
+            permission: AclPermission::from_code($entry.permission_type),
+        }
+    };
+}
+
+impl Admin {
+    /// Creates ACLs, and returns a result for each, in order. Creating one that exists succeeds.
+    ///
+    /// The brokers of a Kafka cluster enforce them a moment later.
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<Vec<Result<()>>> {
+        const CONTEXT: &str = "creating ACLs";
+        let creation = |acl: &Acl| AclCreation {
+            resource_type: acl.resource_type as i8,
+            resource_name: acl.resource_name.clone(),
+            resource_pattern_type: acl.pattern_type as i8,
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation as i8,
+            permission_type: acl.permission as i8,
+            ..Default::default()
+        };
+        let request =
+            CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..Default::default() };
+        self.retry(CONTEXT, || async {
+            let mut results = self.cluster.call_any(|_| request.clone()).await?.results.into_iter();
+            let result = |_| {
+                let result = entry(CONTEXT, &mut results)?;
+                match check(CONTEXT, result.error_code, result.error_message) {
+                    Err(error) if error.is_retriable() => Err(error),
+                    outcome => Ok(outcome),
+                }
+            };
+            acls.iter().map(result).collect()
+        })
+        .await
+    }
+
+    /// The ACLs that match `filter`, sorted.
+    pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
+        const CONTEXT: &str = "listing ACLs";
+        self.retry(CONTEXT, || async {
+            let response = self.cluster.call_any(|_| on_the_wire!(DescribeAclsRequest, filter)).await?;
+            check(CONTEXT, response.error_code, response.error_message)?;
+            let patterns = response.resources.iter();
+            let mut acls: Vec<_> = patterns
+                .flat_map(|pattern| pattern.acls.iter().map(move |entry| acl_of!(pattern, entry)))
+                .collect();
+            acls.sort();
+            Ok(acls)
+        })
+        .await
+    }
+
+    /// Deletes the ACLs that match any of `filters`, and returns them, sorted.
+    ///
+    /// # Errors
+    /// The first error of a filter; the other filters may have deleted their ACLs.
+    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>> {
+        const CONTEXT: &str = "deleting ACLs";
+        let filters = filters.iter().map(|filter| on_the_wire!(DeleteAclsFilter, filter)).collect();
+        let request = DeleteAclsRequest { filters, ..Default::default() };
+        self.retry(CONTEXT, || async {
+            let mut deleted = Vec::new();
+            for result in self.cluster.call_any(|_| request.clone()).await?.filter_results {
+                check(CONTEXT, result.error_code, result.error_message)?;
+                for acl in &result.matching_acls {
+                    check(CONTEXT, acl.error_code, acl.error_message.clone())?;
+                    deleted.push(acl_of!(acl, acl));
+                }
+            }
+            deleted.sort();
+            deleted.dedup();
+            Ok(deleted)
+        })
+        .await
+    }
+}
