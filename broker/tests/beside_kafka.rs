@@ -16,6 +16,8 @@
 mod skip;
 mod support;
 
+#[path = "beside_kafka/authorization.rs"]
+mod authorization;
 #[path = "beside_kafka/batch.rs"]
 mod batch;
 #[path = "beside_kafka/cluster.rs"]
@@ -42,8 +44,12 @@ mod offsets;
 mod pair;
 #[path = "../../storage/tests/storage/ports.rs"]
 mod ports;
+#[path = "beside_kafka/probes.rs"]
+mod probes;
 #[path = "beside_kafka/produce.rs"]
 mod produce;
+#[path = "beside_kafka/quotas.rs"]
+mod quotas;
 #[path = "beside_kafka/topics.rs"]
 mod topics;
 #[path = "beside_kafka/value.rs"]
@@ -118,4 +124,12 @@ fn answers_are_those_of_kafka_4_4() {
 #[test]
 fn answers_in_versions_that_only_3_9_has_are_those_of_kafka_3_9() {
     compare(Release::Kafka3_9, "WEIR_KAFKA_3_9_LIBS");
+}
+
+#[test]
+fn authorization_is_that_of_kafka_4_4() {
+    match std::env::var("WEIR_KAFKA_LIBS") {
+        Ok(libs) => authorization::compare(&libs, PROPERTIES),
+        Err(_) => skip::skip("kafka", "WEIR_KAFKA_LIBS is not set"),
+    }
 }

@@ -28,6 +28,9 @@ pub(crate) fn compare(pair: &mut Pair) {
             ask(pair, version);
         }
     }
+    for version in pair.served(ApiKey::AlterClientQuotas) {
+        crate::quotas::compare(pair, version, describe_quotas);
+    }
     for version in pair.served(ApiKey::UnregisterBroker) {
         for broker_id in [8, -1] {
             pair.scene(format!("unregister {broker_id}"));

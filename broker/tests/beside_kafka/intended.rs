@@ -87,6 +87,9 @@ pub(crate) static MASKED: &[Place] = &[
 
 /// Lists whose order means nothing: Kafka's comes from its hash tables.
 pub(crate) static UNORDERED: &[Place] = &[
+    place(ApiKey::AlterClientQuotas, "entries[].entity"),
+    place(ApiKey::DescribeClientQuotas, "entries[].entity"),
+    place(ApiKey::DescribeClientQuotas, "entries"),
     place(ApiKey::CreatePartitions, "results"),
     place(ApiKey::CreateTopics, "topics"),
     place(ApiKey::DeleteTopics, "responses"),

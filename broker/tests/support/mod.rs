@@ -44,6 +44,7 @@ macro_rules! calls {
 }
 
 calls! {
+    AlterClientQuotasRequest => AlterClientQuotasResponse;
     AlterConfigsRequest => AlterConfigsResponse;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
     ApiVersionsRequest => ApiVersionsResponse;

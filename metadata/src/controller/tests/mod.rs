@@ -3,6 +3,7 @@
 mod brokers;
 mod configs;
 mod partitions;
+mod security;
 mod topics;
 
 use weir_protocol::messages::*;
