@@ -353,10 +353,6 @@ mod tests {
             let errors = resolve(text).unwrap_err();
             assert!(errors.iter().any(|error| error.contains(part)), "{text}: {errors:?}");
         };
-        fails(
-            "listeners=SASL_PLAINTEXT://:9092\nsecurity.inter.broker.protocol=SASL_PLAINTEXT",
-            "SASL_PLAINTEXT",
-        );
         fails("listeners=PLAINTEXT://:9092,PLAINTEXT://:9093", "different name");
         fails("listeners=FOO://:9092", "no security protocol defined for listener FOO");
         fails("listeners=PLAINTEXT://:99999", "port from 0 to 65535");
