@@ -11,6 +11,7 @@ use super::uses::Use;
 pub(crate) struct RemoteBudgets {
     pub(crate) segments: Budget,
     pub(crate) reads: Budget,
+    pub(crate) requests: Budget,
 }
 
 /// The budgets for requests and groups. All but `groups` read 0 at rest.
@@ -108,6 +109,7 @@ impl Memory {
             remote: uses.get(&Use::RemoteSegments).map(|segments| RemoteBudgets {
                 segments: segments.clone(),
                 reads: uses[&Use::RemoteReads].clone(),
+                requests: uses[&Use::RemoteStore].clone(),
             }),
             metadata: uses[&Use::Metadata].clone(),
             producers: uses[&Use::Producers].clone(),

@@ -218,8 +218,8 @@ impl Layout {
             BUDGET,
         );
         for feature in features {
-            if let Feature::RemoteStore { scheme, store_bytes, cache_bytes } = *feature {
-                let reason = format!("threads, connections and concurrent requests for {scheme}://");
+            if let Feature::RemoteStore { scheme, store_bytes, cache_bytes, .. } = *feature {
+                let reason = format!("threads and idle connections for {scheme}://");
                 plan.add("remote store", store_bytes, reason, BUDGET);
                 let reason = "tables of the disk cache, and windows that verify batches".to_string();
                 plan.add("remote cache", cache_bytes, reason, "remote.log.cache.bytes");
@@ -238,14 +238,14 @@ impl Layout {
 
         let scale = KIB * (budget / (128 * MIB)).clamp(1, 16);
         let rows = || USES.iter().filter(|row| row.key.feature().is_none_or(|it| features.contains(&it)));
-        let reserves: u64 = rows().map(|row| row.reserve_kib * scale).sum();
+        let reserves: u64 = rows().map(|row| row.reserve_bytes(scale, features)).sum();
         let pool_bytes = budget.saturating_sub(plan.sum() + reserves).max(MIN_POOL_BYTES);
         // An eighth stays for requests, unless the operator's caps ask for more state.
         let state_bytes =
             (pool_bytes / 8 * 7).max(capped_bytes.saturating_add(capped_bytes / 4)).min(pool_bytes);
         let (mut uses, mut counts) = (BTreeMap::new(), BTreeMap::new());
         for row in rows() {
-            let reserve_bytes = row.reserve_kib * scale;
+            let reserve_bytes = row.reserve_bytes(scale, features);
             let mut limit_bytes = reserve_bytes + pool_bytes / 8 * row.pool_eighths;
             let (property, unit_bytes) = row.key.cap().unwrap_or((BUDGET, 1));
             let count = inputs.cap(row.key).unwrap_or(limit_bytes / unit_bytes);

@@ -19,6 +19,7 @@ pub(super) enum Use {
     Waiting,
     RemoteSegments,
     RemoteReads,
+    RemoteStore,
     Groups,
     Receive,
     Control,
@@ -40,11 +41,12 @@ pub(super) enum Use {
 pub(crate) enum Feature {
     Tls,
     Remote,
-    /// The fixed terms of tiered storage, which depend on the store and on the size of its cache.
+    /// The terms of tiered storage that depend on the store and on the size of its cache.
     RemoteStore {
         scheme: &'static str,
         store_bytes: u64,
         cache_bytes: u64,
+        request_bytes: u64,
     },
 }
 
@@ -82,6 +84,8 @@ pub(super) const USES: &[Row] = &[
     row(Use::Waiting,     "waiting",     State,      224, 2, "delayed fetches"),
     row(Use::RemoteSegments, "remote logs",  State, 128, 6, "remote segments of 64 B each"),
     row(Use::RemoteReads,    "remote reads", State, 256, 2, "remote reads in progress"),
+    // Its reserve depends on the store.
+    row(Use::RemoteStore,    "remote io", Transient,  0, 0, "requests to the remote store"),
     row(Use::Groups,      "groups",      State,      640, 5, "groups, members and offsets"),
     row(Use::Receive,     "receive",     Transient, 2048, 7, "batches and their decompression"),
     row(Use::Control,     "control",     Transient,  512, 4, "requests above 1 KiB"),
@@ -98,12 +102,23 @@ pub(super) const USES: &[Row] = &[
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 
+impl Row {
+    /// `scale` is the bytes for each unit of `reserve_kib`.
+    pub(super) fn reserve_bytes(&self, scale: u64, features: &[Feature]) -> u64 {
+        let own = features.iter().find_map(|feature| match (self.key, feature) {
+            (Use::RemoteStore, Feature::RemoteStore { request_bytes, .. }) => Some(*request_bytes),
+            _ => None,
+        });
+        own.unwrap_or(self.reserve_kib * scale)
+    }
+}
+
 impl Use {
     /// The feature without which it does not exist.
     pub(super) fn feature(self) -> Option<Feature> {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
-            Use::RemoteSegments | Use::RemoteReads => Some(Feature::Remote),
+            Use::RemoteSegments | Use::RemoteReads | Use::RemoteStore => Some(Feature::Remote),
             _ => None,
         }
     }

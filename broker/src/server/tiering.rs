@@ -57,8 +57,16 @@ fn cache_config(config: &BrokerConfig, descriptors: u64) -> CacheConfig {
 pub(super) fn features(config: &BrokerConfig) -> Vec<Feature> {
     let Some(kind) = store_kind(config) else { return Vec::new() };
     let cache_bytes = cache_config(config, u64::MAX).memory_bytes() + Segments::MEMORY_BYTES;
-    let store_bytes = kind.base_bytes() + kind.reserve_bytes() + TASK_BYTES;
-    vec![Feature::Remote, Feature::RemoteStore { scheme: kind.scheme(), store_bytes, cache_bytes }]
+    let store_bytes = kind.base_bytes() + TASK_BYTES;
+    vec![
+        Feature::Remote,
+        Feature::RemoteStore {
+            scheme: kind.scheme(),
+            store_bytes,
+            cache_bytes,
+            request_bytes: kind.reserve_bytes(),
+        },
+    ]
 }
 
 /// How many of `limit` file descriptors it takes.
@@ -114,8 +122,8 @@ pub(super) async fn open(
         StoreLocation::Directory(dir) => StoreConfig::directory(Path::new(&dir)),
         _ => unreachable!("every kind of location is handled"),
     };
-    let requests = memory.root.child("remote store", store_config.kind().reserve_bytes())?;
-    let store = Store::open(&store_config, requests).map_err(|error| refusal([], &error.to_string()))?;
+    let store = Store::open(&store_config, budgets.requests.clone())
+        .map_err(|error| refusal([], &error.to_string()))?;
     let loaded = remote::load(logs, image, config.node_id(), &budgets.segments, &memory.receive)
         .map_err(|error| refusal(tiered(), &format!("cannot read {METADATA_TOPIC}: {error}")))?;
     let custom: Vec<_> =

@@ -40,8 +40,12 @@ impl TopicTiering {
             return None;
         }
         let config = TopicConfig::resolve(broker, overrides);
-        let local =
-            |name, total| Some(resolver.get::<i64>(name)).filter(|it| *it != AS_RETENTION).unwrap_or(total);
+        // A broker default may exceed the total, which then applies.
+        let local = |name, total: i64| match resolver.get::<i64>(name) {
+            AS_RETENTION => total,
+            local if total >= 0 && !(0..=total).contains(&local) => total,
+            local => local,
+        };
         Some(Self {
             // A broker default can make a tiered topic compacted: its remote segments must stay readable.
             copies: !resolver.get::<bool>("remote.log.copy.disable") && !config.compact,
@@ -270,6 +274,10 @@ mod tests {
         let resolve = |name, text| TopicTiering::resolve(&tiered_broker(), name, &map(text));
         let expected = TopicTiering { copies: true, local_retention_ms: 5, local_retention_bytes: 7 };
         assert_eq!(resolve("t", "remote.storage.enable=true retention.ms=5"), Some(expected));
+        assert_eq!(
+            resolve("t", "remote.storage.enable=true retention.bytes=3").unwrap().local_retention_bytes,
+            3
+        );
         assert_eq!(resolve("t", "retention.ms=5"), None);
         assert_eq!(resolve(METADATA_TOPIC, "remote.storage.enable=true"), None);
     }

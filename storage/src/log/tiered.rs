@@ -10,10 +10,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 
 use crate::config::LogConfig;
+use crate::counters::count;
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
 use crate::log::leader_epoch::{EpochEntry, LeaderEpochs};
+use crate::producer::loader::ProducerLoader;
 use crate::producer::snapshot;
+use crate::producer::state::ProducerState;
 use crate::segment::LOG_SUFFIX;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
@@ -80,8 +83,8 @@ pub struct SealedSegment {
     pub time_index: File,
     /// `.txnindex`, if a transaction was aborted in it.
     pub transaction_index: Option<File>,
-    /// The producers as of `next_offset`, unless that snapshot was lost.
-    pub producer_snapshot: Option<File>,
+    /// The producers as of `next_offset`.
+    pub producer_snapshot: File,
     /// The leader epochs from the log start to the end of the segment.
     pub leader_epochs: LeaderEpochs,
 }
@@ -179,7 +182,7 @@ impl Log {
             max_timestamp_ms,
             // Before the others: a deletion removes it last.
             transaction_index: optional(place.path(TXN_INDEX_SUFFIX))?,
-            producer_snapshot: optional(snapshot::path(&self.dir, next_offset))?,
+            producer_snapshot: self.durable_snapshot(next_offset, now_ms)?,
             log: open(LOG_SUFFIX)?,
             offset_index: open(INDEX_SUFFIX)?,
             time_index: open(TIME_INDEX_SUFFIX)?,
@@ -188,6 +191,45 @@ impl Log {
         // The paths of a deleted log may belong to a new topic.
         self.ensure_in_service(&self.writer.lock())?;
         Ok(Some(sealed))
+    }
+
+    /// The producer snapshot at `offset`, synced, and rebuilt if it was lost. Once the segments below it are only remote,
+    /// nothing else says which transactions are open there.
+    fn durable_snapshot(&self, offset: i64, now_ms: i64) -> Result<File, StorageError> {
+        let (disk, path) = (self.shared.handles.disk(), snapshot::path(&self.dir, offset));
+        match snapshot::read(disk, &self.dir, offset, |_| {}) {
+            Err(StorageError::CorruptFile { reason, .. }) => {
+                let mut older = {
+                    let writer = self.writer.lock();
+                    self.ensure_in_service(&writer)?;
+                    writer.snapshots.clone()
+                };
+                tracing::warn!(path = %path.display(), reason, "rebuilding a producer snapshot from the log");
+                count(&self.shared.counters.files_rebuilt, 1);
+                let (handles, counters, segments) =
+                    (&self.shared.handles, &self.shared.counters, &self.all_segments());
+                let loader = ProducerLoader {
+                    handles,
+                    counters,
+                    dir: &self.dir,
+                    segments,
+                    now_ms,
+                    high_watermark: offset,
+                };
+                let mut state = ProducerState::new(Arc::clone(&self.shared.producer_ids));
+                loader.load(&mut state, &mut older, offset, offset - 1, &mut |_, _| {})?;
+                let mut writer = self.writer.lock();
+                self.ensure_in_service(&writer)?;
+                snapshot::write(disk, &self.dir, offset, state.snapshot_entries())?;
+                if let Err(at) = writer.snapshots.binary_search(&offset) {
+                    writer.snapshots.insert(at, offset);
+                }
+            }
+            checked => checked?,
+        }
+        let file = disk.open_read(&path).context("open", &path)?;
+        disk.sync_data(&file, &path).context("sync", &path)?;
+        Ok(file)
     }
 
     fn check_transaction_index(&self, segment: &crate::segment::Segment) -> Result<(), StorageError> {

@@ -17,3 +17,4 @@ mod segment_quota;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
 mod spool;
+mod tiered;

@@ -1,5 +1,7 @@
 """kill -9 at every step of copying and deleting, and at random moments."""
 
+import contextlib
+import http.client
 import itertools
 import random
 import threading
@@ -22,7 +24,9 @@ SOURCE = r"""
 
 /* While the file STEPS exists, each step appends a line to it. Its first line is the number of the step that kills. */
 static void step(const char *call, const char *path) {
-    if (!strstr(path, "kafka-tiered-storage") && !strstr(path, "__remote_log_metadata") && !strstr(path, "/crash")) return;
+    if (!strstr(path, "kafka-tiered-storage") && !strstr(path, "__remote_log_metadata") && !strstr(path, "/victim")
+        && !strstr(path, "log-start-offset")) return;
+    if (getenv("ONLY") && !strstr(path, getenv("ONLY"))) return;
     FILE *file = access(getenv("STEPS"), F_OK) ? NULL : fopen(getenv("STEPS"), "a+");
     if (!file) return;
     int fatal = 0, lines = 0, c;
@@ -58,7 +62,7 @@ def sweep(test, prepare, act, is_done, verify):
     steps = test.scratch / "steps"
     with on_files(test, prefix=preloaded(test, SOURCE, STEPS=steps)) as server:
         for fatal in itertools.count(1):
-            topic, client = f"crash{fatal}", server.wire()
+            topic, client = f"victim{fatal}", server.wire()
             prepare(server, client, topic)
             steps.write_text(f"{fatal}\n")
             try:
@@ -69,7 +73,7 @@ def sweep(test, prepare, act, is_done, verify):
             def has_ended(topic=topic):
                 try:
                     return server.process.poll() is not None or is_done(server, topic)
-                except OSError:
+                except (OSError, http.client.HTTPException):
                     return False
             wait_until(has_ended, f"step {fatal} or the end")
             taken = steps.rename(test.scratch / "taken").read_text().splitlines()[1:]
@@ -90,10 +94,9 @@ def kinds(steps):
 
 @case("crashing", "every step of a copy", seconds=15)
 def copying(test):
-    def prepare(server, client, topic):
+    def prepare(_, client, topic):
         small_topic(client, topic, remote_storage_enable="false")
         write(client, topic, 0, 33)
-        wait_until(lambda: server.metric("kafka_log_logflushstats_logflushrateandtimems_count") > 0, "the roll is flushed")
 
     def verify(server, client, topic):
         check_history(client, topic, 0, 33)
@@ -154,12 +157,13 @@ def deleting_topic(test):
 @case("crashing", "an unfinished copy that is no longer wanted is removed", seconds=2)
 def abandoned(test):
     steps = test.scratch / "steps"
-    with on_files(test, {"remote.log.manager.task.interval.ms": "500"}, prefix=preloaded(test, SOURCE, STEPS=steps)) as server:
+    with on_files(test, prefix=preloaded(test, SOURCE, STEPS=steps, ONLY=".timeindex")) as server:
         client = server.wire()
         small_topic(client, "t", remote_storage_enable="false")
         write(client, "t", 0, 33)
-        steps.write_text("4\n")
-        client.alter("t", {"remote.storage.enable": "true"})
+        steps.write_text("1\n")
+        with contextlib.suppress(Unanswered):
+            client.alter("t", {"remote.storage.enable": "true"})
         server.process.wait(120)
         steps.unlink()
         check(server.store.objects(), "the crash left no object")
@@ -199,6 +203,9 @@ def at_random(test):
             end = offset_of(client, "t", LATEST)
             check(offset_of(client, "t", EARLIEST) <= max(0, end - 600), "retention deleted too much")
             if rng.random() < 0.25:
+                # The crash may have left an empty active segment.
+                write(client, "t", end, end + 3)
+                end += 3
                 last = (end - 1) // 30 * 30
                 await_offset(client, "t", EARLIEST_LOCAL, last)
                 wait_until(lambda client=client, end=end: end - offset_of(client, "t", EARLIEST) <= 630, "retention")

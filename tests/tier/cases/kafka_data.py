@@ -32,7 +32,7 @@ def round_trip(test):
     def verify(server, start):
         client = Wire(server.bootstrap)
         # Kafka fails remote reads until it has replayed the metadata.
-        wait_until(lambda: client.fetch("t", 0, 0)[3], "remote records", 300, 0.5)
+        wait_until(lambda: client.fetch("t", 0, 0)[4], "remote records", 300, 0.5)
         equal(read_all(server, "t"), everything, f"records on {server.kind}")
         equal([value for _, value in read_all(server, "t", committed=True)], committed, f"committed records on {server.kind}")
         for offset, _ in everything[::17]:

@@ -36,13 +36,13 @@ def await_metadata_topic(client):
 
 
 def refused(server, changes, *words):
-    """With changed properties, startup fails with these words and leaves every file as it was. After a crash, reading the
-    KRaft log rebuilds its indexes."""
-    has_crashed = not (server.data / ".kafka_cleanshutdown").exists()
+    """With changed properties, startup fails with these words and leaves every file as it was. Only the KRaft log, which
+    must be opened, drops superseded producer snapshots and, after a crash, rebuilds its indexes."""
+    derived = (".snapshot",) if (server.data / ".kafka_cleanshutdown").exists() else (".snapshot", "index")
 
     def files():
         return {name: file for name, file in {**files_of(server.data), **files_of(server.store.dir)}.items()
-                if not (has_crashed and name.startswith("__cluster_metadata") and name.endswith("index"))}
+                if not (name.startswith("__cluster_metadata") and name.endswith(derived))}
     file, before = server.dir / "server.properties", files()
     properties = {**server.properties, **changes}
     file.write_text("".join(f"{name}={setting}\n" for name, setting in properties.items() if setting is not None))
@@ -111,13 +111,13 @@ def plan(test):
             return [line for line in (done.stdout + done.stderr).splitlines() if "remote.log.reader.threads" not in line]
         shown = str(response) + server.log.read_text() + str(planned())
         check("rsm.config.aws.secret.access.key" in str(response) and secret not in shown, "the secret is shown")
-        rows = ("remote store", "remote cache", "remote logs", "remote reads")
+        rows = ("remote store", "remote cache", "remote logs", "remote reads", "remote io")
 
         def remote_rows(lines):
             return sum(line.partition("MiB")[2].strip().startswith(rows) for line in lines)
-        equal((remote_rows(planned()), remote_rows(planned("remote.log.storage.system.enable=false"))), (4, 0), "rows of the plan")
+        equal((remote_rows(planned()), remote_rows(planned("remote.log.storage.system.enable=false"))), (5, 0), "rows of the plan")
         equal(planned("remote.log.reader.threads=200"), planned(), "the plan with 200 reader threads")
-        test.prove("four rows only while enabled; 200 reader threads cost nothing; the secret is in no log, plan or response")
+        test.prove("five rows only while enabled; 200 reader threads cost nothing; the secret is in no log, plan or response")
 
 
 def many_segments(test, budget_mib, step):

@@ -92,6 +92,8 @@ pub struct RemoteSegment {
     pub state: SegmentState,
     /// True if it is known to have no transaction index (KIP-1058).
     pub txn_index_empty: bool,
+    /// True if it is known to have one. For a segment of Kafka 3.9 neither is known.
+    pub has_txn_index: bool,
     /// It is about to be deleted, which the metadata log may not say yet.
     is_doomed: bool,
     /// Its first leader epoch, -1 for none.
@@ -116,6 +118,7 @@ impl RemoteSegment {
             size_bytes,
             state: SegmentState::CopyStarted,
             txn_index_empty,
+            has_txn_index: false,
             is_doomed: false,
             first_epoch: -1,
         }

@@ -171,6 +171,7 @@ impl SegmentTable {
                 && !it.is_doomed
                 && facts(it) == facts(of)
                 && (of.txn_index_empty || !it.txn_index_empty)
+                && (of.has_txn_index || !it.has_txn_index)
                 && self
                     .with_epochs(it, |own| own.iter().map(|it| it.epoch).eq(epochs.iter().map(|it| it.epoch)))
         })

@@ -288,7 +288,7 @@ impl SegmentReader<'_> {
         let key = self.key(Part::TransactionIndex);
         let index = match until_ready(|| self.segments.cache.whole(&key)).await {
             // A store that has lost everything, such as an unmounted directory, says the same.
-            Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(error) if error.kind() == ErrorKind::NotFound && !self.found.segment.has_txn_index => {
                 return self.batch_at(0).await.map(|_| false);
             }
             index => index?,

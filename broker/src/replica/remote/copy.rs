@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use weir_protocol::wire::Uuid;
 use weir_storage::leader_epoch::EpochEntry;
-use weir_storage::{SealedSegment, Tiering, producer_snapshot};
+use weir_storage::{SealedSegment, Tiering};
 use weir_tier::layout::{self, Part};
 use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{RemoteSegment, SegmentState};
@@ -56,13 +56,14 @@ impl RemoteLogManager {
         // Kafka cannot read a record without an epoch.
         let none = [EpochEntry { epoch: 0, start_offset: sealed.base_offset }];
         let epochs = Some(own_epochs.entries()).filter(|epochs| !epochs.is_empty()).unwrap_or(&none);
-        let new = RemoteSegment::new(
+        let mut new = RemoteSegment::new(
             Uuid(*uuid::Uuid::new_v4().as_bytes()),
             sealed.base_offset..=sealed.next_offset - 1,
             sealed.max_timestamp_ms,
             u32::try_from(sealed.size_bytes).unwrap_or(u32::MAX),
             sealed.transaction_index.is_none(),
         );
+        new.has_txn_index = !new.txn_index_empty;
         // A failed copy is repeated under its id: a store that is down for days adds no records and no objects.
         let segment = {
             let mut state = remote.state.lock();
@@ -75,17 +76,11 @@ impl RemoteLogManager {
         }
         let key = |part| layout::key(&remote.id, &segment, part);
         self.store.upload(&key(Part::Log), Source::file(Arc::new(sealed.log), 0, sealed.size_bytes)).await?;
-        if sealed.producer_snapshot.is_none() {
-            tracing::warn!(partition = %remote.id, offset = sealed.next_offset, "a producer snapshot is missing; copying an empty one");
-            self.store
-                .upload(&key(Part::ProducerSnapshot), Source::bytes(producer_snapshot::format(&[])))
-                .await?;
-        }
         for (part, file) in [
             (Part::OffsetIndex, Some(sealed.offset_index)),
             (Part::TimeIndex, Some(sealed.time_index)),
             (Part::TransactionIndex, sealed.transaction_index),
-            (Part::ProducerSnapshot, sealed.producer_snapshot),
+            (Part::ProducerSnapshot, Some(sealed.producer_snapshot)),
         ] {
             if let Some(file) = file {
                 self.upload_whole(&key(part), file).await?;

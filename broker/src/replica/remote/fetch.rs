@@ -4,7 +4,7 @@
 //! read has verified batches in the cache; the read then wakes the partition's delayed fetches. A read outlives the fetch
 //! that started it, so a store that is slower than `fetch.max.wait.ms` still makes progress.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use weir_budget::{Budget, BudgetError, Holder, Lease};
+use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 use weir_storage::transaction_index::AbortedTxn;
@@ -154,6 +155,15 @@ impl RemoteReads {
         self.slots.lock().clear();
     }
 
+    /// Without memory a read is left to the next fetch.
+    fn lease(&self, bytes: u64, holder: Holder) -> Option<Lease> {
+        let postponed = |error: &BudgetError| {
+            let what = format_args!("a remote read is postponed: {error}");
+            self.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
+        };
+        self.memory.try_lease(bytes, holder).inspect_err(postponed).ok()
+    }
+
     pub(super) fn new_reader(&self) -> u64 {
         self.readers.fetch_add(1, Ordering::Relaxed)
     }
@@ -247,9 +257,9 @@ impl RemoteLog {
             (Holder::new("remote read", fetch.connection), (fetch.offset, fetch.read_committed));
         let mut slots = reads.slots.lock();
         let slot = match slots.entry(key) {
-            std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
-            std::collections::btree_map::Entry::Vacant(entry) => {
-                let Ok(_lease) = reads.memory.try_lease(SLOT_BYTES, holder) else { return Ok(None) };
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let Some(_lease) = reads.lease(SLOT_BYTES, holder) else { return Ok(None) };
                 let (reader, partition) = (reads.new_reader(), Arc::downgrade(partition));
                 entry.insert(Slot {
                     reader,
@@ -292,7 +302,7 @@ impl RemoteLog {
         let (remote, partition, reader) = (Arc::clone(self), Arc::clone(partition), slot.reader);
         let work =
             Box::pin(async move { remote.read_into_slot(&partition, key, reader, fetch, cursor).await });
-        let Ok(lease) = reads.memory.try_lease(size_of_val(&*work) as u64 + READ_BYTES, holder) else {
+        let Some(lease) = reads.lease(size_of_val(&*work) as u64 + READ_BYTES, holder) else {
             return Ok(None);
         };
         let task = reads.runtime.spawn(async move {

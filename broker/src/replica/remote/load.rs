@@ -22,7 +22,7 @@ pub(crate) struct Loaded {
     pub(crate) partitions: HashMap<(Uuid, i32), LoadedPartition>,
     /// For each metadata partition, the offset up to which the tables know its records.
     pub(super) ends: Vec<i64>,
-    /// Whether any copy was recorded by weir. Kafka's records come from an idempotent producer.
+    /// Whether any copy was recorded by weir.
     pub(crate) has_own_copies: bool,
 }
 
@@ -161,15 +161,18 @@ impl Replay<'_> {
             )));
         }
         partition.has_custom_metadata |= record.has_custom_metadata;
+        // Kafka writes its records with an idempotent producer.
+        let is_own = !batch.header.has_producer_id();
         match record.change {
             Change::Added(mut segment, epochs) => {
                 segment.record_offset = offset;
+                segment.has_txn_index = is_own && !segment.txn_index_empty;
                 partition.table.add(segment, &epochs)?;
             }
             // Kafka drops illegal transitions too. A segment that is unknown was deleted and trimmed.
             Change::Moved(id, state) => {
                 let is_finished = partition.table.advance(id, state) && state == SegmentState::CopyFinished;
-                self.loaded.has_own_copies |= is_finished && !batch.header.has_producer_id();
+                self.loaded.has_own_copies |= is_finished && is_own;
             }
         }
         if partition.table.is_empty() {
