@@ -1,8 +1,7 @@
 """Fetch and ListOffsets below the local start offset, with a healthy store and with a broken one."""
 
 import frames
-from history import (await_offset, check_history, first_result, health, list_offset, object_path, offset_of, on_files, small_topic, total,
-                     value, write)
+from history import await_offset, check_history, first_result, health, list_offset, object_path, offset_of, on_files, small_topic, total, value, write
 from kit import case, check, equal, wait_until
 from tiered import EARLIEST_LOCAL, await_offloaded, tiered_topic
 from weir import fill, read_all
@@ -11,11 +10,11 @@ from wire import CORRUPT, OUT_OF_RANGE, STORAGE, TIME, batches
 MIB = 1 << 20
 
 
-def fetch_all(client, offsets, max_bytes=MIB):
+def fetch_all(client, offsets, max_bytes=MIB, max_wait_ms=500):
     """One fetch of {(topic, partition): offset}."""
     topics = [{"name": topic, "partitions": [{"index": index, "leader_epoch": -1, "offset": offset, "log_start": -1, "max_bytes": MIB}]}
               for (topic, index), offset in offsets.items()]
-    response = client.call("Fetch", replica=-1, max_wait_ms=500, min_bytes=1, max_bytes=max_bytes, isolation=0, session=0, epoch=-1,
+    response = client.call("Fetch", replica=-1, max_wait_ms=max_wait_ms, min_bytes=1, max_bytes=max_bytes, isolation=0, session=0, epoch=-1,
                            forgotten=[], rack="", topics=topics)
     return {(topic["name"], p["index"]): p for topic in response["topics"] for p in topic["partitions"]}
 
@@ -177,3 +176,33 @@ def quotas(test):
         await_offset(client, "t", EARLIEST_LOCAL, 90)
         check_history(client, "t", 0, 93)
         test.prove("each quota holds back what follows the first use, and follows a dynamic change")
+
+
+@case("reading", "more reads than fit in memory are postponed, and all are served", seconds=6)
+def too_many_reads(test):
+    with on_files(test, budget_mib=32) as server:
+        client, store = server.wire(), server.store
+        small_topic(client, "t", 20)
+        for index in range(20):
+            write(client, "t", 0, 33, index)
+        for index in range(20):
+            await_offset(client, "t", EARLIEST_LOCAL, 30, index)
+        away = store.dir.rename(test.scratch / "away")
+        store.dir.touch()
+        readers = [(server.wire(), {("t", index): 0 for index in range(20)}) for _ in range(60)]
+
+        def fetch_once():
+            for reader, offsets in readers:
+                for name, p in fetch_all(reader, offsets, max_wait_ms=0).items():
+                    equal(p["error"], 0, "error of Fetch")
+                    if p["records"]:
+                        equal(frames.values_of(p["records"])[0], (0, value(0)), "the first record")
+                        del offsets[name]
+            return not any(offsets for _, offsets in readers)
+        fetch_once()
+        running = server.metric("weir_remote_reads")
+        check(100 < running < 1200 and server.said("a remote read is postponed"), f"{running} reads are running")
+        store.dir.unlink()
+        away.rename(store.dir)
+        wait_until(fetch_once, "records for every reader and partition")
+        test.prove(f"{running:.0f} of 1,200 reads waited for a dead store within the budget")

@@ -33,6 +33,8 @@ use crate::telemetry::{LogLimiter, Telemetry};
 const SLOT_BYTES: u64 = 2 * size_of::<(SlotKey, Slot)>() as u64;
 /// A running read beside its future: its task, object keys and waits.
 const READ_BYTES: u64 = 2048;
+/// What new reads leave free: the result of a running one must fit, or none would end.
+const RESULT_BYTES: u64 = 160 * 1024;
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the store is left alone for this long.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -161,7 +163,9 @@ impl RemoteReads {
             let what = format_args!("a remote read is postponed: {error}");
             self.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
         };
-        self.memory.try_lease(bytes, holder).inspect_err(postponed).ok()
+        let mut lease = self.memory.try_lease(bytes + RESULT_BYTES, holder).inspect_err(postponed).ok()?;
+        lease.shrink_to(bytes);
+        Some(lease)
     }
 
     pub(super) fn new_reader(&self) -> u64 {
@@ -172,7 +176,7 @@ impl RemoteReads {
     pub(super) async fn run(&self) {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
-            let lacks_memory = self.memory.available() < 16 * READ_BYTES;
+            let lacks_memory = self.memory.available() < RESULT_BYTES + 16 * READ_BYTES;
             let is_scarce = lacks_memory || self.segments.cache().is_contended();
             let may_fetch = !self.quota.is_exceeded();
             self.slots.lock().retain(|_, slot| {
