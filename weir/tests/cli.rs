@@ -498,6 +498,8 @@ fn a_short_demo_holds_the_bound_and_writes_its_reports() {
     assert!(memory("asked_for_at_once") > 100 * memory("budget"), "{json}");
     assert!(json["huge_requests"]["outcome"]["answered"].as_u64() >= Some(24), "{json}");
     assert_eq!(json["large_batches"]["identical_after_kill"], 24, "{json}");
+    assert_eq!(json["remote_reads"]["outcome"]["answered"], 60, "{json}");
+    assert!(json["remote_reads"]["verified_bytes"].as_u64() > Some(60 * (7 << 20)), "{json}");
     assert!(json["heartbeats"]["answered"].as_u64() > Some(0), "{json}");
     assert_eq!(json["producer"]["errors"], 0);
     assert_eq!(json["consumer"]["missing"], 0);

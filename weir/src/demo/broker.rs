@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,7 @@ const PREFIX: &str = "weir-demo-";
 const OWNER: &str = "owner";
 /// A directory that is younger may be one that is being made.
 const GRACE: Duration = Duration::from_secs(60);
+const DATA: &str = "data";
 const LOG: &str = "server.log";
 /// Bytes of its log that are shown when it fails.
 const LOG_TAIL_BYTES: usize = 2000;
@@ -42,6 +43,13 @@ const PROPERTIES: [&str; 10] = [
     "node.id=1",
     // The attack connects all at once: one without a place would try again only after a second.
     "socket.listen.backlog.size=2000",
+];
+
+const TIERING: [&str; 4] = [
+    "remote.log.storage.system.enable=true",
+    "remote.log.storage.manager.class.name=org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
+    "remote.log.manager.task.interval.ms=200",
+    "rlmm.config.remote.log.metadata.topic.num.partitions=1",
 ];
 
 /// How many ports there are to choose from.
@@ -97,7 +105,7 @@ fn two_ports() -> Result<(u16, u16), String> {
 
 impl BrokerProcess {
     /// Starts a broker and waits until it is healthy.
-    pub(super) async fn start(options: &Options) -> Result<Self, String> {
+    pub(super) async fn start(options: &Options, is_tiered: bool) -> Result<Self, String> {
         let root = options.dir.clone().unwrap_or_else(std::env::temp_dir);
         let (dir, owner) = make_dir(&root)
             .map_err(|error| format!("cannot make a directory in {}: {error}", root.display()))?;
@@ -108,8 +116,10 @@ impl BrokerProcess {
         let (kafka, http) = two_ports()?;
         let mut command = Command::new(program);
         command.args(["server", "--end-with-parent"]);
-        for setting in PROPERTIES.map(str::to_string).into_iter().chain([
-            format!("log.dirs={}", dir.path().join("data").display()),
+        let store = format!("rsm.config.dir={}", dir.path().join("remote").display());
+        let tiering = TIERING.map(str::to_string).into_iter().chain([store]).filter(|_| is_tiered);
+        for setting in PROPERTIES.map(str::to_string).into_iter().chain(tiering).chain([
+            format!("log.dirs={}", dir.path().join(DATA).display()),
             format!("listeners=PLAINTEXT://127.0.0.1:{kafka}"),
             format!("http.listener=127.0.0.1:{http}"),
             format!("memory.budget.bytes={}", options.budget),
@@ -165,6 +175,11 @@ impl BrokerProcess {
     pub(super) fn free_disk_bytes(&self) -> u64 {
         rustix::fs::statvfs(self.dir.path())
             .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    /// Its log directory.
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.dir.path().join(DATA)
     }
 
     /// Its process id.

@@ -2,8 +2,8 @@
 //!
 //! Method: the broker is a child process of the same program in a temporary directory, so that its memory is its own.
 //! The load runs in this process: clients that each send one huge request at once, clients that promise a large frame
-//! and stall, then clients that each send one huge batch. A producer, a consumer and a group member work beside them and
-//! measure. The kernel's figure for the broker's anonymous memory is sampled all the time.
+//! and stall, then clients that each send one huge batch, then consumers that read from a remote store. A producer, a
+//! consumer and a group member work beside them and measure. The kernel's figure for the broker's anonymous memory is sampled all the time.
 
 mod attack;
 mod broker;
@@ -11,6 +11,7 @@ mod chart;
 mod large;
 mod memory;
 mod page;
+mod remote;
 mod report;
 mod tally;
 
@@ -51,10 +52,21 @@ pub(crate) struct Options {
 pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     let live = Live::new();
     live.say(&format!("starting a broker with memory.budget.bytes={}", options.budget));
-    let mut broker = BrokerProcess::start(options).await?;
+    let (mut broker, is_tiered) = match BrokerProcess::start(options, true).await {
+        Err(error) if error.contains("the plan needs") => {
+            live.say("this budget is too small for tiered storage: remote reads are left out");
+            (BrokerProcess::start(options, false).await?, false)
+        }
+        started => (started?, true),
+    };
     let sampler = Sampler::start(broker.pid())?;
     let plan = Plan::new(options)?;
     let attack = attack::Attack::prepare(broker.kafka(), plan).await?;
+    let remote = if is_tiered {
+        Some(remote::RemoteReads::prepare(broker.kafka(), plan, &broker.data_dir()).await?)
+    } else {
+        None
+    };
     let large = large::LargeBatches::prepare(broker.kafka(), plan, broker.free_disk_bytes())
         .await
         .map_err(|error| error.to_string())?;
@@ -70,6 +82,16 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
         large.connections, plan.batches
     ));
     large.send().await;
+    let remote = match remote {
+        Some(reads) => {
+            live.say(&format!(
+                "attack: {} consumers each fetch {} MiB from tiered storage",
+                reads.readers, reads.batches
+            ));
+            reads.run().await
+        }
+        None => remote::RemoteOutcome::default(),
+    };
     let ended = sampler.mark();
     tokio::time::sleep(AFTER).await;
     let behaved = attack.settle().await;
@@ -90,6 +112,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
         plan,
         attacked,
         large,
+        remote,
         behaved,
         memory,
         restart_peak,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::attack::{Attacked, Behaved, Plan, SESSION_TIMEOUT_MS};
 use super::large::LargeOutcome;
 use super::memory::Page;
+use super::remote::RemoteOutcome;
 use super::tally::Outcome;
 use super::{chart, page};
 
@@ -24,6 +25,7 @@ pub(crate) struct Report {
     pub(super) plan: Plan,
     pub(super) attacked: Attacked,
     pub(super) large: LargeOutcome,
+    pub(super) remote: RemoteOutcome,
     pub(super) behaved: Behaved,
     /// Seconds since the start, bytes of anonymous memory.
     pub(super) memory: Vec<(f64, u64)>,
@@ -88,6 +90,7 @@ impl Report {
         for (who, outcome) in [
             ("a huge request", &self.attacked.floods),
             ("a large batch", &self.large.requests),
+            ("a remote reader", &self.remote.readers),
             ("the group member", &self.behaved.heartbeats),
             ("the producer", &self.behaved.producer),
             ("the consumer", &self.behaved.consumer),
@@ -106,6 +109,10 @@ impl Report {
         let lost = self.large.requests.answered - self.large.identical;
         if lost > 0 {
             faults.push(format!("{lost} acknowledged batches are missing or differ after kill -9"));
+        }
+        let Outcome { sent, answered, errors, .. } = self.remote.readers;
+        if answered + errors < sent {
+            faults.push(format!("{} remote readers did not finish", sent - answered - errors));
         }
         faults.extend(self.logged_error.iter().map(|line| format!("the broker logged: {line}")));
         faults
@@ -128,7 +135,7 @@ impl Report {
 
     /// Rows of the table: what, how much, outcome, speed.
     pub(super) fn rows(&self) -> Vec<[String; 4]> {
-        let Report { plan, attacked, large, behaved, .. } = self;
+        let Report { plan, attacked, large, remote, behaved, .. } = self;
         let floods = &attacked.floods;
         let quantiles = |latencies: &crate::load::latency::Latencies| match latencies.count() {
             0 => "nothing was answered".to_string(),
@@ -166,6 +173,19 @@ impl Report {
                 format!("{} sent, {} acknowledged", large.requests.sent, large.requests.answered),
                 format!("{} identical after kill -9", large.identical),
                 quantiles(&large.requests.latencies),
+            ],
+            [
+                format!(
+                    "{} consumers, each fetching {} from tiered storage",
+                    remote.readers.sent,
+                    size(remote.fetch_bytes)
+                ),
+                format!("{} finished, {} verified", remote.readers.answered, size(remote.verified_bytes)),
+                format!("{} errors", remote.readers.errors),
+                format!(
+                    "{}/s",
+                    size((remote.verified_bytes as f64 / remote.took.as_secs_f64().max(0.001)) as u64)
+                ),
             ],
             [
                 format!("a group member beside them, session timeout {} s", SESSION_TIMEOUT_MS / 1000),
@@ -238,7 +258,7 @@ impl Report {
                 },
             })
         };
-        let Report { plan, attacked, large, behaved, .. } = self;
+        let Report { plan, attacked, large, remote, behaved, .. } = self;
         let page = self.at_rest.clone().unwrap_or_default();
         json!({
             "held": self.faults().is_empty(),
@@ -262,6 +282,11 @@ impl Report {
                 "bytes": large.batch_bytes,
                 "outcome": outcome(&large.requests),
                 "identical_after_kill": large.identical,
+            },
+            "remote_reads": {
+                "fetch_bytes": remote.fetch_bytes,
+                "outcome": outcome(&remote.readers),
+                "verified_bytes": remote.verified_bytes,
             },
             "heartbeats": outcome(&behaved.heartbeats),
             "promises": { "connections": plan.promises, "held_open": attacked.promises_open },
@@ -301,6 +326,7 @@ mod tests {
             },
             attacked: Attacked { floods: failed, took: Duration::from_secs(2), promises_open: 200 },
             large: LargeOutcome { requests: outcome.clone(), identical: 5, ..LargeOutcome::default() },
+            remote: RemoteOutcome::default(),
             restart_peak: 0,
             logged_error: None,
             behaved: Behaved {
@@ -343,11 +369,13 @@ mod tests {
     fn a_lost_batch_a_large_recovery_and_a_logged_error_are_faults() {
         let mut report = report(1, 0);
         report.large.identical = 4;
+        report.remote.readers.sent = 2;
         report.restart_peak = 65 << 20;
         report.logged_error = Some("panic".to_owned());
         let expected = [
             "the bound was broken: 65.0 MiB of 64.0 MiB",
             "1 acknowledged batches are missing or differ after kill -9",
+            "2 remote readers did not finish",
             "the broker logged: panic",
         ];
         assert_eq!(report.faults(), expected);

@@ -119,12 +119,22 @@ impl Client {
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
         decode: fn(&mut Reader<'_>, i16) -> Result<R, DecodeError>,
     ) -> Result<R, LoadError> {
+        self.send(api, version, encode).await?;
+        self.answer(api, version, decode).await
+    }
+
+    /// Sends a request.
+    pub(super) async fn send(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
+    ) -> Result<(), LoadError> {
         let mut count = Counter::default();
         encode(&mut count)?;
         let mut request = self.head.next(api, version, count.0)?;
         encode(&mut request)?;
-        self.stream.write_all(&request).await?;
-        self.answer(api, version, decode).await
+        Ok(self.stream.write_all(&request).await?)
     }
 
     /// Reads the answer to the request sent last.

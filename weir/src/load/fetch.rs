@@ -2,6 +2,8 @@
 
 use std::io::IoSlice;
 
+use tokio::io::{AsyncReadExt, Take};
+use tokio::net::TcpStream;
 use weir_protocol::messages::k01_fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::records::{
@@ -18,6 +20,55 @@ const MAX_BYTES: i32 = 1 << 20;
 /// Longest wait for data at the broker.
 const MAX_WAIT_MS: i32 = 500;
 
+fn request(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> FetchRequest {
+    FetchRequest {
+        max_wait_ms: MAX_WAIT_MS,
+        min_bytes: 1,
+        max_bytes,
+        session_epoch: -1,
+        topics: vec![FetchTopic {
+            topic: topic.to_string(),
+            partitions: vec![FetchPartition {
+                partition,
+                fetch_offset: offset,
+                partition_max_bytes: max_bytes,
+                ..FetchPartition::default()
+            }],
+            ..FetchTopic::default()
+        }],
+        ..FetchRequest::default()
+    }
+}
+
+/// Fetches from partition 0 and leaves the records in the socket. The caller must read all of them.
+pub(crate) async fn fetch_stream<'a>(
+    client: &'a mut Client,
+    topic: &str,
+    offset: i64,
+    max_bytes: i32,
+) -> Result<Take<&'a mut TcpStream>, LoadError> {
+    /// In this version the records end the response, and all before them has a fixed size.
+    const VERSION: i16 = 4;
+    let request = request(topic, 0, offset, max_bytes);
+    client.send(ApiKey::Fetch, VERSION, |w| request.encode(w, VERSION)).await?;
+    let stream = &mut client.stream;
+    // Size, correlation id, throttle time, one topic and one partition.
+    stream.read_exact(&mut vec![0; 18 + topic.len() + 8]).await?;
+    let code = ErrorCode(stream.read_i16().await?);
+    if code != ErrorCode::NONE {
+        return Err(LoadError::Answer {
+            api: ApiKey::Fetch,
+            what: format!("{topic}-0"),
+            code,
+            message: None,
+        });
+    }
+    // High watermark, last stable offset and no aborted transactions.
+    stream.read_exact(&mut [0; 20]).await?;
+    let length = stream.read_i32().await?;
+    Ok(stream.take(u64::try_from(length).unwrap_or(0)))
+}
+
 /// Waits for the batches of a partition from `offset` on and returns their bytes.
 pub(crate) async fn fetch_bytes(
     client: &mut Client,
@@ -25,23 +76,7 @@ pub(crate) async fn fetch_bytes(
     partition: i32,
     offset: i64,
 ) -> Result<Vec<u8>, LoadError> {
-    let request = FetchRequest {
-        max_wait_ms: MAX_WAIT_MS,
-        min_bytes: 1,
-        max_bytes: MAX_BYTES,
-        session_epoch: -1,
-        topics: vec![FetchTopic {
-            topic: topic.to_string(),
-            partitions: vec![FetchPartition {
-                partition,
-                fetch_offset: offset,
-                partition_max_bytes: MAX_BYTES,
-                ..FetchPartition::default()
-            }],
-            ..FetchTopic::default()
-        }],
-        ..FetchRequest::default()
-    };
+    let request = request(topic, partition, offset, MAX_BYTES);
     let answer =
         client.call(ApiKey::Fetch, VERSION, |w| request.encode(w, VERSION), FetchResponse::decode).await?;
     let refused = |code| LoadError::Answer {
