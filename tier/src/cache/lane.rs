@@ -388,6 +388,8 @@ impl Lane {
 
     fn expire(&mut self, now: Instant) {
         let (entries, grace) = (&self.entries, self.shape.grace);
+        // A consumer fetches again as soon as it has its response. Otherwise it has left, or is in no hurry.
+        let max_idle = grace / if self.is_blocked { 100 } else { 10 };
         let mut expired = Vec::new();
         for (id, claim) in &mut self.claims {
             let file = |unit| ready(entries, &id.0, unit);
@@ -401,13 +403,12 @@ impl Lane {
                     if loaded_at.is_none() && claim.held.clone().all(|unit| file(unit).is_some()) {
                         *loaded_at = Some(now);
                     }
-                    // A consumer fetches again as soon as it has its response, or it is in no hurry.
                     let is_sending = file(claim.need.start).is_some_and(is_pinned);
                     if is_sending {
                         claim.asked_at = now;
                     }
                     loaded_at.is_some_and(|at| now > at + grace)
-                        || (!claim.is_waiting && !is_sending && idle > grace / 10)
+                        || (!claim.is_waiting && !is_sending && idle > max_idle)
                 }
             };
             if is_expired {

@@ -27,7 +27,7 @@ pub(super) struct Class {
 pub(crate) struct Attempt(Arc<Held>);
 
 struct Held {
-    lease: Lease,
+    _lease: Lease,
     _slot: OwnedSemaphorePermit,
     progress: AtomicU64,
     class_progress: Arc<AtomicU64>,
@@ -45,7 +45,7 @@ impl Class {
             let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(Failure::unavailable)?;
             let lease = budget.lease(self.lease_bytes, Holder::new(self.what, 0)).await;
             Ok(Attempt(Arc::new(Held {
-                lease: lease.map_err(Failure::unavailable)?,
+                _lease: lease.map_err(Failure::unavailable)?,
                 _slot: slot,
                 progress: AtomicU64::new(0),
                 class_progress: Arc::clone(&self.progress),
@@ -66,12 +66,6 @@ impl Attempt {
     /// Fails once nobody waits for the result. Blocking work asks between its steps.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.0.is_over.load(Relaxed) { Err(Failure::unavailable("cancelled")) } else { Ok(()) }
-    }
-
-    /// The budget of its lease.
-    #[cfg_attr(not(feature = "hdfs"), allow(dead_code))]
-    pub(super) fn budget(&self) -> &Budget {
-        self.0.lease.budget()
     }
 
     /// Runs `work` until it ends or makes no progress for `timeout`.

@@ -13,22 +13,16 @@ use futures_util::StreamExt;
 use hdfs_native::file::FileWriter;
 use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
 use tokio::runtime::Handle;
-use weir_budget::Holder;
 
 use super::attempt::Attempt;
 use super::backend::{Backend, CacheFile, Fetched, Source};
 use super::config::StoreConfig;
 use super::error::{ErrorKind, Failure};
 use super::file::PARTIAL_SUFFIX;
-use super::kind::StoreKind;
 
 const READ_RANGE_BYTES: u64 = 512 << 10;
-/// Unacknowledged bytes that an upload's own lease covers.
-const WRITE_WINDOW_BYTES: u64 = 1 << 20;
-/// Each acknowledgement costs the DataNodes a sync, so an upload borrows this much more while the pool has it.
-const EXTRA_LEASE_BYTES: u64 = 8 << 20;
-const EXTRA_WINDOW_BYTES: u64 = EXTRA_LEASE_BYTES / 4 * 3;
-
+/// Unacknowledged bytes of an upload. Each acknowledgement costs the DataNodes a sync.
+const WRITE_WINDOW_BYTES: u64 = 3 << 20;
 /// After this long without an acknowledgement the library ends a pipeline.
 const PIPELINE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -142,16 +136,9 @@ async fn write_and_close(source: Source, mut writer: FileWriter, attempt: Attemp
 
 /// Writes the file and closes it, which syncs its last block.
 async fn copy(source: &Source, writer: &mut FileWriter, attempt: &Attempt) -> Result<(), Failure> {
-    let (budget, mut done) = (attempt.budget(), 0);
+    let mut done = 0;
     loop {
-        // The reserve stays free for the other requests.
-        let may_borrow = source.length() - done > WRITE_WINDOW_BYTES
-            && budget.available() >= EXTRA_LEASE_BYTES + StoreKind::Hdfs.reserve_bytes();
-        let extra = may_borrow
-            .then(|| budget.try_lease(EXTRA_LEASE_BYTES, Holder::new("remote upload", 0)).ok())
-            .flatten();
-        let window_bytes = WRITE_WINDOW_BYTES + extra.as_ref().map_or(0, |_| EXTRA_WINDOW_BYTES);
-        let end = (done + window_bytes).min(source.length());
+        let end = (done + WRITE_WINDOW_BYTES).min(source.length());
         while done < end {
             attempt.check()?;
             let written = writer.write_bytes(source.window(done)?).await.map_err(failure)? as u64;

@@ -75,8 +75,7 @@ impl StoreKind {
         }
     }
 
-    /// The reserve that the store's budget needs: all its concurrent requests. Only uploads to HDFS borrow more,
-    /// up to 8 MiB, which makes them faster.
+    /// The reserve that the store's budget needs: all its concurrent requests. It never leases more.
     pub fn reserve_bytes(self) -> u64 {
         let limits = self.limits();
         limits.downloads as u64 * limits.download_bytes
@@ -127,7 +126,7 @@ impl StoreKind {
                 downloads: 4,
                 download_bytes: 768 * KIB,
                 uploads: 1,
-                upload_bytes: 1536 * KIB,
+                upload_bytes: 3584 * KIB,
                 delete_bytes: 64 * KIB,
                 client_bytes: 512 * KIB,
             },
