@@ -43,13 +43,13 @@ def roles(test):
         test.prove("librdkafka: an idempotent producer creates and writes its topic, a group reads it, and neither can do more")
 
         for user, line, error in (
-                ("bob", "produce -t orders.eu", "TOPIC"), ("alice", "produce -t secret", "TOPIC"),
+                # bob may write no topic, so he gets no producer id.
+                ("bob", "produce -t orders.eu", "CLUSTER"), ("alice", "produce -t secret", "TOPIC"),
                 ("alice", "consume -t orders.eu --from-beginning", "TOPIC"), ("bob", "consume -t secret", "TOPIC"),
                 ("bob", "consume -t orders.eu --group other", "GROUP"), ("bob", "consume -t secret --group billing", "TOPIC"),
                 ("alice", "acl --list", "CLUSTER"), ("alice", "quota --alter --user alice --add-config request_percentage=1", "CLUSTER")):
             code, _, said = weir(test, server, *line.split(), user=user, stdin="x\n", ok=False)
-            expected = "AUTHORIZATION_FAILED" if (user, line) == ("bob", "produce -t orders.eu") else f"{error}_AUTHORIZATION_FAILED"
-            check(code == 1 and expected in said and "timed out" not in said, user, line, code, said)
+            check(code == 1 and f"{error}_AUTHORIZATION_FAILED" in said and "timed out" not in said, user, line, code, said)
         equal(len(read_all(server, "orders.eu")), 10, "records after the denied writes")
         equal(set(server.wire().topics()), {"orders.eu", "__consumer_offsets"}, "topics after the denied creations")
         test.prove("weir-client reports each denial instead of retrying it")
