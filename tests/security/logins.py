@@ -202,9 +202,9 @@ class Secured:
 # Gives app/host a name that is not simple, so that it is refused.
 ONLY_ALICE = {"sasl.kerberos.principal.to.local.rules": "RULE:[2:$1/$2](app.*),DEFAULT"}
 _ERROR = ("error", "i16")
-frames.APIS.setdefault("SaslHandshake", (17, 1, False, (("mechanism", "str"),), (_ERROR, ("mechanisms", ["str"]))))
-frames.APIS["SaslHandshakeV0"] = (17, 0, *frames.APIS["SaslHandshake"][2:])
-frames.APIS.setdefault("SaslAuthenticate", (36, 1, False, (("bytes", "bytes"),), (_ERROR, ("message", "str"), ("bytes", "bytes"), ("lifetime_ms", "i64"))))
+frames.APIS["SaslHandshakeV1"] = (17, 1, False, (("mechanism", "str"),), (_ERROR, ("mechanisms", ["str"])))
+frames.APIS["SaslHandshakeV0"] = (17, 0, *frames.APIS["SaslHandshakeV1"][2:])
+frames.APIS["SaslAuthenticateV1"] = (36, 1, False, (("bytes", "bytes"),), (_ERROR, ("message", "str"), ("bytes", "bytes"), ("lifetime_ms", "i64")))
 
 
 class Connection(frames.Client):
@@ -216,14 +216,14 @@ class Connection(frames.Client):
 
     def login(self, mechanism="PLAIN", user="alice", password=PASSWORD):
         """The last SaslAuthenticate response. For OAUTHBEARER, `password` is the token."""
-        check(self.call("SaslHandshake", mechanism=mechanism)["error"] == 0, f"the handshake for {mechanism} failed")
+        check(self.call("SaslHandshakeV1", mechanism=mechanism)["error"] == 0, f"the handshake for {mechanism} failed")
         if mechanism == "PLAIN":
-            return self.call("SaslAuthenticate", bytes=f"\0{user}\0{password}")
+            return self.call("SaslAuthenticateV1", bytes=f"\0{user}\0{password}")
         if mechanism == "OAUTHBEARER":
-            response = self.call("SaslAuthenticate", bytes=f"n,,\1auth=Bearer {password}\1\1")
-            return self.call("SaslAuthenticate", bytes="\1") if response["bytes"] else response
-        first = self.call("SaslAuthenticate", bytes=f"n,,n={user},r=nonce")
-        return first if first["error"] else self.call("SaslAuthenticate", bytes=scram_final(mechanism, user, password, first["bytes"]))
+            response = self.call("SaslAuthenticateV1", bytes=f"n,,\1auth=Bearer {password}\1\1")
+            return self.call("SaslAuthenticateV1", bytes="\1") if response["bytes"] else response
+        first = self.call("SaslAuthenticateV1", bytes=f"n,,n={user},r=nonce")
+        return first if first["error"] else self.call("SaslAuthenticateV1", bytes=scram_final(mechanism, user, password, first["bytes"]))
 
     def send_frame(self, data):
         self.socket.sendall(struct.pack(">i", len(data)) + data)

@@ -29,8 +29,8 @@ def gate(test):
                              topics=[{"name": "t", "partitions": [{"index": 0, "records": frames.batch([b"x"], 1)}]}])
     requests = [produce, *(struct.pack(">hhih", key, version, 1, -1) + bytes(64)
                            for key in [-1, *range(110)] if key not in (17, 18, 36) for version in supported.get(key, (0,)))]
-    stages = [lambda _: None, versions, lambda it: it.call("SaslHandshake", mechanism="PLAIN"),
-              lambda it: (it.call("SaslHandshake", mechanism=SCRAM[0]), it.call("SaslAuthenticate", bytes="n,,n=alice,r=x"))]
+    stages = [lambda _: None, versions, lambda it: it.call("SaslHandshakeV1", mechanism="PLAIN"),
+              lambda it: (it.call("SaslHandshakeV1", mechanism=SCRAM[0]), it.call("SaslAuthenticateV1", bytes="n,,n=alice,r=x"))]
     for number, stage in enumerate(stages):
         for request in requests:
             connection = Connection(secured.address)
@@ -73,14 +73,14 @@ def handshakes(test):
     test.prove("handshake v0: PLAIN and SCRAM in raw frames")
 
     connection = Connection(secured.address)
-    equal(connection.call("SaslHandshake", mechanism="GSSAPI"), {"error": 33, "mechanisms": secured.mechanisms}, "another mechanism")
+    equal(connection.call("SaslHandshakeV1", mechanism="GSSAPI"), {"error": 33, "mechanisms": secured.mechanisms}, "another mechanism")
     check(connection.is_closed(), "open after error 33")
     connection = Connection(secured.address)
-    equal([connection.call("SaslHandshake", mechanism="PLAIN")["error"] for _ in range(2)], [0, 34], "two handshakes")
+    equal([connection.call("SaslHandshakeV1", mechanism="PLAIN")["error"] for _ in range(2)], [0, 34], "two handshakes")
     connection = Connection(secured.address)
     equal(connection.login()["lifetime_ms"], 0, "the lifetime")
     for it in (connection, Connection(server.bootstrap)):
-        equal((it.call("SaslHandshake", mechanism="PLAIN")["error"], it.call("SaslAuthenticate", bytes="x")["error"]), (34, 34), "out of place")
+        equal((it.call("SaslHandshakeV1", mechanism="PLAIN")["error"], it.call("SaslAuthenticateV1", bytes="x")["error"]), (34, 34), "out of place")
     for user in ("alice", "nobody"):
         equal(Connection(secured.address).login(SCRAM[0], user, "wrong")["error"], 58, user)
     connection = Connection(secured.address)
@@ -156,11 +156,11 @@ def tokens(test):
     provider.padding = "x" * (256 << 10)
     waiting = [Connection(secured.address) for _ in range(50)]
     for connection in waiting:
-        connection.call("SaslHandshake", mechanism="OAUTHBEARER")
+        connection.call("SaslHandshakeV1", mechanism="OAUTHBEARER")
     began = time.monotonic()
     for connection in waiting:
-        connection.send("SaslAuthenticate", bytes=f"n,,\1auth=Bearer {old}\1\1")
-    check(all(connection.receive("SaslAuthenticate")["bytes"] for connection in waiting), "a token of a withdrawn key")
+        connection.send("SaslAuthenticateV1", bytes=f"n,,\1auth=Bearer {old}\1\1")
+    check(all(connection.receive("SaslAuthenticateV1")["bytes"] for connection in waiting), "a token of a withdrawn key")
     check(provider.key_requests <= 3 + time.monotonic() - began, f"{provider.key_requests} requests for keys")
     server.said_soon("larger than 262144 bytes")
     equal(login(provider.token())["error"], 0, "a token after a failed refresh")
