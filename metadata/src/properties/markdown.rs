@@ -17,7 +17,7 @@ Generated from the property table (`metadata/src/properties/table`) by `cargo xt
 does not fit its type or range keeps the server from starting, with the value and the limit; so does one that asks for
 what is not served and would matter: a custom authorizer, a quorum of several controllers, a
 ZooKeeper on other machines (one on this machine, as the file of 3.9 names it, is not asked, and the start warns of it),
-remote storage. Everything else is accepted, and the start says what became of it. An unknown name is a
+a plug-in for remote storage. Everything else is accepted, and the start says what became of it. An unknown name is a
 warning that names the nearest known one.
 
 Sizes also take `KiB`, `MiB`, `GiB` and `TiB`. `--override name=value` wins over the file. A single node keeps one
