@@ -20,7 +20,7 @@ BINARY = os.environ.get("WEIR_BIN", brokers.ROOT / "target" / "release" / "weir"
 CLIENTS = brokers.INTEROP / "tls"
 KEY_PASSWORD = "key-secret"
 REQUIRED = {"ssl.client.auth": "required"}
-INVALID_REQUEST = 42
+DENIED, INVALID_REQUEST = 29, 42
 
 
 def start(test, listeners, overrides=None, **own):
@@ -295,6 +295,22 @@ def sasl_rule(test):
         check("CERTIFICATE_REQUIRED" in str(error), error)
     check(server.said("WARN", "listener.name.open.ssl.client.auth"), server.tail())
     test.prove("the plain property is not applied, with a warning; the prefixed one is")
+
+
+@workload("a certificate names the principal on SSL, but not on SASL_SSL", 1)
+def principals(test):
+    listeners = Listeners(test.scratch, SSL="SSL", BOTH="SASL_SSL")
+    rules = {"ssl.client.auth": "requested", "ssl.principal.mapping.rules": "RULE:^CN=(.*),O=Staff$/$1/L,DEFAULT"}
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin;User:CN=b,O=a"}
+    server = Weir(test, overrides=listeners.properties(SSL=rules, BOTH=rules) | authorizer, ports=listeners.ports)
+    for name, subject, error in (("SSL", "/O=Staff/CN=Admin", 0), ("SSL", "/O=a/CN=b", 0), ("SSL", "/O=Guests/CN=admin", DENIED),
+                                 ("SSL", None, DENIED), ("BOTH", "/O=Staff/CN=Admin", DENIED)):
+        identity = subject and listeners.authority.issue(test.name("client"), subject)
+        equal(listeners.connect(name, listeners.context(identity)).create_topic(test.name("t")), error, f"CreateTopics by {subject} on {name}")
+    long = listeners.authority.issue("long")
+    long.pem.write_text(long.pem.read_text() + 9 * listeners.authority.certificate.read_text())
+    logs(server, ["more than 10 certificates"], franz, test, listeners.addresses["SSL"], listeners.authority, long)
+    test.prove("mapped and unmapped subjects are authorized as principals; a chain of 11 certificates is refused")
 
 
 @workload("weir's client against Kafka", 15)

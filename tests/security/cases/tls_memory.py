@@ -162,6 +162,17 @@ def loads(test, batches, readers, idle, handshakes):
         wait_until(lambda: used(server, "tls buffers") + used(server, "tls handshakes") == 0, "no transient memory is held at rest")
 
 
+@workload("stalled records give way when their memory is full", 3)
+def full_buffers(test):
+    listeners = Listeners(test.scratch, **{LISTENER: "SSL"})
+    with Server(test, 32, listeners.properties() | {"receive.stall.timeout.ms": 2000}, ports=listeners.ports) as server:
+        create(server.wire(), "t")
+        client, stalled = listeners.connect(LISTENER), partial_records(server, listeners, 350)
+        server.said_soon("held a TLS record", "receive.stall.timeout.ms")
+        equal(client.produce("t", 0, build(random_values(MIB // 2, 1000))), (0, 0), "Produce")
+        test.prove(f"of {len(stalled)} peers that stall within a record, some are closed, and a producer goes on")
+
+
 @workload("SASL_PLAINTEXT keeps sendfile", 2)
 def sendfile(test):
     listeners = Listeners(test.scratch, CLEAR="SASL_PLAINTEXT", SECURE="SASL_SSL")
