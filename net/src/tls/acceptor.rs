@@ -1,12 +1,13 @@
 //! Admits a server's handshakes within limits on their memory, number, duration and CPU time.
 //!
-//! A handshake takes no memory before its first byte. It then waits in arrival order, with its bytes still in the kernel.
+//! A handshake takes no memory before its first byte. It then waits with its bytes still in the kernel, and the newest enters
+//! first: behind a backlog of abandoned handshakes, a new client would wait for the CPU time of them all.
 //! Whoever lacks memory evicts the oldest handshakes that wait for their peers, so stalled ones cannot keep new ones out.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ const COMPUTE_BYTES: u64 = 16 * 1024;
 const HEADROOM_BYTES: u64 = 256 * 1024;
 /// A handshake that has run this long and waits for its peer can be evicted.
 const STALLED: Duration = Duration::from_secs(1);
-/// The same for a newcomer that has itself waited for [`STALLED`].
+/// The same before admission, and for one that was admitted only after waiting for [`STALLED`].
 const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
 /// Evictions before the next look at the budget.
 const EVICTED_AT_ONCE: usize = 16;
@@ -59,9 +60,35 @@ pub struct HandshakeLimits {
 #[derive(Debug)]
 struct Entry {
     state: Arc<ConnectionState>,
-    /// When it was accepted, then when it was admitted.
-    since: Instant,
+    /// From then on it can be evicted.
+    stalls_at: Instant,
     is_admitted: bool,
+}
+
+/// Lets one newcomer at a time look for memory.
+#[derive(Debug, Default)]
+struct Entrance {
+    holder: Option<u64>,
+    waiting: BTreeMap<u64, Waker>,
+}
+
+impl Entrance {
+    fn poll_enter(&mut self, id: u64, waker: &Waker) -> Poll<()> {
+        if self.holder.is_some() || self.waiting.last_key_value().is_some_and(|(newest, _)| *newest > id) {
+            self.waiting.insert(id, waker.clone());
+            return Poll::Pending;
+        }
+        self.waiting.remove(&id);
+        self.holder = Some(id);
+        Poll::Ready(())
+    }
+
+    /// Gives up the entrance or the place in its queue. Returns whom to wake.
+    fn leave(&mut self, id: u64) -> Option<Waker> {
+        self.waiting.remove(&id);
+        self.holder.take_if(|holder| *holder == id);
+        self.waiting.values().next_back().filter(|_| self.holder.is_none()).cloned()
+    }
 }
 
 /// The handshakes in progress.
@@ -72,8 +99,7 @@ pub struct Acceptor {
     limits: HandshakeLimits,
     /// By connection id, so the oldest comes first.
     pending: Mutex<BTreeMap<u64, Entry>>,
-    /// Held by the one newcomer that looks for memory.
-    entrance: Semaphore,
+    entrance: Mutex<Entrance>,
     turns: Semaphore,
 }
 
@@ -89,7 +115,7 @@ struct Ticket<'a> {
 impl Acceptor {
     /// Handshakes are leased from `budget`, which needs 1 MiB for the largest one.
     pub fn new(memory: TlsMemory, budget: Budget, limits: HandshakeLimits) -> Self {
-        let (entrance, turns) = (Semaphore::new(1), Semaphore::new(limits.threads.max(1)));
+        let (entrance, turns) = (Mutex::default(), Semaphore::new(limits.threads.max(1)));
         Acceptor { memory, budget, limits, pending: Mutex::default(), entrance, turns }
     }
 
@@ -100,13 +126,20 @@ impl Acceptor {
 
     /// Closes a few of the oldest stalled handshakes, for a caller that needs their connections' places.
     pub fn evict_stalled(&self) {
-        self.evict(STALLED_IN_OVERLOAD, 2, false);
+        self.evict(2, false);
     }
 
-    fn evict(&self, age: Duration, count: usize, needs_memory: bool) {
+    fn leave_entrance(&self, id: u64) {
+        let next = self.entrance.lock().leave(id);
+        if let Some(waker) = next {
+            waker.wake();
+        }
+    }
+
+    fn evict(&self, count: usize, needs_memory: bool) {
         let (mut pending, now) = (self.pending.lock(), Instant::now());
         let is_stalled = |_: &u64, entry: &mut Entry| {
-            (entry.is_admitted || !needs_memory) && now - entry.since >= age && entry.state.waits_for_peer()
+            (entry.is_admitted || !needs_memory) && now >= entry.stalls_at && entry.state.waits_for_peer()
         };
         for (_, entry) in pending.extract_if(.., is_stalled).take(count) {
             let _ = entry.state.transport().map(|transport| transport.shutdown(Shutdown::Both));
@@ -122,7 +155,11 @@ impl Acceptor {
             self.evict_stalled();
         }
         let id = receiver.state.id;
-        let entry = Entry { state: Arc::clone(&receiver.state), since: Instant::now(), is_admitted: false };
+        let entry = Entry {
+            state: Arc::clone(&receiver.state),
+            stalls_at: Instant::now() + STALLED_IN_OVERLOAD,
+            is_admitted: false,
+        };
         self.pending.lock().insert(id, entry);
         let mut ticket =
             Ticket { acceptor: self, id, base_bytes: BASE_BYTES + 2 * tls.flight_bytes, lease: None };
@@ -147,19 +184,20 @@ impl Ticket<'_> {
         }
         drop(awaited);
         let (acceptor, began) = (self.acceptor, Instant::now());
-        let _entrance = acceptor.entrance.acquire().await;
+        poll_fn(|context| acceptor.entrance.lock().poll_enter(self.id, context.waker())).await;
+        let grace = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
         // Newcomers enter no faster than they can be processed, so admitted handshakes never queue behind many of them.
         drop(acceptor.turns.acquire().await);
         while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
             || self.cover(self.base_bytes).is_err()
         {
-            let age = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
-            acceptor.evict(age, EVICTED_AT_ONCE, true);
+            acceptor.evict(EVICTED_AT_ONCE, true);
             sleep(RETRY_EVERY).await;
         }
         if let Some(entry) = acceptor.pending.lock().get_mut(&self.id) {
-            (entry.since, entry.is_admitted) = (Instant::now(), true);
+            (entry.stalls_at, entry.is_admitted) = (Instant::now() + grace, true);
         }
+        acceptor.leave_entrance(self.id);
         Ok(())
     }
 
@@ -191,7 +229,7 @@ impl Ticket<'_> {
                 Err(error) if error.is_retriable() && began.elapsed() < GROWTH_TIMEOUT => {}
                 done => return done,
             }
-            self.acceptor.evict(STALLED_IN_OVERLOAD, EVICTED_AT_ONCE, true);
+            self.acceptor.evict(EVICTED_AT_ONCE, true);
             sleep(RETRY_EVERY).await;
         }
     }
@@ -229,6 +267,7 @@ impl Throttle for Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.acceptor.pending.lock().remove(&self.id);
+        self.acceptor.leave_entrance(self.id);
     }
 }
 

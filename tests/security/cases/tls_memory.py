@@ -132,8 +132,9 @@ def used(server, use):
 
 
 @workload("each load in turn", 15, batches=2, readers=200, idle=400, handshakes=1200)
-@workload("each load in turn (full)", 150, batches=80, readers=1000, idle=2000, handshakes=5000)
-def loads(test, batches, readers, idle, handshakes):
+@workload("batches and connections (full)", 150, batches=80, readers=1000, idle=2000)
+@workload("stalled handshakes (full)", 30, handshakes=5000)
+def loads(test, batches=0, readers=0, idle=0, handshakes=0):
     listeners = Listeners(test.scratch, **{LISTENER: "SASL_SSL"})
     half = b"\x16\3\1\x40\0" + b"\1\0\x7f\0" + bytes(0x4000 - 4) + b"\x16\3\1\x3f\4"
     with Server(test, 64, listeners.properties() | {"message.max.bytes": 100 * MIB}, ports=listeners.ports) as server:
@@ -148,6 +149,8 @@ def loads(test, batches, readers, idle, handshakes):
                 ("handshakes that send nothing", stalled_handshakes(b""), handshakes),
                 ("handshakes that stall after ClientHello", stalled_handshakes(client_hello(listeners.context())), handshakes),
                 ("handshakes that stall halfway through a 32 KiB message", stalled_handshakes(half), handshakes)):
+            if not count:
+                continue
             with measure.Peak(server.pid) as peak:
                 sockets = load(server, listeners, count)
                 check("small" in listeners.connect(LISTENER).topics(), "a new client is not served")
@@ -157,7 +160,8 @@ def loads(test, batches, readers, idle, handshakes):
             for it in sockets:
                 it.close()
             wait_until(lambda: used(server, "tls") < 200_000 and server.metric("weir_tls_pending_handshakes") == 0, "the connections are gone")
-        check(int(server.metrics()[f'weir_tls_handshakes_total{{listener="{LISTENER}",result="stalled"}}']) > 0, "no handshake was evicted")
+        evicted = int(server.metrics()[f'weir_tls_handshakes_total{{listener="{LISTENER}",result="stalled"}}'])
+        check(evicted > 0 or not handshakes, "no handshake was evicted")
         bystanders.stop()
         wait_until(lambda: used(server, "tls buffers") + used(server, "tls handshakes") == 0, "no transient memory is held at rest")
 
