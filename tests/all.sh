@@ -42,22 +42,41 @@ export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs
 export WEIR_KAFKA_3_9_LIBS=$dir/kafka-3.9.2/libs
 export WEIR_ORACLE_CLASSPATH=$WEIR_KAFKA_LIBS:$WEIR_KAFKA_3_9_LIBS
 
-step 'set-up: foreign clients' 1800 tests/setup.sh
-step 'set-up: their test suites' 1800 tests/upstream/setup.sh
-step 'set-up: doctor' 900 tests/doctor/setup.sh
+build() { step 'build' 2400 cargo build --profile checked --workspace --all-targets; }
+set_up() {
+  step 'set-up: foreign clients' 1800 tests/setup.sh
+  step 'set-up: their test suites' 1800 tests/upstream/setup.sh
+  step 'set-up: doctor' 900 tests/doctor/setup.sh
+  step 'set-up: remote stores' 900 tests/tier/setup.sh
+  step 'set-up: security' 900 tests/security/setup.sh
+}
+first_lane() {
+  step 'workspace' 3600 python3 tests/with_kafka.py cargo test --profile checked --workspace
+  step 'compatibility' 900 python3 tests/compat/run.py
+  step 'tiered storage' 3600 python3 tests/tier/run.py "${full[@]}" --report "$dir/tier.json"
+  step 'attacks' 3000 python3 bench/attack.py --start weir --budget 64MiB "${short[@]}" --check --report "$dir/attacks.json"
+  step 'doctor' 3000 python3 tests/doctor/run.py
+  step 'kill -9' 3000 python3 tests/crash/run.py "${short[@]}" --report "$dir/crash.json"
+}
+second_lane() {
+  step 'security' 3600 python3 tests/security/run.py "${full[@]}" --report "$dir/security.json"
+  step 'client' 1800 python3 tests/client/run.py "${full[@]}" --report "$dir/client.json"
+  step 'workloads' 1800 python3 tests/workloads/run.py --jobs 2 --report "$dir/workloads.json"
+  step 'client: memory' 900 python3 bench/client.py --short --check --report "$dir/client-memory.json"
+  step 'their test suites' 3000 python3 tests/upstream/run.py --start weir --budget 64MiB --report "$dir/upstream.json"
+  step 'faults' 3000 python3 tests/faults/run.py --report "$dir/faults.json"
+  step 'foreign clients' 3000 python3 tests/interop/run.py --start weir --budget 64MiB --report "$dir/report.json"
+}
+
+in_parallel build set_up
 # Set-up may need them to reach the network; the JVMs of the tests print a line for each, where none is expected.
 unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH
-step 'build' 2400 cargo build --profile checked --workspace --all-targets
-step 'workspace' 3600 python3 tests/with_kafka.py cargo test --profile checked --workspace
-step 'compatibility' 900 python3 tests/compat/run.py
-step 'workloads' 1800 python3 tests/workloads/run.py --jobs 2 --report "$dir/workloads.json"
-step 'client' 1800 python3 tests/client/run.py "${full[@]}" --report "$dir/client.json"
-step 'foreign clients' 3000 python3 tests/interop/run.py --start weir --budget 64MiB --report "$dir/report.json"
-step 'their test suites' 3000 python3 tests/upstream/run.py --start weir --budget 64MiB --report "$dir/upstream.json"
-step 'faults' 3000 python3 tests/faults/run.py --report "$dir/faults.json"
-step 'attacks' 3000 python3 bench/attack.py --start weir --budget 64MiB "${short[@]}" --check --report "$dir/attacks.json"
-step 'client: memory' 900 python3 bench/client.py --short --check --report "$dir/client-memory.json"
-step 'doctor' 3000 python3 tests/doctor/run.py
-step 'kill -9' 3000 python3 tests/crash/run.py "${short[@]}" --report "$dir/crash.json"
+if [ ${#short[@]} -gt 0 ]; then
+  in_parallel first_lane second_lane
+else
+  # Each long form may need most of the machine's memory and disk.
+  first_lane
+  second_lane
+fi
 [ ${#short[@]} -gt 0 ] || step 'fuzzing' 7200 tests/fuzz/run.sh
 step_times

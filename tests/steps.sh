@@ -1,5 +1,5 @@
 # Sourced: runs the steps of a check one after the other, each under a limit of its own, and says what each took.
-steps=() running= without=
+steps=() running= without= lane=
 
 # step NAME LIMIT COMMAND...: runs a command for at most LIMIT seconds; the check ends with the step that fails.
 # The limits are several times what a step takes on two cores: they give a hang its name. The steps named by `without`,
@@ -26,7 +26,26 @@ step() {
   exit 1
 }
 
-trap '[ -z "$running" ] || { kill "$running"; wait "$running" || true; }; exit 130' INT TERM
+# stop PID: ends a step or a lane, if there is one.
+stop() { [ -z "$1" ] || { kill "$1" 2>/dev/null; wait "$1"; } || true; }
+stop_on_signal() { trap 'stop "$running"; exit 130' INT TERM; }
+stop_on_signal
+
+# in_parallel FIRST SECOND: runs two functions of steps at once, because most steps wait more than they compute. The output
+# of the second follows that of the first. The check ends if either fails.
+in_parallel() {
+  local code=0
+  lane_log=$(mktemp)
+  trap 'stop "$lane"; rm -f "$lane_log"' EXIT
+  (steps=(); stop_on_signal; "$2"; step_times) >"$lane_log" 2>&1 &
+  lane=$!
+  "$1"
+  wait "$lane" || code=$?
+  lane=
+  cat "$lane_log"
+  rm "$lane_log"
+  [ "$code" = 0 ] || exit 1
+}
 
 # What each step took.
 step_times() { printf '\n'; printf '%s\n' "${steps[@]}"; }

@@ -51,7 +51,7 @@ def cargo_home(t):
     return home
 
 
-@on(WEIR, "a new crate depends on the client by git URL", seconds=80)
+@on(WEIR, "a new crate depends on the client by git URL", seconds=80, full=True)
 def new_crate(t):
     crate, source = t.scratch / "newcomer", EXAMPLE.read_text()
     code = [line for line in source.splitlines() if not line.startswith("//!")]
