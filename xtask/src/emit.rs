@@ -291,6 +291,17 @@ impl Emitter<'_> {
         out
     }
 
+    fn emit_debug_without_secrets(&self, out: &mut String) {
+        let name = self.name();
+        let _ = writeln!(out, "\nimpl std::fmt::Debug for {name} {{");
+        let _ = writeln!(out, "fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {{");
+        let _ = write!(out, "f.debug_struct({name:?})");
+        for field in self.fields().iter().filter(|field| !is_secret(field)) {
+            let _ = write!(out, ".field({0:?}, &self.{0})", ident(&field.name));
+        }
+        out.push_str(".finish_non_exhaustive() } }\n");
+    }
+
     fn emit(&self, out: &mut String) {
         let name = self.name();
         let defaults: Vec<String> = self.fields().iter().map(|f| self.default(f)).collect();
@@ -300,7 +311,9 @@ impl Emitter<'_> {
             .zip(&defaults)
             .all(|(f, d)| d == "None" || (!f.is_nullable() && *d == self.empty(f)));
 
-        let _ = write!(out, "\n/// {}\n#[derive(Debug, Clone, PartialEq", self.describe());
+        let has_secret = self.fields().iter().any(is_secret);
+        let debug = if has_secret { "" } else { "Debug, " };
+        let _ = write!(out, "\n/// {}\n#[derive({debug}Clone, PartialEq", self.describe());
         out.push_str(if is_plain { ", Default)]\n" } else { ")]\n" });
         let _ = writeln!(out, "pub struct {name} {{");
         for field in self.fields() {
@@ -315,6 +328,9 @@ impl Emitter<'_> {
             );
         }
         out.push_str("}\n");
+        if has_secret {
+            self.emit_debug_without_secrets(out);
+        }
         if !is_plain {
             let _ = writeln!(out, "\nimpl Default for {name} {{ fn default() -> Self {{ Self {{");
             for (field, default) in self.fields().iter().zip(&defaults) {
@@ -698,4 +714,9 @@ pub fn encode_framed(&self, w: &mut dyn Sink, version: i16) -> Result<(), Encode
             message.name()
         );
     }
+}
+
+/// Whether a field holds a password or a key, which `Debug` must not print.
+fn is_secret(field: &Field) -> bool {
+    ["auth_bytes", "salted_password", "stored_key", "server_key", "hmac"].contains(&&*ident(&field.name))
 }

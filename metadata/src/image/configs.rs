@@ -20,10 +20,23 @@ pub mod resource_type {
 }
 
 /// Overrides of all resources.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConfigsImage {
     resources: imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>>,
     bytes: usize,
+}
+
+/// Names only: a value may be a password.
+impl std::fmt::Debug for ConfigsImage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut map = f.debug_map();
+        for (resource_type, resources) in &self.resources {
+            for (name, configs) in resources {
+                map.entry(&(resource_type, name), &configs.keys().collect::<Vec<_>>());
+            }
+        }
+        map.finish()
+    }
 }
 
 impl ConfigsImage {
@@ -128,6 +141,19 @@ mod tests {
             value: value.map(str::to_owned),
             ..ConfigRecord::default()
         }
+    }
+
+    #[test]
+    fn debug_output_has_no_keys_or_passwords() {
+        use weir_protocol::messages::UserScramCredentialRecord as User;
+        let user = User { stored_key: vec![231], server_key: vec![232], ..Default::default() };
+        let mut configs = ConfigsImage::default();
+        configs.apply(&record("1", "ssl.key.password", Some("canary")));
+        let text = format!("{user:?} {configs:?}");
+        assert!(
+            text.contains("ssl.key.password") && !text.contains("canary") && !text.contains("23"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -7,11 +7,17 @@ use super::ErrorCode;
 use crate::wire::*;
 
 /// Api key 36, versions 0 to 2, flexible from 2.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Clone, PartialEq, Default)]
 pub struct SaslAuthenticateRequest {
     pub auth_bytes: Vec<u8>,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for SaslAuthenticateRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SaslAuthenticateRequest").finish_non_exhaustive()
+    }
 }
 
 impl SaslAuthenticateRequest {
@@ -50,7 +56,7 @@ impl SaslAuthenticateRequest {
 }
 
 /// Api key 36, versions 0 to 2, flexible from 2.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct SaslAuthenticateResponse {
     pub error_code: ErrorCode,
     pub error_message: Option<String>,
@@ -59,6 +65,16 @@ pub struct SaslAuthenticateResponse {
     pub session_lifetime_ms: i64,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for SaslAuthenticateResponse {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SaslAuthenticateResponse")
+            .field("error_code", &self.error_code)
+            .field("error_message", &self.error_message)
+            .field("session_lifetime_ms", &self.session_lifetime_ms)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Default for SaslAuthenticateResponse {

@@ -7,12 +7,20 @@ use super::ErrorCode;
 use crate::wire::*;
 
 /// Api key 39, versions 0 to 2, flexible from 2.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Clone, PartialEq, Default)]
 pub struct RenewDelegationTokenRequest {
     pub hmac: Vec<u8>,
     pub renew_period_ms: i64,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for RenewDelegationTokenRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RenewDelegationTokenRequest")
+            .field("renew_period_ms", &self.renew_period_ms)
+            .finish_non_exhaustive()
+    }
 }
 
 impl RenewDelegationTokenRequest {

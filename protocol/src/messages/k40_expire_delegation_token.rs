@@ -7,12 +7,20 @@ use super::ErrorCode;
 use crate::wire::*;
 
 /// Api key 40, versions 0 to 2, flexible from 2.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Clone, PartialEq, Default)]
 pub struct ExpireDelegationTokenRequest {
     pub hmac: Vec<u8>,
     pub expiry_time_period_ms: i64,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for ExpireDelegationTokenRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ExpireDelegationTokenRequest")
+            .field("expiry_time_period_ms", &self.expiry_time_period_ms)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ExpireDelegationTokenRequest {

@@ -79,7 +79,7 @@ impl ScramCredentialDeletion {
 }
 
 /// Part of [`AlterUserScramCredentialsRequest`].
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Clone, PartialEq, Default)]
 pub struct ScramCredentialUpsertion {
     pub name: String,
     pub mechanism: i8,
@@ -88,6 +88,17 @@ pub struct ScramCredentialUpsertion {
     pub salted_password: Vec<u8>,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for ScramCredentialUpsertion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ScramCredentialUpsertion")
+            .field("name", &self.name)
+            .field("mechanism", &self.mechanism)
+            .field("iterations", &self.iterations)
+            .field("salt", &self.salt)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ScramCredentialUpsertion {

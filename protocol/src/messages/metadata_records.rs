@@ -929,7 +929,7 @@ impl DelegationTokenRecord {
 }
 
 /// Record 11, version 0, flexible.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Clone, PartialEq, Default)]
 pub struct UserScramCredentialRecord {
     pub name: String,
     pub mechanism: i8,
@@ -939,6 +939,17 @@ pub struct UserScramCredentialRecord {
     pub iterations: i32,
     /// Tagged fields that this schema does not know.
     pub unknown_tags: UnknownTags,
+}
+
+impl std::fmt::Debug for UserScramCredentialRecord {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("UserScramCredentialRecord")
+            .field("name", &self.name)
+            .field("mechanism", &self.mechanism)
+            .field("salt", &self.salt)
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
+    }
 }
 
 impl UserScramCredentialRecord {
