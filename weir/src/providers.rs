@@ -29,6 +29,9 @@ pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
     let providers: BTreeMap<&str, Provider> = list(&names)
         .map(|name| Ok((name, Provider::new(name, properties)?)))
         .collect::<Result<_, String>>()?;
+    if providers.is_empty() {
+        return Ok(());
+    }
     for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
         let lookup = |reference: &Reference<'_>| match providers.get(reference.provider) {
             Some(provider) => provider.get(reference),

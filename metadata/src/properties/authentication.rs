@@ -1,15 +1,22 @@
 //! Checks of the properties for authentication and secrets that need no file.
 
-use super::ConfigMap;
 use super::broker_config::{BrokerConfig, Note, NoteLevel, note};
+use super::listeners::Listener;
 use super::table::{Scope, lookup};
+use super::{ConfigMap, keys};
 use crate::MetadataError;
 
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     let written = config.written();
-    errors.extend(written.unresolved().map(|name| {
+    // Taken literally, a reference could become a password. A plaintext server without providers only gets the warning below,
+    // because its data may already be in a directory of that name.
+    let is_secured =
+        |listener: &Listener| listener.security_protocol.uses_sasl() || listener.security_protocol.uses_tls();
+    let is_strict =
+        !config.get(keys::CONFIG_PROVIDERS).is_empty() || config.listeners().bind.iter().any(is_secured);
+    errors.extend(written.unresolved().filter(|_| is_strict).map(|name| {
         MetadataError::Conflict(format!(
             "{name} refers to a config provider that is not configured; name it in config.providers and set \
              config.providers.<name>.class"
@@ -37,8 +44,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
         } else if !written.is_provided(name)
             && value.split("${").skip(1).any(|rest| rest.starts_with(char::is_alphabetic))
         {
-            let text =
-                "${...} is taken literally; a config provider's reference has the form ${provider:key}";
+            let text = "${...} is taken literally; a reference has the form ${provider:key} and needs config.providers";
             notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         }
     }

@@ -101,8 +101,18 @@ mod tests {
     }
 
     #[test]
+    fn without_providers_a_reference_is_a_warning_unless_the_server_is_secured() {
+        let load = |text: &str| BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap());
+        let notes = load("log.dirs=${env:DATA}/k").unwrap().notes;
+        assert!(format!("{notes:?}").contains("taken literally"), "{notes:?}");
+        let error = load("listeners=SSL://:9093\nssl.key.password=${env:KEY}").unwrap_err().to_string();
+        assert!(error.contains("ssl.key.password refers to a config provider"), "{error}");
+    }
+
+    #[test]
     fn a_provided_value_is_used_and_never_shown() {
-        let mut set = PropertySet::parse(b"broker.rack=r-${env:A}\nssl.key.password=canary").unwrap();
+        let text = b"config.providers=env\nbroker.rack=r-${env:A}\nssl.key.password=canary";
+        let mut set = PropertySet::parse(text).unwrap();
         assert!(BrokerConfig::from_properties(&set).unwrap_err().to_string().contains("broker.rack"));
         set.resolve("broker.rack", |_| Ok::<_, ()>("canary${x:y}".to_owned())).unwrap();
         assert_eq!(set.get("broker.rack").unwrap().value, "r-canary${x:y}");
