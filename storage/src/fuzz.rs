@@ -38,6 +38,11 @@ pub fn fuzz_offset_index(data: &[u8]) {
     }
 }
 
+/// The uncompressed records of a batch, as the cleaner reads them.
+pub fn fuzz_cleaner_records(data: &[u8]) {
+    crate::log::cleaner::records::fuzz(data);
+}
+
 /// `.timeindex`.
 pub fn fuzz_time_index(data: &[u8]) {
     let (entries, _) = time_index::parse(data, 1000);

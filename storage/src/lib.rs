@@ -38,6 +38,7 @@ pub use fs::file_handles::{FileHandle, FileHandles};
 pub use fs::preallocation::RoomQuota;
 pub use fs::spool::Spool;
 pub use log::append::{AppendInfo, AppendOptions};
+pub use log::cleaner::{CleanerBacklog, CleanerConfig, CleanerError, CleanerStats};
 pub use log::maintenance::{MovedLogStart, Retained};
 pub use log::read::{FileRange, Isolation, LogRead};
 pub use log::scrub::{ScrubReport, Scrubber};

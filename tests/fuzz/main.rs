@@ -49,6 +49,7 @@ entries! {
     weir_protocol::records::fuzz::fuzz_record_batch,
     weir_protocol::records::fuzz::fuzz_control_record,
     weir_storage::fuzz::fuzz_offset_index,
+    weir_storage::fuzz::fuzz_cleaner_records,
     weir_storage::fuzz::fuzz_time_index,
     weir_storage::fuzz::fuzz_transaction_index,
     weir_storage::fuzz::fuzz_producer_snapshot,

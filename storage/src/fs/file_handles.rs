@@ -58,12 +58,18 @@ pub(crate) struct HandleSlot {
     queued: AtomicBool,
     /// The file is not opened any more; changes under the lock of `current`.
     retired: AtomicBool,
+    /// The sweep closed a writable handle. The kernel forgets a write-back error once it evicts the inode.
+    has_evicted_writes: AtomicBool,
 }
 
 impl HandleSlot {
     /// Closes the file (as soon as the last user lets it go).
     pub(crate) fn close(&self) {
         *self.current.lock() = None;
+    }
+
+    pub(crate) fn take_evicted_writes(&self) -> bool {
+        self.has_evicted_writes.swap(false, Ordering::AcqRel)
     }
 
     /// True once the file is closed for good.
@@ -204,7 +210,9 @@ impl FileHandles {
             // A slot that is locked is in use right now; it must not be waited for under the shared lock.
             match slot.current.try_lock() {
                 Some(mut current) => {
-                    *current = None;
+                    if current.take().is_some_and(|handle| handle.writable) {
+                        slot.has_evicted_writes.store(true, Ordering::Release);
+                    }
                     slot.queued.store(false, Ordering::Relaxed);
                 }
                 None => hand.push_back(weak),

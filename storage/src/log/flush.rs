@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::counters::count;
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
-use crate::fs::file_handles::Access;
+use crate::fs::file_handles::{Access, FileHandle};
 use crate::log::{Log, Writer};
 use crate::offsets::RecoveryPoint;
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Scanner};
@@ -143,7 +143,13 @@ impl Log {
     fn sync_segment(&self, segment: &Segment, is_active: bool) -> io::Result<()> {
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
         let handle = segment.handle(place, Access::Read)?;
+        let was_evicted = segment.take_evicted_writes();
         disk.sync_data(handle.file(), handle.path())?;
+        if was_evicted {
+            // The sync may have missed a write-back error. The pages are then gone too, so a read shows what is on disk.
+            let verified = self.verify_unflushed(segment, &handle, &mut [0; 4 * LOOKUP_WINDOW_BYTES]);
+            verified.map_err(io::Error::other)?;
+        }
         if !is_active {
             // The active segment's indexes are rebuilt from the recovery point on; these here are final.
             segment.offset_index.0.sync(place)?;
@@ -216,28 +222,7 @@ impl Log {
             let failed = |error: io::Error| self.io_error("rewrite", segment.base_offset, error);
             let handle = segment.handle(place, Access::Write).map_err(failed)?;
             let size = segment.size_bytes();
-            let start = self.flushed_bytes(segment, recovery_point);
-            let mut scanner = Scanner::new(disk, &handle, &mut window, start, size);
-            loop {
-                let batch = match scanner.next_batch() {
-                    Ok(Some(batch)) => batch,
-                    Ok(None) => break,
-                    Err(error) => return Err(self.lost(segment, recovery_point, error)),
-                };
-                if batch.header.last_offset() < recovery_point {
-                    continue;
-                }
-                match scanner.crc_is_right(&batch) {
-                    Ok(true) => {}
-                    Ok(false) => {
-                        let reason = "its CRC is wrong after a failed sync".to_owned();
-                        let bad = ScanError::Bad { position: batch.position, reason };
-                        return Err(self.lost(segment, batch.header.base_offset, bad));
-                    }
-                    Err(error) => return Err(self.lost(segment, batch.header.base_offset, error)),
-                }
-            }
-            let mut position = start;
+            let mut position = self.verify_unflushed(segment, &handle, &mut window)?;
             while position < size {
                 let length = usize::try_from(size - position).unwrap_or(usize::MAX).min(window.len());
                 let bytes = window.get_mut(..length).unwrap_or_default();
@@ -258,6 +243,29 @@ impl Log {
             read_only.rewrite_unflushed = false;
         }
         Ok(())
+    }
+
+    /// Checks the CRCs of a segment's batches from the recovery point on. Returns the position at which they begin.
+    fn verify_unflushed(
+        &self,
+        segment: &Segment,
+        handle: &FileHandle,
+        window: &mut [u8],
+    ) -> Result<u64, StorageError> {
+        let recovery_point = self.recovery_point.load(Ordering::Acquire);
+        let start = self.flushed_bytes(segment, recovery_point);
+        let mut scanner =
+            Scanner::new(self.shared.handles.disk(), handle, window, start, segment.size_bytes());
+        while let Some(batch) =
+            scanner.next_batch().map_err(|error| self.lost(segment, recovery_point, error))?
+        {
+            let lost = |error| self.lost(segment, batch.header.base_offset, error);
+            if batch.header.last_offset() >= recovery_point && !scanner.crc_is_right(&batch).map_err(lost)? {
+                let reason = "its CRC is wrong after a failed write-back".to_owned();
+                return Err(lost(ScanError::Bad { position: batch.position, reason }));
+            }
+        }
+        Ok(start)
     }
 
     /// Where in a segment the batch with the recovery point begins, 0 when that is not known.

@@ -248,6 +248,7 @@ impl Log {
 
     /// Reads what is not known yet of the ages of old segments, or finds it again in them: not under the writer's lock.
     fn learn_ages(&self, config: &LogConfig, now_ms: i64) {
+        let _no_swap = self.pin_files();
         let segments = self.all_segments();
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
         let _ = sealed.iter().find(|segment| !self.is_too_old(segment, config, now_ms));

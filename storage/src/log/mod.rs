@@ -8,6 +8,7 @@
 
 pub(crate) mod append;
 mod body;
+pub(crate) mod cleaner;
 mod compacted;
 mod flush;
 pub mod leader_epoch;
@@ -278,6 +279,7 @@ pub struct Log {
     compacted: AtomicBool,
     /// Base offset of the last segment searched in vain for signs of compaction.
     uncompacted_segment: AtomicI64,
+    cleaning: cleaner::Cleaning,
     segment_account: Arc<SegmentAccount>,
 }
 
@@ -377,6 +379,11 @@ impl Log {
     /// Base offset and size of each segment, oldest first.
     pub fn segments(&self) -> Vec<(i64, u64)> {
         self.segments.read().iter().map(|segment| (segment.base_offset, segment.size_bytes())).collect()
+    }
+
+    /// The base offset of the segment that takes appends.
+    pub fn active_base_offset(&self) -> i64 {
+        self.segments.read().last().map_or(0, |segment| segment.base_offset)
     }
 
     /// The newest leader epoch that the log has seen.
@@ -506,6 +513,7 @@ impl Log {
         &self,
         mut lookup: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
+        let _no_swap = self.pin_files();
         loop {
             let seen = self.removals.load(Ordering::Acquire);
             let found = lookup();

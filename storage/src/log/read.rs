@@ -474,6 +474,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]; a damaged transaction index is rebuilt first.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
+        let _no_swap = self.pin_files();
         self.aborted_transactions_at_most(from, to, usize::MAX)
     }
 

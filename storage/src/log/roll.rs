@@ -161,7 +161,7 @@ impl Log {
     }
 
     /// Timestamp of the first batch of a segment, -1 when it has none.
-    fn first_timestamp_of(&self, segment: &Segment) -> i64 {
+    pub(super) fn first_timestamp_of(&self, segment: &Segment) -> i64 {
         let mut window = [0; 256];
         let place = self.place(segment.base_offset);
         let Ok(handle) = segment.handle(place, Access::Read) else { return -1 };

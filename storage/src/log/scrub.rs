@@ -7,8 +7,8 @@
 //!
 //! A log is read as far as it went when the scrub came to it: one that grows faster than that pace would keep it for ever.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use crate::counters::count;
 use crate::error::StorageError;
@@ -47,6 +47,8 @@ struct Cursor {
     /// Base offset and size of the segment that was active when the scrub came to the log.
     end: (i64, u64),
     base_offset: i64,
+    /// The cleaner may replace it by another one with the same base offset.
+    segment: Weak<Segment>,
     position: u64,
     expected: i64,
     next_slot: u32,
@@ -132,6 +134,7 @@ impl Scrubber {
         max_bytes: u64,
         report: &mut ScrubReport,
     ) -> Result<bool, StorageError> {
+        let _no_swap = log.pin_files();
         let segments: Vec<Arc<Segment>> = {
             let all = log.segments.read();
             let at = all.partition_point(|segment| segment.base_offset < self.cursor.base_offset);
@@ -143,7 +146,7 @@ impl Scrubber {
                 .collect()
         };
         let Some(segment) = segments.first() else { return Ok(true) };
-        if segment.base_offset != self.cursor.base_offset {
+        if self.cursor.segment.as_ptr() != Arc::as_ptr(segment) {
             self.enter(segment);
         }
         let next = segments.get(1).map(|next| next.base_offset);
@@ -164,11 +167,12 @@ impl Scrubber {
         }
     }
 
-    fn enter(&mut self, segment: &Segment) {
+    fn enter(&mut self, segment: &Arc<Segment>) {
         self.cursor = Cursor {
             log: self.cursor.log.take(),
             end: self.cursor.end,
             base_offset: segment.base_offset,
+            segment: Arc::downgrade(segment),
             expected: segment.base_offset,
             largest_timestamp: -1,
             ..Cursor::default()
@@ -308,6 +312,8 @@ impl Scrubber {
         let stored = transaction_index::read(log.place(segment.base_offset));
         let reason = match stored {
             Ok(entries) if entries.is_empty() && !self.cursor.saw_marker => return Ok(()),
+            // Cleaning removes the batches that the entries were derived from. The cleaner notices a missing entry.
+            Ok(_) if log.cleaner_checkpoint().is_some() => return Ok(()),
             Ok(mut entries) => {
                 // The active segment may have grown since.
                 entries.retain(|entry| entry.last_offset < end);

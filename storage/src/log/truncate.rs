@@ -22,6 +22,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] below the log start; [`StorageError::Io`].
     pub fn truncate_to(&self, offset: i64, now_ms: i64) -> Result<i64, StorageError> {
+        let _no_swap = self.interrupt_cleaning(offset);
         let mut writer = self.writer.lock();
         if writer.closed {
             return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
@@ -145,6 +146,7 @@ impl Log {
     /// [`StorageError::Io`], [`StorageError::Closed`].
     pub fn truncate_fully_and_start_at(&self, offset: i64, now_ms: i64) -> Result<(), StorageError> {
         let config = self.config();
+        let _no_swap = self.interrupt_cleaning(-1);
         let mut writer = self.writer.lock();
         if writer.closed {
             return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });

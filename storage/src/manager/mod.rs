@@ -24,7 +24,6 @@ use crate::config::LogConfig;
 use crate::counters::StorageCounters;
 use crate::dir::checkpoint::{
     CLEANER_OFFSET_CHECKPOINT, OffsetMap, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
-    format_offsets,
 };
 use crate::dir::log_dir::LogDir;
 use crate::dir::partition_metadata;
@@ -157,6 +156,7 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 struct LastCheckpoints {
     recovery_points: u64,
     high_watermarks: u64,
+    cleaner_offsets: u64,
     /// Partitions that were deleted since, of which they may still speak.
     deleted: HashSet<TopicPartition>,
 }
@@ -327,6 +327,14 @@ impl LogManager {
         self.shared.segments.end_reservation();
         let opened = opened.into_inner();
         summary.opened = opened.len();
+        for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
+            let cleaned = dir.read_checkpoint(CLEANER_OFFSET_CHECKPOINT);
+            for log in opened.iter().filter(|log| Arc::ptr_eq(log.log_dir(), dir)) {
+                if let Some(offset) = cleaned.get(log.topic_partition()) {
+                    log.restore_cleaner_checkpoint(*offset);
+                }
+            }
+        }
         self.logs.write().extend(opened.into_iter().map(|log| (log.topic_partition().clone(), log)));
         for (log_dir, options, error) in failed.into_inner() {
             if matches!(error, StorageError::TopicIdMismatch { .. }) {
@@ -514,7 +522,7 @@ impl LogManager {
                 (dir, options)
             }
         };
-        let path = options.dir.clone();
+        let (path, was_compacted) = (options.dir.clone(), options.compacted);
         let log = match Log::open(Arc::clone(&self.shared), Arc::clone(&dir), options.clone()) {
             Err(StorageError::TopicIdMismatch { .. }) => {
                 self.rename_stray(&path, name)?;
@@ -522,6 +530,9 @@ impl LogManager {
             }
             other => other?,
         };
+        if was_compacted {
+            log.restore_cleaner_checkpoint(0);
+        }
         self.forget_predecessor(log.log_dir(), name)?;
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));
@@ -766,7 +777,7 @@ impl LogManager {
         }
     }
 
-    /// Writes the recovery points, high watermarks and log starts of all directories, where they changed.
+    /// Writes the recovery points, high watermarks, cleaner offsets and log starts of all directories, where they changed.
     ///
     /// # Errors
     /// The first failure; the other directories are done all the same.
@@ -785,23 +796,41 @@ impl LogManager {
 
     fn checkpoint_dir(&self, dir: &Arc<LogDir>, last: &mut LastCheckpoints) -> Result<(), StorageError> {
         dir.checkpoint_log_starts()?;
-        let offsets_of = |offset: fn(&Log) -> i64| -> OffsetMap {
-            let logs = self.logs.read();
-            let here = logs.values().filter(|log| Arc::ptr_eq(log.log_dir(), dir));
-            here.map(|log| (log.topic_partition().clone(), offset(log))).collect()
-        };
+        type OfLog = fn(&Log) -> Option<i64>;
+        type OfUnopened = fn(&LogOptions) -> Option<i64>;
+        let checkpoints: [(&str, OfLog, OfUnopened, &mut u64); 3] = [
+            (
+                RECOVERY_POINT_CHECKPOINT,
+                |log| Some(log.recovery_point().get()),
+                |options| Some(options.recovery_point),
+                &mut last.recovery_points,
+            ),
+            (
+                REPLICATION_OFFSET_CHECKPOINT,
+                |log| Some(log.high_watermark().get()),
+                |_| None,
+                &mut last.high_watermarks,
+            ),
+            (
+                CLEANER_OFFSET_CHECKPOINT,
+                Log::cleaner_checkpoint,
+                |options| options.compacted.then_some(0),
+                &mut last.cleaner_offsets,
+            ),
+        ];
         // One after the other: with very many partitions each takes its memory.
-        let recovery_point: fn(&Log) -> i64 = |log| log.recovery_point().get();
-        let high_watermark: fn(&Log) -> i64 = |log| log.high_watermark().get();
-        for (name, offset, seen) in [
-            (RECOVERY_POINT_CHECKPOINT, recovery_point, &mut last.recovery_points),
-            (REPLICATION_OFFSET_CHECKPOINT, high_watermark, &mut last.high_watermarks),
-        ] {
-            let mut offsets = offsets_of(offset);
-            if name == RECOVERY_POINT_CHECKPOINT {
+        for (name, of_log, of_unopened, seen) in checkpoints {
+            let mut offsets: OffsetMap = {
+                let logs = self.logs.read();
+                let here = logs.values().filter(|log| Arc::ptr_eq(log.log_dir(), dir));
+                here.filter_map(|log| Some((log.topic_partition().clone(), of_log(log)?))).collect()
+            };
+            {
                 let unopened = self.unopened.lock();
                 let here = unopened.iter().filter(|(_, (other, _))| Arc::ptr_eq(other, dir));
-                offsets.extend(here.map(|(name, (_, options))| (name.clone(), options.recovery_point)));
+                offsets.extend(
+                    here.filter_map(|(name, (_, options))| Some((name.clone(), of_unopened(options)?))),
+                );
             }
             let digest = digest_of(&offsets);
             if *seen != digest {
@@ -864,11 +893,6 @@ impl LogManager {
         // Also when the logs were synced one by one: snapshots and epochs were written without a sync.
         dir.disk().sync_file_system(dir.path()).context("sync", dir.path())?;
         self.checkpoint_dir(dir, last)?;
-        let cleaner = dir.path().join(CLEANER_OFFSET_CHECKPOINT);
-        if !cleaner.exists() {
-            let empty = format_offsets(std::iter::empty());
-            dir.disk().replace(&cleaner, &empty, true).context("write", &cleaner)?;
-        }
         if let Some((name, _)) = self.unopened.lock().iter().find(|(_, (other, _))| Arc::ptr_eq(other, dir)) {
             return Err(StorageError::UnknownLog {
                 topic_partition: name.clone(),

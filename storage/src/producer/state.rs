@@ -117,6 +117,14 @@ impl ProducerState {
         self.quota.get((self.log, producer_id))
     }
 
+    /// Whether this is the last data batch of a known producer or, if its epoch has none, a marker of that epoch.
+    pub(crate) fn is_last_batch(&self, header: &BatchHeader) -> bool {
+        self.get(header.producer_id).is_some_and(|entry| match entry.batches().last() {
+            Some(last) => last.last_offset == header.last_offset(),
+            None => header.is_control() && header.producer_epoch == entry.producer_epoch,
+        })
+    }
+
     fn update<T>(
         &mut self,
         producer_id: i64,

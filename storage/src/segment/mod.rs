@@ -29,6 +29,14 @@ use crate::segment::time_index::{TimeIndex, TimestampOffset};
 /// The suffix of the file's name.
 pub const LOG_SUFFIX: &str = ".log";
 
+/// The suffixes of all files of a segment.
+pub(crate) const SEGMENT_SUFFIXES: [&str; 4] = [
+    LOG_SUFFIX,
+    offset_index::INDEX_SUFFIX,
+    time_index::TIME_INDEX_SUFFIX,
+    transaction_index::TXN_INDEX_SUFFIX,
+];
+
 /// A walk from an index entry that is longer than this did not meet the entries that should be there.
 pub(crate) const LONGEST_WALK_BYTES: u64 = 1 << 20;
 
@@ -144,6 +152,11 @@ impl Segment {
     /// The open `.log` file. A reader takes it as it is; it may be longer than [`Self::size_bytes`].
     pub(crate) fn handle(&self, place: Place<'_>, access: Access) -> io::Result<Arc<FileHandle>> {
         place.handles.get(&self.slot, access, || place.path(LOG_SUFFIX))
+    }
+
+    /// Whether the `.log` file was closed for lack of handles after a write, since the last call.
+    pub(crate) fn take_evicted_writes(&self) -> bool {
+        self.slot.take_evicted_writes()
     }
 
     /// Closes all files.

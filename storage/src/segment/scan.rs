@@ -19,7 +19,7 @@ pub(crate) const SCAN_WINDOW_BYTES: usize = 64 * 1024;
 /// Read when the headers lie further apart than the window is long.
 const SPARSE_READ_BYTES: usize = 256;
 /// The CRC of a batch covers everything from here on.
-const CRC_COVERED_FROM: u64 = 21;
+pub(crate) const CRC_COVERED_FROM: u64 = 21;
 /// Sizes of the smallest batches ("message sets") of magic 0 and 1.
 const MIN_OLD_MESSAGE_BYTES: i32 = 14;
 
@@ -146,6 +146,15 @@ impl<'a> Scanner<'a> {
         self.sparse = size_bytes > self.window.len() as u64 / 2;
         self.position = position + size_bytes;
         Ok(Some(batch))
+    }
+
+    /// All bytes of `batch`, if they fit the window.
+    pub(crate) fn buffered(&mut self, batch: &StoredBatch) -> io::Result<Option<&[u8]>> {
+        let size = batch.size_bytes as usize;
+        if size > self.window.len() {
+            return Ok(None);
+        }
+        Ok(self.bytes_at(batch.position, size, true)?.get(..size))
     }
 
     /// True when the CRC of `batch` is right. [`Self::next_batch`] has already verified a legacy message.

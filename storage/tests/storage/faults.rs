@@ -627,3 +627,20 @@ fn segments_that_retention_cannot_remove_now_are_removed_later() {
         assert!(left.is_empty(), "{suffix}: {left:?}");
     }
 }
+
+#[test]
+fn the_recovery_point_does_not_pass_records_that_were_lost_while_their_file_was_closed() {
+    for is_lost in [false, true] {
+        let home = Home::small_segments(200);
+        let log = home.open(false);
+        // More files than handles, so the first segment is closed before it is synced.
+        for _ in 0..100 {
+            Batch::new(1, 100, NOW).append(&log).unwrap();
+        }
+        if is_lost {
+            flip(&home.file(0, ".log"), 100);
+        }
+        assert_eq!(log.flush(NOW).is_err(), is_lost);
+        assert_eq!(log.recovery_point().get(), if is_lost { 0 } else { 100 });
+    }
+}

@@ -12,7 +12,8 @@ use weir_storage::{TopicPartition, checkpoint, fuzz, partition_metadata};
 type Entry = (&'static str, fn(&[u8]), u64);
 
 /// Name, entry, mutations.
-const ENTRIES: [Entry; 10] = [
+const ENTRIES: [Entry; 11] = [
+    ("cleaner_records", fuzz::fuzz_cleaner_records, 5000),
     ("offset_index", fuzz::fuzz_offset_index, 5000),
     ("time_index", fuzz::fuzz_time_index, 5000),
     ("transaction_index", fuzz::fuzz_transaction_index, 5000),
@@ -87,6 +88,10 @@ fn write_the_corpus() {
             std::fs::write(corpus(name).join(file), bytes).unwrap();
         }
     };
+    put(
+        "cleaner_records",
+        &[("value-and-tombstone", b"\x10\0\0\0\x02k\x02v\0\x0e\0\x02\x02\x02k\x01\0".to_vec())],
+    );
     let index: Vec<u8> = (1..40u32).flat_map(|n| [n * 3, n * 5000].map(u32::to_be_bytes).concat()).collect();
     let mut preallocated = index.clone();
     preallocated.resize(600, 0);

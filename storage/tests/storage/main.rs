@@ -3,6 +3,7 @@
 mod append_read;
 mod beside;
 mod budgeted;
+mod cleaner;
 mod common;
 mod faults;
 mod fuzzing;

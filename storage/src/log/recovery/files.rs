@@ -19,9 +19,9 @@ use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
 use crate::segment::{LOG_SUFFIX, Segment};
 
-const DELETED_SUFFIX: &str = ".deleted";
-const CLEANED_SUFFIX: &str = ".cleaned";
-const SWAP_SUFFIX: &str = ".swap";
+pub(crate) const DELETED_SUFFIX: &str = ".deleted";
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
+pub(crate) const SWAP_SUFFIX: &str = ".swap";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// The files of a log by kind; the lists hold offsets, in order.
@@ -147,15 +147,20 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
         }
         if name.ends_with(&format!("{LOG_SUFFIX}{SWAP_SUFFIX}")) {
             lowest = lowest.min(offset);
-            highest = highest.max(next_offset_of(disk, &path, offset)?);
+            // An empty segment replaces the indexes of its original too.
+            highest = highest.max(next_offset_of(disk, &path, offset)?.max(offset.saturating_add(1)));
+            // First, or a startup after another crash would take renamed indexes for originals.
+            valid.insert(0, name);
+        } else {
+            valid.push(name);
         }
-        valid.push(name);
     }
     for (name, is_dir) in listed {
         if !is_dir
             && !name.ends_with(SWAP_SUFFIX)
             && offset_of(name).is_some_and(|offset| (lowest..highest).contains(&offset))
             && !name.contains(".checkpoint")
+            && split_name(name) != Some((lowest, snapshot::SNAPSHOT_SUFFIX))
         {
             tracing::info!(path = %dir.join(name).display(), "removing a file that a swap replaces");
             remove(disk, &dir.join(name))?;

@@ -90,6 +90,7 @@ impl Log {
             topic_id: options.topic_id,
             compacted: AtomicBool::new(compacted),
             uncompacted_segment: AtomicI64::new(-1),
+            cleaning: Default::default(),
             config: RwLock::new(options.config),
             topic_partition: options.topic_partition,
             dir: options.dir,

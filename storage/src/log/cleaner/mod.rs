@@ -1,0 +1,164 @@
+//! Log compaction with Kafka's semantics and files.
+//!
+//! A pass maps the keys of the dirty section to their latest offsets until the map is full (`key_map`), then rewrites
+//! the log up to there, a group of segments at a time (`pass`, `filter`, `output`). Each group replaces its originals
+//! through `.cleaned` and `.swap` files (`swap`). `backlog` decides what is cleanable. Only synced records are mapped,
+//! so a power cut cannot take the record that superseded a removed one.
+
+mod backlog;
+mod filter;
+mod key_map;
+mod output;
+mod pass;
+pub(crate) mod records;
+mod swap;
+mod transactions;
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use parking_lot::{MutexGuard, RecursiveRwLock, RecursiveRwLockReadGuard};
+use weir_budget::BudgetError;
+
+pub use self::backlog::CleanerBacklog;
+use crate::error::StorageError;
+use crate::log::Log;
+
+/// The settings of a compacted topic, and the cleaner's own.
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[non_exhaustive]
+pub struct CleanerConfig {
+    /// `delete.retention.ms`: how long tombstones and obsolete markers stay after their first cleaning.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`: a segment with a younger record is not cleaned.
+    pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`: a log with an older dirty record is cleaned whatever its dirty ratio.
+    pub max_compaction_lag_ms: i64,
+    /// `min.cleanable.dirty.ratio`.
+    pub min_cleanable_dirty_ratio: f64,
+    /// The largest key map, at 16 bytes per slot. It also takes at most half of what its budget has available.
+    pub max_map_bytes: u64,
+    /// The part of the key map's slots that may be used; clamped to 0.05..=0.95.
+    pub map_load_factor: f64,
+}
+
+impl Default for CleanerConfig {
+    fn default() -> Self {
+        Self {
+            delete_retention_ms: 86_400_000,
+            min_compaction_lag_ms: 0,
+            max_compaction_lag_ms: i64::MAX,
+            min_cleanable_dirty_ratio: 0.5,
+            max_map_bytes: 128 << 20,
+            map_load_factor: 0.9,
+        }
+    }
+}
+
+/// What one pass did.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[non_exhaustive]
+pub struct CleanerStats {
+    /// Bytes of the dirty section that were mapped.
+    pub mapped_bytes: u64,
+    /// Bytes of the segments that were filtered.
+    pub read_bytes: u64,
+    /// What remains of them.
+    pub retained_bytes: u64,
+    /// Distinct keys in the map.
+    pub keys: u64,
+    /// The used part of the map's slots, 0 to 1.
+    pub map_utilization: f64,
+    /// The first offset that is still dirty.
+    pub end_offset: i64,
+}
+
+/// Why a pass ended early. The groups of segments that it had replaced stay replaced.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CleanerError {
+    /// The caller stopped it, or retention, truncation or deletion took its segments.
+    #[error("the pass was interrupted")]
+    Interrupted,
+    /// The budget has too little memory, at least for now.
+    #[error("not enough memory; raise memory.budget.bytes if this persists: {0}")]
+    Memory(#[from] BudgetError),
+    /// The log cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// The cleaner's state in a log.
+#[derive(Debug)]
+pub(crate) struct Cleaning {
+    /// Held exclusively while files are swapped. Locked after `Log::removing` and before `Log::writer`.
+    files: RecursiveRwLock<()>,
+    /// The first dirty offset, or -1 if the log was never cleaned.
+    checkpoint: AtomicI64,
+    /// The end of the section that the last pass set out to clean. The log is due until the checkpoint is there.
+    target: AtomicI64,
+    truncations: AtomicU64,
+    /// When the last pass failed, or -1.
+    failed_ms: AtomicI64,
+    /// A swap could be neither completed nor undone; the next startup completes it.
+    has_stuck_swap: AtomicBool,
+}
+
+impl Default for Cleaning {
+    fn default() -> Self {
+        Self {
+            files: RecursiveRwLock::default(),
+            checkpoint: AtomicI64::new(-1),
+            target: AtomicI64::new(-1),
+            truncations: AtomicU64::new(0),
+            failed_ms: AtomicI64::new(-1),
+            has_stuck_swap: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Log {
+    /// The log's entry in `cleaner-offset-checkpoint`: its first dirty offset. `None` if it was never cleaned.
+    pub fn cleaner_checkpoint(&self) -> Option<i64> {
+        Some(self.cleaning.checkpoint.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+    }
+
+    /// When cleaning last failed, unless it has succeeded since. Whoever schedules the passes keeps this up to date.
+    pub fn uncleanable_since_ms(&self) -> Option<i64> {
+        Some(self.cleaning.failed_ms.load(Ordering::Relaxed)).filter(|ms| *ms >= 0)
+    }
+
+    /// Sets [`Self::uncleanable_since_ms`].
+    pub fn set_uncleanable_since_ms(&self, failed_ms: Option<i64>) {
+        self.cleaning.failed_ms.store(failed_ms.unwrap_or(-1), Ordering::Relaxed);
+    }
+
+    /// An offset beyond the log end belongs to records that are gone, so the whole log is dirty.
+    pub(crate) fn restore_cleaner_checkpoint(&self, offset: i64) {
+        let offset = if offset > self.log_end_offset().get() { 0 } else { offset };
+        self.cleaning.checkpoint.store(offset, Ordering::Release);
+    }
+
+    /// While the guard lives, segments and their indexes are not replaced. May be nested.
+    pub(crate) fn pin_files(&self) -> RecursiveRwLockReadGuard<'_, ()> {
+        self.cleaning.files.read()
+    }
+
+    /// Call before a truncation to `offset`, and keep the guard during it: interrupts the pass in progress.
+    pub(crate) fn interrupt_cleaning(&self, offset: i64) -> MutexGuard<'_, ()> {
+        let no_swap = self.removing.lock();
+        if offset < self.log_end_offset().get() {
+            self.cleaning.truncations.fetch_add(1, Ordering::AcqRel);
+            // The truncation takes the whole batch with `offset`, and that lies within one segment.
+            let base_offset = self.segment_for(offset).0.base_offset.min(offset.max(0));
+            self.cleaning.checkpoint.fetch_min(base_offset, Ordering::AcqRel);
+            self.cleaning.target.store(-1, Ordering::Release);
+        }
+        no_swap
+    }
+
+    /// Excludes deletion of the partition, after which a path may be that of another log's file.
+    fn lock_paths(&self) -> Result<MutexGuard<'_, ()>, CleanerError> {
+        let guard = self.removing.lock();
+        if self.is_out_of_service() { Err(CleanerError::Interrupted) } else { Ok(guard) }
+    }
+}

@@ -1,0 +1,186 @@
+//! Replaces a group of segments by their cleaned copy, safely for crashes and for concurrent readers.
+//!
+//! Once no `.cleaned` file is left, a startup completes the swap (`recovery/files.rs`), as Kafka's does. In the running
+//! process it takes effect with the rename of `.log.swap`; a failure before that is undone. Lookups are excluded only
+//! during the renames. A reader that holds a file range keeps reading the old file, and a stale `Segment` opens nothing.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::CleanerError;
+use super::output::Output;
+use crate::error::{IoContext, StorageError};
+use crate::log::Log;
+use crate::log::recovery::files::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX};
+use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
+use crate::segment::{LOG_SUFFIX, SEGMENT_SUFFIXES, Segment};
+
+impl Log {
+    pub(super) fn has_stuck_swap(&self) -> bool {
+        self.cleaning.has_stuck_swap.load(Ordering::Acquire)
+    }
+
+    /// Replaces `group` by `output`, which is sealed, unless the log was truncated since `truncations` was read.
+    pub(super) fn swap_in(
+        &self,
+        group: &[Arc<Segment>],
+        output: &Output<'_>,
+        truncations: u64,
+    ) -> Result<(), CleanerError> {
+        let disk = self.log_dir.disk();
+        let paths = self.lock_paths()?;
+        if self.cleaning.truncations.load(Ordering::Acquire) != truncations
+            || self.position_in_list(group).is_none()
+        {
+            return Err(CleanerError::Interrupted);
+        }
+        let swapped =
+            self.stage(output).map_err(CleanerError::from).and_then(|()| self.replace(group, output));
+        let renamed_indexes = match swapped {
+            Ok(renamed_indexes) => renamed_indexes,
+            Err(error) => {
+                if self.unstage(output).is_err() {
+                    self.cleaning.has_stuck_swap.store(true, Ordering::Release);
+                }
+                return Err(error);
+            }
+        };
+        drop(paths);
+        // A later swap relies on this one: it may drop the marker or tombstone for records that this one removed.
+        let synced = disk.sync_dir(&self.dir).context("sync", &self.dir);
+        for segment in group {
+            self.remove_replaced(segment, segment.base_offset == output.base_offset)?;
+        }
+        if renamed_indexes.is_err() {
+            self.cleaning.has_stuck_swap.store(true, Ordering::Release);
+            // Lookups rebuild the other indexes by themselves.
+            self.rebuild_transaction_index(&self.segment_for(output.base_offset).0, "its swap failed")?;
+        }
+        Ok(renamed_indexes.and(synced)?)
+    }
+
+    fn position_in_list(&self, group: &[Arc<Segment>]) -> Option<usize> {
+        let segments = self.segments.read();
+        let first = segments.partition_point(|segment| segment.base_offset < group[0].base_offset);
+        // The active segment must follow.
+        let found = segments.get(first..=first + group.len())?;
+        found.iter().zip(group).all(|(a, b)| Arc::ptr_eq(a, b)).then_some(first)
+    }
+
+    /// Renames one file of a segment from one state's suffix to another's. Returns false if it does not exist.
+    fn rename_file(
+        &self,
+        base_offset: i64,
+        suffix: &str,
+        from: &str,
+        to: &str,
+    ) -> Result<bool, StorageError> {
+        let [from, to] = [from, to].map(|state| self.place(base_offset).path(&format!("{suffix}{state}")));
+        match self.log_dir.disk().rename(&from, &to) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            other => other.map(|()| true).context("rename", &from),
+        }
+    }
+
+    fn rename_new(
+        &self,
+        output: &Output<'_>,
+        suffix: &str,
+        from: &str,
+        to: &str,
+    ) -> Result<(), StorageError> {
+        match self.rename_file(output.base_offset, suffix, from, to)? {
+            true => Ok(()),
+            false => Err(self.io_error("swap", output.base_offset, io::ErrorKind::NotFound.into())),
+        }
+    }
+
+    /// Turns the `.cleaned` files into durable `.swap` files, `.log` last.
+    fn stage(&self, output: &Output<'_>) -> Result<(), StorageError> {
+        let disk = self.log_dir.disk();
+        if !output.suffixes().contains(&TXN_INDEX_SUFFIX) {
+            let path = self.place(output.base_offset).path(&format!("{TXN_INDEX_SUFFIX}{CLEANED_SUFFIX}"));
+            disk.remove_file(&path).context("remove", &path)?;
+        }
+        for suffix in output.suffixes().iter().rev() {
+            self.rename_new(output, suffix, CLEANED_SUFFIX, SWAP_SUFFIX)?;
+        }
+        disk.sync_dir(&self.dir).context("sync", &self.dir)
+    }
+
+    /// The reverse of [`Self::stage`]. While `.log.cleaned` exists, a startup discards the other `.swap` files.
+    fn unstage(&self, output: &Output<'_>) -> Result<(), StorageError> {
+        if self.has_stuck_swap() {
+            // The originals are incomplete.
+            return Ok(());
+        }
+        for suffix in output.suffixes() {
+            self.rename_file(output.base_offset, suffix, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+        }
+        Ok(())
+    }
+
+    /// Puts the staged segment in place. The inner result tells whether its indexes followed.
+    fn replace(
+        &self,
+        group: &[Arc<Segment>],
+        output: &Output<'_>,
+    ) -> Result<Result<(), StorageError>, CleanerError> {
+        let _no_lookups = self.cleaning.files.write();
+        let writer = self.writer.lock();
+        let first =
+            self.position_in_list(group).filter(|_| !writer.closed).ok_or(CleanerError::Interrupted)?;
+        // Indexes of the other segments are orphans without their `.log`, which a startup removes.
+        let originals = || {
+            let others = group[1..].iter().map(|segment| (segment.base_offset, LOG_SUFFIX));
+            SEGMENT_SUFFIXES.into_iter().map(|suffix| (output.base_offset, suffix)).chain(others)
+        };
+        let mut renamed = 0;
+        let replaced = originals()
+            .try_for_each(|(base, suffix)| {
+                self.rename_file(base, suffix, "", DELETED_SUFFIX).map(|_| renamed += 1)
+            })
+            .and_then(|()| self.rename_new(output, LOG_SUFFIX, SWAP_SUFFIX, ""));
+        if let Err(error) = replaced {
+            for (base, suffix) in originals().take(renamed) {
+                if self.rename_file(base, suffix, DELETED_SUFFIX, "").is_err() {
+                    self.cleaning.has_stuck_swap.store(true, Ordering::Release);
+                }
+            }
+            return Err(error.into());
+        }
+        group.iter().for_each(|segment| segment.end());
+        let segment = Segment::existing(output.base_offset, output.batches.len(), self.segment_account.add());
+        segment.set_max_timestamp(output.largest_timestamp());
+        self.take_out(|segments| segments.splice(first..first + group.len(), [Arc::new(segment)]).collect());
+        self.damages
+            .lock()
+            .retain(|damage| group.iter().all(|old| old.base_offset != damage.segment_base_offset));
+        Ok(output.suffixes()[1..]
+            .iter()
+            .try_for_each(|suffix| self.rename_new(output, suffix, SWAP_SUFFIX, "")))
+    }
+
+    fn remove_replaced(&self, segment: &Segment, is_first: bool) -> Result<(), CleanerError> {
+        let disk = self.log_dir.disk();
+        for suffix in SEGMENT_SUFFIXES {
+            let state = if is_first || suffix == LOG_SUFFIX { DELETED_SUFFIX } else { "" };
+            let path = self.place(segment.base_offset).path(&format!("{suffix}{state}"));
+            // Freeing a large file takes long, and happens at its last close: after the lock is released.
+            let _open = (suffix == LOG_SUFFIX).then(|| disk.open_read(&path));
+            let _paths = self.lock_paths()?;
+            // After a truncation, a new segment may have the name of one that was merged away.
+            if state.is_empty() && self.segment_for(segment.base_offset).0.base_offset == segment.base_offset
+            {
+                return Ok(());
+            }
+            disk.remove_file(&path).context("remove", &path)?;
+        }
+        let mut writer = self.writer.lock();
+        if !is_first && !writer.closed && writer.snapshots.contains(&segment.base_offset) {
+            self.remove_snapshot(&mut writer, segment.base_offset)?;
+        }
+        Ok(())
+    }
+}

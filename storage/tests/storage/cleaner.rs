@@ -1,0 +1,457 @@
+//! The log cleaner against a model, under crashes and failures at every step, and beside readers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::IoSlice;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use weir_budget::Budget;
+use weir_protocol::records::{
+    BatchBuilder, BatchHeader, Codec, InflateLimits, RecordCursor, Scratch, crc_of,
+};
+use weir_storage::disk::{Attempt, Disk, FaultHook, Verdict};
+use weir_storage::{
+    Claim, CleanerConfig, CleanerError, Isolation, Log, LogConfig, LogManager, LogManagerConfig, Scrubber,
+    TopicPartition,
+};
+
+use crate::common::{Batch, Home, NOW, Random, bytes_of, flip, headers, read_all};
+
+const DAY: i64 = 86_400_000;
+
+/// Timestamp, key and value.
+type Record = (i64, Vec<u8>, Option<Vec<u8>>);
+/// Committed records by offset.
+type Records = BTreeMap<i64, Record>;
+
+fn compacted(segment_bytes: u32) -> LogConfig {
+    LogConfig {
+        segment_bytes,
+        index_interval_bytes: 100,
+        compact: true,
+        delete: false,
+        ..LogConfig::default()
+    }
+}
+
+fn with_map(max_map_bytes: u64) -> CleanerConfig {
+    let mut config = CleanerConfig::default();
+    (config.max_map_bytes, config.min_cleanable_dirty_ratio) = (max_map_bytes, 0.0);
+    config
+}
+
+fn build(mut builder: BatchBuilder, records: &[Record]) -> Batch {
+    for (timestamp, key, value) in records {
+        builder.append(*timestamp, Some(key), value.as_deref(), &[(b"h", Some(key))]).unwrap();
+    }
+    Batch::from_bytes(&builder.build().unwrap())
+}
+
+fn put(log: &Log, key: &str, value: Option<&str>) {
+    build(BatchBuilder::new(Codec::None), &[(NOW, key.into(), value.map(Into::into))]).append(log).unwrap();
+}
+
+fn seal(log: &Log) {
+    log.roll(NOW).unwrap();
+    log.flush(NOW).unwrap();
+}
+
+/// Runs passes while one is due, and returns their number.
+fn clean(log: &Log, config: &CleanerConfig, now_ms: i64) -> Result<usize, CleanerError> {
+    let (memory, mut passes) = (Budget::root("cleaner", 8 << 20), 0);
+    while log.cleaner_backlog(config, now_ms)?.is_due {
+        log.clean(config, &memory, now_ms, &mut |_| true)?;
+        assert_eq!(memory.used(), 0);
+        passes += 1;
+    }
+    Ok(passes)
+}
+
+/// What a `read_committed` consumer gets, in fetches of a few batches.
+fn consume(log: &Log) -> Records {
+    let (mut records, mut offset) = (Records::new(), log.log_start_offset().get());
+    let end = log.last_stable_offset().get();
+    while offset < end {
+        let read = log.read(offset, 1000, true, Isolation::Committed).unwrap();
+        let bytes = bytes_of(&read.range.expect("a consumer must reach the last stable offset"));
+        let (mut rest, mut aborted) = (&bytes[..], read.aborted);
+        while let Some(header) = BatchHeader::parse_prefix(rest).map(Result::unwrap)
+            && let Some(body) = rest.get(61..header.size_bytes())
+        {
+            let body = [IoSlice::new(body)];
+            assert_eq!(header.crc, crc_of(&header, &body));
+            (rest, offset) = (&rest[header.size_bytes()..], header.next_offset());
+            let position = aborted
+                .iter()
+                .position(|txn| txn.producer_id == header.producer_id && txn.first_offset < offset);
+            if header.is_control() && header.record_count > 0 {
+                position.map(|position| aborted.remove(position));
+            }
+            if header.is_control() || (header.is_transactional() && position.is_some()) {
+                continue;
+            }
+            let (limits, mut scratch) = (InflateLimits::default(), Scratch::new(0));
+            let mut cursor = RecordCursor::new(&header, &body, usize::MAX, &limits, &mut scratch).unwrap();
+            while let Some(record) = cursor.next_record().unwrap() {
+                assert!(record.timestamp <= header.max_timestamp);
+                let (key, value) = (record.key.unwrap().to_vec(), record.value.map(<[u8]>::to_vec));
+                records.insert(record.offset, (record.timestamp, key, value));
+            }
+        }
+    }
+    records
+}
+
+/// The offset and value of every key that exists after `records`.
+fn table(records: &Records) -> BTreeMap<&[u8], (i64, &[u8])> {
+    let mut table = BTreeMap::new();
+    for (offset, (_, key, value)) in records {
+        match value {
+            Some(value) => table.insert(&key[..], (*offset, &value[..])),
+            None => table.remove(&key[..]),
+        };
+    }
+    table
+}
+
+/// Appends random batches of plain, idempotent and transactional producers, and remembers what was committed.
+#[derive(Default)]
+struct Model {
+    committed: Records,
+    open: HashMap<i64, Records>,
+    sequences: HashMap<i64, i32>,
+}
+
+impl Model {
+    fn write(&mut self, log: &Log, random: &mut Random, batches: usize) {
+        for _ in 0..batches {
+            let producer = random.below(6) as i64;
+            if self.open.contains_key(&producer) && random.below(2) == 0 {
+                self.end(log, producer, random);
+                continue;
+            }
+            let records: Vec<Record> = (0..=random.below(5))
+                .map(|_| {
+                    let value = (random.below(5) > 0).then(|| random.next().to_string().into_bytes());
+                    (
+                        NOW - random.below(1000) as i64,
+                        "k".repeat(random.below(25) as usize).into_bytes(),
+                        value,
+                    )
+                })
+                .collect();
+            let mut builder =
+                BatchBuilder::new(Codec::ALL.get(random.below(10) as usize).copied().unwrap_or_default());
+            if producer > 1 {
+                let sequence = self.sequences.entry(producer).or_default();
+                builder = builder.producer(producer, 0, *sequence);
+                *sequence += records.len() as i32;
+            }
+            let base_offset = log.log_end_offset().get();
+            let (builder, target) = match producer {
+                3.. => (builder.transactional(), self.open.entry(producer).or_default()),
+                _ => (builder, &mut self.committed),
+            };
+            build(builder, &records).append(log).unwrap();
+            target.extend((base_offset..).zip(records));
+        }
+    }
+
+    fn end(&mut self, log: &Log, producer: i64, random: &mut Random) {
+        let (Some(records), commits) = (self.open.remove(&producer), random.below(2) == 0) else { return };
+        Batch::marker(producer, 0, commits, 0).append(log).unwrap();
+        if commits {
+            self.committed.extend(records);
+        }
+    }
+
+    fn end_all(&mut self, log: &Log, random: &mut Random) {
+        (3..6).for_each(|producer| self.end(log, producer, random));
+        seal(log);
+    }
+
+    /// Nothing is invented or changed, and every key has its latest value.
+    fn check(&self, log: &Log) -> Records {
+        let (found, mut expected) = (consume(log), self.committed.clone());
+        expected.split_off(&log.last_stable_offset().get());
+        assert!(found.iter().all(|(offset, record)| expected.get(offset) == Some(record)));
+        assert_eq!(table(&found), table(&expected));
+        found
+    }
+}
+
+fn assert_sound(log: &Arc<Log>) {
+    let report = Scrubber::new().step_over(std::slice::from_ref(log), u64::MAX).unwrap();
+    assert_eq!((report.damaged, report.gaps), (0, 0));
+}
+
+fn leftovers(home: &Home) -> Vec<String> {
+    let names = Disk::new().list(&home.dir()).unwrap().into_iter().map(|(name, _)| name);
+    names.filter(|name| [".cleaned", ".swap", ".deleted"].iter().any(|end| name.ends_with(end))).collect()
+}
+
+#[test]
+fn random_logs_keep_the_latest_value_of_each_key_and_end_with_nothing_else() {
+    let mut random = Random::from_environment();
+    for _ in 0..6 {
+        let home = Home::new(compacted(500 + random.below(4000) as u32));
+        let (mut log, mut model, mut now_ms) = (home.open(false), Model::default(), NOW);
+        let config = with_map([200, 400, 1 << 20][random.below(3) as usize]);
+        for _ in 0..5 {
+            model.write(&log, &mut random, 30);
+            log.flush(NOW).unwrap();
+            now_ms += random.below(2) as i64 * DAY;
+            clean(&log, &config, now_ms).unwrap();
+            model.check(&log);
+            if random.below(3) == 0 {
+                drop(log);
+                log = home.open(false);
+            }
+        }
+        model.end_all(&log, &mut random);
+        // Data goes first; its marker then gets a horizon, and goes after that.
+        for round in 1..=4 {
+            put(&log, "last", Some("value"));
+            model
+                .committed
+                .insert(log.log_end_offset().get() - 1, (NOW, "last".into(), Some("value".into())));
+            seal(&log);
+            clean(&log, &config, now_ms + round * DAY).unwrap();
+        }
+        let found = model.check(&log);
+        assert_eq!(found.len(), table(&found).len(), "superseded records or expired tombstones remain");
+        let batches = headers(&read_all(&log, 0).unwrap());
+        let markers = batches.iter().filter(|it| it.is_control()).count();
+        assert!(markers <= batches.iter().filter(|it| it.is_transactional() && !it.is_control()).count());
+        let report = Scrubber::new().step_over(std::slice::from_ref(&log.log), u64::MAX).unwrap();
+        assert_eq!((report.damaged, report.gaps, report.rebuilt, leftovers(&home).len()), (0, 0, 0, 0));
+        // The log alone still tells each producer's sequence.
+        drop(log);
+        for (name, _) in
+            Disk::new().list(&home.dir()).unwrap().iter().filter(|it| it.0.ends_with(".snapshot"))
+        {
+            std::fs::remove_file(home.dir().join(name)).unwrap();
+        }
+        let producers = home.open(false).active_producers();
+        let sequences = producers.iter().map(|it| (it.producer_id, it.last_sequence + 1)).collect();
+        assert_eq!(model.sequences, sequences);
+    }
+}
+
+/// A log whose next passes merge segments, rewrite batches and remove tombstones and markers.
+fn prepare(log: &Log, seed: u64) -> Model {
+    let (mut model, mut random) = (Model::default(), Random(seed));
+    model.write(log, &mut random, 20);
+    model.end_all(log, &mut random);
+    clean(log, &with_map(1 << 20), NOW).unwrap();
+    model.write(log, &mut random, 12);
+    model.end_all(log, &mut random);
+    model
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_pass_or_of_the_next_startup_loses_nothing() {
+    let mut random = Random::from_environment();
+    let (seed, config) = (random.next(), with_map(300));
+    for step in 0.. {
+        let home = Home::new(compacted(1200));
+        let log = home.open(false);
+        let model = prepare(&log, seed);
+        home.faults.crash_at(step, random.below(100) as usize);
+        let _ = clean(&log, &config, NOW + DAY);
+        drop(log);
+        if !home.faults.has_crashed() {
+            return assert!(step > 40, "only {step} steps");
+        }
+        home.faults.lift();
+        home.faults.crash_at(random.below(12), 0);
+        drop(home.try_open(false));
+        home.faults.lift();
+        let log = home.open(false);
+        model.check(&log);
+        assert_sound(&log.log);
+        log.flush(NOW).unwrap();
+        clean(&log, &with_map(1 << 20), NOW + DAY).unwrap();
+        model.check(&log);
+        assert_eq!(leftovers(&home), [""; 0], "step {step}");
+    }
+}
+
+/// Fails one change of the disk, when the count reaches zero.
+struct FailOnce(AtomicI64);
+
+impl FaultHook for FailOnce {
+    fn before(&self, attempt: &Attempt<'_>) -> Verdict {
+        let fails = attempt.op.is_mutation() && self.0.fetch_sub(1, Ordering::Relaxed) == 0;
+        if fails { Verdict::Fail(weir_storage::faults::ENOSPC) } else { Verdict::Proceed }
+    }
+}
+
+fn open_managed(disk: &Disk, root: &std::path::Path) -> (LogManager, Arc<Log>) {
+    let manager = LogManager::lock(disk, &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
+    let config = Arc::new(compacted(1200));
+    let claim = |_: &TopicPartition| Claim::Open { config: Arc::clone(&config), topic_id: None };
+    manager.load(&claim, NOW, &|_, _| {}).unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("t", 0), None, None, config, NOW).unwrap();
+    (manager, log)
+}
+
+#[test]
+fn a_failure_at_any_step_leaves_the_log_readable_and_cleanable() {
+    let (seed, config) = (Random::from_environment().next(), with_map(1 << 20));
+    for step in 0.. {
+        let (root, hook) = (tempfile::tempdir().unwrap(), Arc::new(FailOnce(AtomicI64::new(-1))));
+        let disk = Disk::with_hook(hook.clone());
+        let (manager, log) = open_managed(&disk, root.path());
+        let model = prepare(&log, seed);
+        hook.0.store(step, Ordering::Relaxed);
+        let _ = clean(&log, &config, NOW + DAY);
+        if hook.0.swap(-1, Ordering::Relaxed) >= 0 {
+            return assert!(step > 20, "only {step} steps");
+        }
+        model.check(&log);
+        if let Err(error) = clean(&log, &config, NOW + DAY) {
+            assert!(error.to_string().contains("restart the broker"), "{error}");
+        }
+        drop((manager, log));
+        let (_manager, log) = open_managed(&disk, root.path());
+        log.flush(NOW).unwrap();
+        clean(&log, &config, NOW + DAY).unwrap();
+        model.check(&log);
+    }
+}
+
+#[test]
+fn the_checkpoint_survives_a_restart_but_not_its_topic() {
+    let (root, name) = (tempfile::tempdir().unwrap(), TopicPartition::new("t", 0));
+    let checkpoint = || std::fs::read_to_string(root.path().join("cleaner-offset-checkpoint")).unwrap();
+    let (manager, log) = open_managed(&Disk::new(), root.path());
+    (0..3).for_each(|_| put(&log, "k", Some("v")));
+    seal(&log);
+    clean(&log, &with_map(1000), NOW).unwrap();
+    manager.close(0, NOW).unwrap();
+    assert_eq!(checkpoint(), "0\n1\nt 0 3\n");
+    let (manager, log) = open_managed(&Disk::new(), root.path());
+    assert_eq!((log.cleaner_checkpoint(), clean(&log, &with_map(1000), NOW).unwrap()), (Some(3), 0));
+    manager.delete(&name, std::time::Instant::now()).unwrap();
+    manager.get_or_create(&name, None, None, log.config(), NOW).unwrap();
+    assert_eq!(checkpoint(), "0\n0\n");
+}
+
+#[test]
+fn readers_and_the_scrub_see_a_consistent_log_while_segments_are_swapped() {
+    let (home, mut random) = (Home::new(compacted(1500)), Random::from_environment());
+    let (log, mut model, is_done) = (home.open(false), Model::default(), AtomicBool::new(false));
+    model.write(&log, &mut random, 300);
+    model.end_all(&log, &mut random);
+    let held = log.read(0, 1000, true, Isolation::LogEnd).unwrap().range.unwrap();
+    let held_bytes = bytes_of(&held);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut scrubber = Scrubber::new();
+            while !is_done.load(Ordering::Relaxed) {
+                model.check(&log);
+                assert_eq!(scrubber.step_over(std::slice::from_ref(&log.log), 200).unwrap().damaged, 0);
+            }
+        });
+        let passes = clean(&log, &with_map(300), NOW);
+        is_done.store(true, Ordering::Relaxed);
+        assert!(passes.unwrap() > 5);
+    });
+    assert_eq!(bytes_of(&held), held_bytes);
+    assert_eq!(log.shared.counters.index_rebuilds.load(Ordering::Relaxed), 0);
+}
+
+#[test]
+fn batches_and_keys_larger_than_the_memory_are_streamed_and_whole_batches_are_not_rewritten() {
+    let mut random = Random::from_environment();
+    let noise: Vec<u8> = (0..40_000).flat_map(|_| random.next().to_le_bytes()).collect();
+    for codec in Codec::ALL {
+        let home = Home::new(compacted(1 << 30));
+        let log = home.open(false);
+        let mut records = vec![(NOW, noise.clone(), Some(noise.clone())), (NOW, noise.clone(), None)];
+        let large = if codec == Codec::Gzip { 1 << 20 } else { 9 << 20 };
+        records.push((NOW + 1, "large".into(), Some(vec![7; large])));
+        let whole = build(BatchBuilder::new(codec), &[(NOW, "whole".into(), Some(noise.clone()))]);
+        whole.append(&log).unwrap();
+        build(BatchBuilder::new(codec), &records).append(&log).unwrap();
+        seal(&log);
+        clean(&log, &with_map(1000), NOW).unwrap();
+        let stored = read_all(&log, 0).unwrap();
+        assert!(stored.starts_with(&whole.stored(0, 0)), "{codec}");
+        let rewritten = headers(&stored)[1];
+        assert_eq!((rewritten.compression(), rewritten.delete_horizon()), (Ok(codec), Some(NOW + DAY)));
+        assert!(consume(&log).into_values().skip(1).eq(records.into_iter().skip(1)), "{codec}");
+    }
+}
+
+#[test]
+fn lag_ratio_and_unsynced_records_bound_the_cleanable_section() {
+    let home = Home::new(compacted(1 << 20));
+    let (log, mut config) = (home.open(false), CleanerConfig::default());
+    ["a", "b", "c"].iter().for_each(|key| put(&log, key, Some("v")));
+    log.roll(NOW).unwrap();
+    assert_eq!(clean(&log, &config, NOW).unwrap(), 0, "not synced");
+    log.flush(NOW).unwrap();
+    config.min_compaction_lag_ms = 10;
+    assert_eq!([NOW + 9, NOW + 10].map(|now_ms| clean(&log, &config, now_ms).unwrap()), [0, 1]);
+    put(&log, "a", None);
+    seal(&log);
+    config.max_compaction_lag_ms = 100;
+    assert_eq!([NOW + 100, NOW + 101].map(|now_ms| clean(&log, &config, now_ms).unwrap()), [0, 1]);
+    for (now_ms, has_tombstone) in [(NOW + 100 + DAY, true), (NOW + 101 + DAY, false)] {
+        put(&log, "b", Some("v"));
+        seal(&log);
+        clean(&log, &config, now_ms).unwrap();
+        assert_eq!(consume(&log).contains_key(&3), has_tombstone);
+    }
+}
+
+#[test]
+fn corruption_a_lost_transaction_index_and_lack_of_memory_are_errors_that_remove_nothing() {
+    let home = Home::new(compacted(1 << 20));
+    let (log, config) = (home.open(false), with_map(1000));
+    put(&log, "k", Some("committed"));
+    let aborted = BatchBuilder::new(Codec::None).producer(1, 0, 0).transactional();
+    build(aborted, &[(NOW, "k".into(), None)]).append(&log).unwrap();
+    Batch::marker(1, 0, false, 0).append(&log).unwrap();
+    seal(&log);
+    let before = read_all(&log, 0).unwrap();
+    let starved = log.clean(&config, &Budget::root("cleaner", 1000), NOW, &mut |_| true);
+    assert!(matches!(starved, Err(CleanerError::Memory(_))));
+    flip(&home.file(0, ".log"), 70);
+    assert!(clean(&log, &config, NOW).unwrap_err().to_string().contains("CRC"));
+    flip(&home.file(0, ".log"), 70);
+    std::fs::remove_file(home.file(0, ".txnindex")).unwrap();
+    assert!(clean(&log, &config, NOW).unwrap_err().to_string().contains("lacks the transaction"));
+    assert_eq!(read_all(&log, 0).unwrap(), before);
+    clean(&log, &config, NOW).unwrap();
+    assert_eq!(consume(&log).into_keys().collect::<Vec<_>>(), [0]);
+}
+
+#[test]
+fn truncation_and_retention_interrupt_a_pass() {
+    for truncates in [true, false] {
+        let home = Home::new(compacted(1 << 20));
+        let log = home.open(false);
+        for value in ["old", "new"] {
+            put(&log, "k", Some(value));
+            seal(&log);
+        }
+        let mut calls = 0;
+        let result = log.clean(&with_map(1000), &Budget::root("cleaner", 1 << 20), NOW, &mut |_| {
+            calls += 1;
+            // Both records are mapped by now.
+            if calls == 3 && truncates {
+                log.truncate_to(1, NOW).unwrap();
+            } else if calls == 3 {
+                log.delete_records(1).unwrap();
+                log.apply_retention(NOW).unwrap();
+            }
+            true
+        });
+        assert!(matches!(result, Err(CleanerError::Interrupted)), "{result:?}");
+        assert_eq!(consume(&log).into_keys().collect::<Vec<_>>(), [i64::from(!truncates)]);
+        assert_eq!(leftovers(&home), [""; 0]);
+    }
+}
