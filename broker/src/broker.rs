@@ -24,6 +24,7 @@ use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::replica::append::Appender;
+use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
@@ -70,6 +71,7 @@ pub(crate) struct Broker {
     pub(crate) rack: Option<String>,
     pub(crate) listeners: Vec<AdvertisedListener>,
     pub(crate) appender: Appender,
+    pub(crate) cleaner: Cleaner,
     pub(crate) lookups: TimestampLookups,
     pub(crate) socket_request_max_bytes: i32,
     pub(crate) fetch_max_bytes: i32,

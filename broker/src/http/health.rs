@@ -41,7 +41,12 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
     let refusals = broker.telemetry.recent_refusals();
     let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
     let [_, _, unloaded] = broker.groups.partitions_by_state();
-    let status = match (failed, count + unloaded) {
+    let cleaner = broker.cleaner.status();
+    let uncleanable: u64 = cleaner.uncleanable.iter().map(|(count, _)| count).sum();
+    let reasons = cleaner.reasons.iter();
+    let reasons: Vec<Value> =
+        reasons.map(|(name, reason)| json!({ "partition": name.to_string(), "reason": reason })).collect();
+    let status = match (failed, count + unloaded + uncleanable) {
         (true, _) => "failed",
         (false, 0) if refusals.is_empty() && !defers_rolls => "ok",
         (false, _) => "degraded",
@@ -57,6 +62,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "deferring_rolls": defers_rolls,
         "failed_group_partitions": unloaded,
         "log_dirs": directories,
+        "uncleanable_logs": { "count": uncleanable, "first": reasons },
         "read_only_logs": { "count": count, "first": named },
     });
     serde_json::to_writer_pretty(document, &health).map_err(|_| std::fmt::Error)?;

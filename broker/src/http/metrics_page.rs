@@ -34,6 +34,7 @@ pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     network(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
+    super::cleaner_metrics::render(&mut page, &broker).await?;
     own_metrics::render(&mut page, &broker).await?;
     page.finish().await
 }

@@ -7,6 +7,7 @@
 //!
 //! Invariant: whatever clients of this side do, it takes no more than the base term of the plan has for it.
 
+mod cleaner_metrics;
 mod document;
 mod health;
 mod memory_page;

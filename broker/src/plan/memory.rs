@@ -48,6 +48,7 @@ pub(crate) struct Memory {
     pub(crate) metadata: Budget,
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
+    pub(crate) cleaner: Budget,
     /// Idle buffers, which are dropped under pressure.
     pub(crate) cache: Budget,
     /// Every budget of the pool.
@@ -86,6 +87,7 @@ impl Memory {
             metadata: uses[&Use::Metadata].clone(),
             producers: uses[&Use::Producers].clone(),
             sessions: uses[&Use::Sessions].clone(),
+            cleaner: uses[&Use::Cleaner].clone(),
             cache: uses[&Use::Cache].clone(),
             uses: uses.into_values().collect(),
         })

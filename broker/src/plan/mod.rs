@@ -30,7 +30,7 @@ const BASE_BYTES: u64 = 9 * MIB / 2;
 /// the rest of the base.
 const HTTP_BYTES: u64 = 768 * KIB;
 /// One thread: the pages of its stack that it touches, and what the allocator keeps for it.
-const THREAD_BYTES: u64 = 128 * KIB;
+pub(crate) const THREAD_BYTES: u64 = 128 * KIB;
 /// Threads beside those of the runtime: the controller's, the watch over the connections, the main one, the allocator's own.
 const OTHER_THREADS: u64 = 5;
 /// Threads for work that blocks: syncs before an answer, look-ups by timestamp, batches that inflate to much, deletions, the

@@ -27,6 +27,7 @@ pub(super) enum Use {
     Windows,
     Small,
     Streams,
+    Cleaner,
     Cache,
 }
 
@@ -72,6 +73,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Windows,     "windows",     Transient,  256, 1, "64 KiB read windows"),
     row(Use::Small,       "small",       Transient,  512, 1, "requests up to 1 KiB"),
     row(Use::Streams,     "streams",     Transient,  128, 2, "produce requests between batches"),
+    row(Use::Cleaner,     "cleaner",     Transient,    0, 4, "log compaction"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 

@@ -1,6 +1,7 @@
 //! Topics and partitions on this broker: appends, reads and delayed fetches.
 
 pub(crate) mod append;
+pub(crate) mod cleaner;
 pub(crate) mod errors;
 pub(crate) mod fetch_sessions;
 pub(crate) mod jobs;

@@ -308,6 +308,10 @@ impl Partition {
         self.log.size_bytes()
     }
 
+    pub(crate) fn active_base_offset(&self) -> i64 {
+        self.log.active_base_offset()
+    }
+
     pub(crate) fn segment_count(&self) -> usize {
         self.log.segment_count()
     }

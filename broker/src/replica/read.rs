@@ -231,6 +231,10 @@ impl FetchPlan {
                     // Records must not be sent without their aborted transactions; the client fetches again.
                     return PartitionFetch::of(wanted, &partition);
                 }
+                // A range ends with its segment, so waiting would not add to one in a sealed segment.
+                self.is_urgent |= params.min_bytes > 1
+                    && read.records.is_some()
+                    && wanted.fetch_offset < partition.active_base_offset();
                 self.withheld_bytes += u64::from(read.withheld_bytes);
                 PartitionFetch {
                     high_watermark: read.high_watermark.get(),

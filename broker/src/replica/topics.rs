@@ -187,7 +187,12 @@ impl Topics {
 pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes.max(0) as u32,
-        segment_ms: config.segment_ms,
+        // Only sealed segments are compacted.
+        segment_ms: config.segment_ms.min(if config.compact {
+            config.max_compaction_lag_ms
+        } else {
+            i64::MAX
+        }),
         segment_jitter_ms: config.segment_jitter_ms,
         segment_index_bytes: config.segment_index_bytes.max(0) as u32,
         index_interval_bytes: config.index_interval_bytes.max(0) as u32,

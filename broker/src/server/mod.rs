@@ -6,6 +6,7 @@
 
 mod acceptor;
 mod background;
+mod cleaning;
 mod config;
 mod descriptors;
 mod directories;
@@ -178,6 +179,7 @@ impl Server {
                 Arc::clone(logs.shared()),
                 descriptors.spools,
             ),
+            cleaner: Default::default(),
             lookups: TimestampLookups::new(&budgets.receive),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
@@ -302,6 +304,7 @@ impl Server {
         broker.controller.stop().await;
         // The thread answers the stop as its last act.
         let _ = self.controller.join();
+        broker.cleaner.stop();
         *broker.rounds.lock() = true;
         let metadata_closed = broker.metadata_log.close(now_ms(), true);
         if let Err(error) = &metadata_closed {

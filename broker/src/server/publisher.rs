@@ -92,6 +92,9 @@ impl Broker {
         let config = self.config.load_full();
         for created in &delta.topics_created {
             let overrides = new.configs().topic(&created.name);
+            for warning in TopicConfig::stored_warnings(&overrides) {
+                tracing::warn!(topic = &*created.name, "{warning}");
+            }
             let settings = TopicConfig::resolve(&config, &overrides);
             let name = Arc::clone(&created.name);
             let internal = is_internal(&name);

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::check;
+use super::dynamic::check_admits_clients;
 use super::file::PropertySet;
 use super::keys::{self, Key};
 use super::listeners::{ListenerProperties, Listeners, split_host_port};
@@ -229,6 +230,12 @@ impl BrokerConfig {
     pub fn with_dynamic(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> (Self, Vec<Note>) {
         let mut notes = Vec::new();
         let mut values: Vec<Option<Value>> = self.static_values();
+        let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
+        // The overrides that will be in effect, whatever an earlier dynamic value was.
+        let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name;
+        let written = self.inner.written.get(overrides).map(|setting| &setting.value);
+        let effective = dynamic.get(overrides).or(dynamic_default.get(overrides)).or(written);
+        let merged = ConfigMap::from_iter([(overrides.to_owned(), effective.cloned().unwrap_or_default())]);
         for layer in [dynamic_default, dynamic] {
             for (name, text) in layer {
                 let Some(index) = index_of(Scope::Broker, name) else { continue };
@@ -237,7 +244,18 @@ impl BrokerConfig {
                     notes.push(note(NoteLevel::Warning, name, "only a restart can change it".to_owned()));
                     continue;
                 }
-                match row.parse(text) {
+                if ignored.contains(name) {
+                    let text = format!(
+                        "its dynamic value is not applied: {} names it",
+                        keys::DYNAMIC_CONFIG_IGNORE.name
+                    );
+                    notes.push(note(NoteLevel::Warning, name, text));
+                    continue;
+                }
+                match row
+                    .parse_stored(text)
+                    .and_then(|value| check_admits_clients(self, &merged, name, &value).map(|()| value))
+                {
                     Ok(value) => values[index] = Some(value),
                     Err(error) => notes.push(note(NoteLevel::Warning, name, error.to_string())),
                 }

@@ -21,12 +21,9 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
             format!("the listener {listener} is not opened: the controller is in this process"),
         ));
     }
-    if config.get(keys::LOG_CLEANUP_POLICY).iter().any(|policy| policy == "compact") {
-        notes.push(note(
-            NoteLevel::Warning,
-            "log.cleanup.policy",
-            "compact is accepted, and topics keep every record until log compaction is served".to_owned(),
-        ));
+    if !config.get(keys::LOG_CLEANER_ENABLE) {
+        let text = "compacted topics, __consumer_offsets among them, grow without limit";
+        notes.push(note(NoteLevel::Warning, keys::LOG_CLEANER_ENABLE.name, text.to_owned()));
     }
 }
 

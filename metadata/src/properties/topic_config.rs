@@ -111,6 +111,17 @@ impl TopicConfig {
         }
     }
 
+    /// What to warn of among stored `overrides`: values that could not be set today, and what becomes of them.
+    pub fn stored_warnings(overrides: &ConfigMap) -> impl Iterator<Item = String> {
+        overrides.iter().filter_map(|(name, text)| {
+            let row = lookup(Scope::Topic, name)?;
+            let error = row.parse(text).err()?;
+            let outcome =
+                if row.parse_stored(text).is_ok() { "it still applies" } else { "the default applies" };
+            Some(format!("{error}; {outcome}"))
+        })
+    }
+
     /// In-sync replicas that acks=all needs for a partition of `replicas` replicas.
     pub fn effective_min_insync_replicas(&self, replicas: usize) -> usize {
         usize::try_from(self.min_insync_replicas).unwrap_or(0).min(replicas)
@@ -149,7 +160,7 @@ impl Resolver<'_> {
 
 /// The value of a topic config: override, else the broker's value, else the default.
 pub(super) fn topic_value(broker: &BrokerConfig, overrides: &ConfigMap, row: &Property) -> Option<Value> {
-    if let Some(value) = overrides.get(row.name).and_then(|text| row.parse(text).ok()) {
+    if let Some(value) = overrides.get(row.name).and_then(|text| row.parse_stored(text).ok()) {
         return Some(value);
     }
     for name in &row.broker_names {
@@ -232,6 +243,41 @@ mod tests {
 
     fn map(pairs: &[(&str, &str)]) -> ConfigMap {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_small_segment_size_that_kafka_3_stored_applies_and_other_invalid_values_are_warned_of() {
+        let stored = map(&[("segment.bytes", "100000"), ("segment.ms", "0"), ("retention.ms", "5")]);
+        let config = TopicConfig::resolve(&broker(""), &stored);
+        assert_eq!((config.segment_bytes, config.segment_ms), (100_000, 604_800_000));
+        let warnings: Vec<_> = TopicConfig::stored_warnings(&stored).collect();
+        assert!(
+            matches!(&warnings[..], [a, b] if a.ends_with("still applies") && b.ends_with("default applies"))
+        );
+        let (dynamic, _) = broker("").with_dynamic(&map(&[("log.segment.bytes", "100000")]), &map(&[]));
+        assert_eq!(dynamic.topic_defaults().segment_bytes, 100_000);
+    }
+
+    #[test]
+    fn dynamic_values_cannot_lock_all_clients_out() {
+        use crate::properties::validate_broker_configs;
+        for name in ["max.connections", "max.connection.creation.rate", "max.connections.per.ip"] {
+            let zero = map(&[(name, "0")]);
+            assert!(
+                validate_broker_configs(&broker(""), &zero, true).unwrap_err().to_string().contains(name)
+            );
+            let (config, notes) = broker(&format!("{name}=100")).with_dynamic(&zero, &zero);
+            assert_eq!((config.value(name), notes.len()), (Some(&Value::Int(100)), 2));
+        }
+        let name = "max.connections.per.ip";
+        let others_only = map(&[(name, "0"), ("max.connections.per.ip.overrides", "127.0.0.2:5")]);
+        validate_broker_configs(&broker(""), &others_only, true).unwrap();
+        for (file, expected) in [("", 0), ("dynamic.config.ignore=max.connections.per.ip", i32::MAX)] {
+            assert_eq!(
+                broker(file).with_dynamic(&others_only, &map(&[])).0.value(name),
+                Some(&Value::Int(expected))
+            );
+        }
     }
 
     #[test]

@@ -87,6 +87,8 @@ pub(crate) struct MetadataLog {
     /// Nothing was ever written: neither a record nor a snapshot.
     is_new: bool,
     bytes_since_snapshot: u64,
+    /// The end offset of the newest snapshot known to be readable; 0 without one.
+    snapshot_offset: i64,
     removed_topics: HashSet<Uuid>,
     /// From here on the log holds a batch that was refused because it could not be synced, and must not stand.
     refused: Option<i64>,
@@ -121,8 +123,21 @@ impl MetadataLog {
         }
         let mut snapshots = snapshot::list(&disk, &dir).map_err(io_error)?;
         let had_snapshots = !snapshots.is_empty();
+        let (mut image, mut quorum) = (MetadataImage::empty(), Quorum::default());
+        while let Some(newest) = snapshots.pop() {
+            match snapshot::read(&disk, &newest) {
+                Ok(read) => {
+                    (image, quorum) = read;
+                    break;
+                }
+                // An older snapshot and more of the log tell the same, as long as the log reaches back to it.
+                Err(error) => tracing::warn!("passing over a metadata snapshot: {error}"),
+            }
+        }
+        let first = image.last_offset() + 1;
         let topic_partition = TopicPartition::new(TOPIC, 0);
-        let log_start_offset = log_dir.log_start_offset(&topic_partition);
+        // Records below the checkpointed start serve as long as their segment is there.
+        let log_start_offset = log_dir.log_start_offset(&topic_partition).min(first);
         let log = Log::open(
             shared,
             Arc::clone(&log_dir),
@@ -140,18 +155,6 @@ impl MetadataLog {
             },
         )?;
         let is_new = !had_snapshots && log.log_end_offset().get() == 0;
-        let (mut image, mut quorum) = (MetadataImage::empty(), Quorum::default());
-        while let Some(newest) = snapshots.pop() {
-            match snapshot::read(&disk, &newest) {
-                Ok(read) => {
-                    (image, quorum) = read;
-                    break;
-                }
-                // An older snapshot and more of the log tell the same, as long as the log reaches back to it.
-                Err(error) => tracing::warn!("passing over a metadata snapshot: {error}"),
-            }
-        }
-        let first = image.last_offset() + 1;
         if log.log_end_offset().get() < first {
             log.truncate_fully_and_start_at(first, options.now_ms)?;
         } else if log.log_start_offset().get() > first {
@@ -159,7 +162,7 @@ impl MetadataLog {
                 what: format!("{TOPIC}-0"),
                 offset: first,
                 reason: format!(
-                    "no readable snapshot reaches the log start {}",
+                    "no readable snapshot reaches the log start {}; restore the newest .checkpoint file from a backup",
                     log.log_start_offset().get()
                 ),
             }));
@@ -205,6 +208,7 @@ impl MetadataLog {
             quorum,
             is_new,
             bytes_since_snapshot,
+            snapshot_offset: first,
             removed_topics,
             refused: None,
         })
@@ -333,19 +337,23 @@ impl MetadataLog {
         self.bytes_since_snapshot
     }
 
-    /// Writes a snapshot of the image, then lets the log begin behind it and removes older snapshots.
+    /// Writes a snapshot of the image. The previous snapshot and the log from there on stay as a fallback.
     pub(crate) fn snapshot(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
         let io_error = |error| MetadataLogError::Io { dir: self.dir.clone(), error };
         let written =
             snapshot::write(self.log.log_dir().disk(), &self.dir, self.replay.image(), &self.quorum, now_ms)
                 .map_err(io_error)?;
         self.bytes_since_snapshot = 0;
+        if written.end_offset == self.snapshot_offset {
+            return Ok(());
+        }
+        let previous = std::mem::replace(&mut self.snapshot_offset, written.end_offset);
         for older in snapshot::list(self.log.log_dir().disk(), &self.dir).map_err(io_error)? {
-            if older.end_offset < written.end_offset {
+            if older.end_offset < written.end_offset && older.end_offset != previous {
                 self.log.log_dir().disk().remove_file(&older.path).map_err(io_error)?;
             }
         }
-        self.log.delete_records(written.end_offset)?;
+        self.log.delete_records(previous)?;
         self.log.apply_retention(now_ms)?;
         Ok(())
     }

@@ -1,0 +1,73 @@
+//! The log cleaner's part of `/metrics`.
+
+use super::text::{Gone, Kind, Page};
+use crate::broker::Broker;
+
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+    let status = broker.cleaner.status();
+    let pass = status.last_pass;
+    let idle = status.last_run.unwrap_or(broker.started).elapsed();
+    for (name, help, value) in [
+        (
+            "kafka_log_logcleaner_cleaner_recopy_percent",
+            "Bytes that the last pass retained, in percent of those it read",
+            100 * pass.retained_bytes / pass.read_bytes.max(1),
+        ),
+        (
+            "kafka_log_logcleaner_max_buffer_utilization_percent",
+            "Used part of the key map in the last pass",
+            (100.0 * pass.map_utilization) as u64,
+        ),
+        (
+            "kafka_log_logcleaner_max_clean_time_secs",
+            "Duration of the last pass",
+            status.last_pass_time.as_secs(),
+        ),
+        (
+            "kafka_log_logcleaner_max_compaction_delay_secs",
+            "Longest time by which a log exceeds max.compaction.lag.ms",
+            status.max_delay_ms as u64 / 1000,
+        ),
+        (
+            "kafka_log_logcleaner_deadthreadcount",
+            "Always 0: the server stops if the cleaner's thread dies",
+            0,
+        ),
+        (
+            "kafka_log_logcleanermanager_max_dirty_percent",
+            "Dirty ratio of the dirtiest compacted log",
+            (100.0 * status.max_dirty_ratio) as u64,
+        ),
+        (
+            "kafka_log_logcleanermanager_time_since_last_run_ms",
+            "Time since the cleaner last looked for work",
+            idle.as_millis() as u64,
+        ),
+    ] {
+        page.gauge(name, help, value).await?;
+    }
+    for (name, help, is_bytes) in [
+        (
+            "kafka_log_logcleanermanager_uncleanable_partitions_count",
+            "Partitions whose last pass failed",
+            false,
+        ),
+        ("kafka_log_logcleanermanager_uncleanable_bytes", "Dirty bytes of those partitions", true),
+    ] {
+        page.family(name, help, Kind::Gauge).await?;
+        for (index, dir) in broker.logs.dirs().iter().enumerate() {
+            let (count, bytes) = status.uncleanable.get(index).copied().unwrap_or_default();
+            let path = dir.path().display().to_string();
+            page.value(&[("logDirectory", &path)], if is_bytes { bytes } else { count }).await?;
+        }
+    }
+    for (name, help, value) in [
+        ("weir_cleaner_passes", "Completed passes of the log cleaner", status.passes),
+        ("weir_cleaner_mapped_bytes", "Dirty bytes that the cleaner processed", status.mapped_bytes),
+        ("weir_cleaner_removed_bytes", "Bytes that compaction removed", status.removed_bytes),
+        ("weir_cleaner_io_bytes", "Bytes that the cleaner read and wrote", status.io_bytes),
+    ] {
+        page.counter(name, help, value).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! Schedules log compaction: picks the logs that are due, throttles the passes and keeps their outcome for reports.
+//!
+//! A log that fails is marked uncleanable and tried again later; the others go on.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Condvar, Mutex};
+use weir_budget::Budget;
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_storage::{CleanerConfig, CleanerError, CleanerStats, Log, LogManager, TopicPartition};
+
+use super::Topics;
+use crate::runtime::now_ms;
+
+/// An uncleanable log is tried again after this many times `log.cleaner.backoff.ms`.
+const RETRY_BACKOFFS: i64 = 20;
+/// Uncleanable logs whose errors are kept.
+const MAX_REASONS: usize = 20;
+/// When a pass runs out of memory, it is repeated with smaller key maps down to this size.
+const MIN_MAP_BYTES: u64 = 64 << 10;
+/// The throttle and the stop flag are checked after this much I/O.
+const PACE_BYTES: u64 = 64 << 10;
+
+/// What metrics and `/health` say about the cleaner.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CleanerStatus {
+    /// When it last looked for work.
+    pub(crate) last_run: Option<Instant>,
+    pub(crate) max_dirty_ratio: f64,
+    pub(crate) max_delay_ms: i64,
+    pub(crate) last_pass: CleanerStats,
+    pub(crate) last_pass_time: Duration,
+    pub(crate) passes: u64,
+    pub(crate) mapped_bytes: u64,
+    pub(crate) removed_bytes: u64,
+    pub(crate) io_bytes: u64,
+    /// Uncleanable partitions and their dirty bytes, in the order of the log directories.
+    pub(crate) uncleanable: Vec<(u64, u64)>,
+    /// Some of those partitions, with their errors.
+    pub(crate) reasons: Vec<(TopicPartition, String)>,
+}
+
+/// The log cleaner of a broker.
+#[derive(Debug, Default)]
+pub(crate) struct Cleaner {
+    status: Mutex<CleanerStatus>,
+    is_stopping: Mutex<bool>,
+    stopping: Condvar,
+    /// Held during [`Self::run`].
+    running: Mutex<()>,
+}
+
+/// What the cleaner works on.
+pub(crate) struct CleanerContext<'a> {
+    pub(crate) logs: &'a LogManager,
+    pub(crate) topics: &'a Topics,
+    pub(crate) config: &'a ArcSwap<BrokerConfig>,
+    pub(crate) memory: &'a Budget,
+}
+
+impl CleanerContext<'_> {
+    /// `None` if the log is not to be compacted.
+    fn config_of(&self, log: &Log) -> Option<CleanerConfig> {
+        let settings = self.topics.by_name(log.topic_partition().topic())?.settings.load_full();
+        let (topic, broker) = (&settings.config, self.config.load());
+        let mut config = CleanerConfig::default();
+        config.delete_retention_ms = topic.delete_retention_ms;
+        config.min_compaction_lag_ms = topic.min_compaction_lag_ms;
+        config.max_compaction_lag_ms = topic.max_compaction_lag_ms;
+        config.min_cleanable_dirty_ratio = topic.min_cleanable_dirty_ratio;
+        config.max_map_bytes = broker.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE).max(0) as u64;
+        config.map_load_factor = broker.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR);
+        (topic.compact && is_enabled(&broker) && log.log_dir().is_online()).then_some(config)
+    }
+}
+
+pub(crate) fn is_enabled(config: &BrokerConfig) -> bool {
+    config.get(keys::LOG_CLEANER_ENABLE) && config.get(keys::LOG_CLEANER_THREADS) > 0
+}
+
+impl Cleaner {
+    pub(crate) fn status(&self) -> CleanerStatus {
+        self.status.lock().clone()
+    }
+
+    /// Interrupts the pass in progress and waits for it. No other starts.
+    pub(crate) fn stop(&self) {
+        *self.is_stopping.lock() = true;
+        self.stopping.notify_all();
+        drop(self.running.lock());
+    }
+
+    /// Cleans until no log is due. Each due log gets one pass in turn, the dirtiest first.
+    pub(crate) fn run(&self, context: &CleanerContext<'_>) {
+        let _running = self.running.lock();
+        let mut has_progressed = true;
+        while std::mem::take(&mut has_progressed) && !*self.is_stopping.lock() {
+            for (_, log) in self.due_logs(context) {
+                has_progressed |= self.clean(context, &log);
+            }
+            if has_progressed {
+                // The manager logs a failure. A stale checkpoint only repeats work.
+                let _ = context.logs.checkpoint();
+            }
+        }
+    }
+
+    fn due_logs(&self, context: &CleanerContext<'_>) -> Vec<(f64, Arc<Log>)> {
+        let (now_ms, dirs) = (now_ms(), context.logs.dirs());
+        let retry_ms =
+            context.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(50).saturating_mul(RETRY_BACKOFFS);
+        let (mut due, mut uncleanable) = (Vec::new(), vec![(0, 0); dirs.len()]);
+        let (mut max_ratio, mut max_delay_ms) = (0_f64, 0);
+        for log in context.logs.logs() {
+            let Some(config) = context.config_of(&log) else {
+                log.set_uncleanable_since_ms(None);
+                continue;
+            };
+            let backlog = log.cleaner_backlog(&config, now_ms).unwrap_or_else(|error| {
+                self.report(&log, &error.into());
+                Default::default()
+            });
+            max_ratio = max_ratio.max(backlog.dirty_ratio());
+            max_delay_ms = max_delay_ms.max(backlog.delay_ms);
+            let failed_ms = log.uncleanable_since_ms();
+            if failed_ms.is_some()
+                && let Some(index) = dirs.iter().position(|dir| Arc::ptr_eq(dir, log.log_dir()))
+            {
+                uncleanable[index].0 += 1;
+                uncleanable[index].1 += backlog.dirty_bytes;
+            }
+            if failed_ms.map_or(backlog.is_due, |failed_ms| !(0..retry_ms).contains(&(now_ms - failed_ms))) {
+                due.push((backlog.dirty_ratio(), log));
+            }
+        }
+        due.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let mut status = self.status.lock();
+        status.reasons.retain(|(name, _)| {
+            context.logs.get(name).is_some_and(|log| log.uncleanable_since_ms().is_some())
+        });
+        (status.max_dirty_ratio, status.max_delay_ms) = (max_ratio, max_delay_ms);
+        (status.last_run, status.uncleanable) = (Some(Instant::now()), uncleanable);
+        due
+    }
+
+    /// Runs one pass. Returns false if it was interrupted, or failed again.
+    fn clean(&self, context: &CleanerContext<'_>, log: &Log) -> bool {
+        let Some(mut config) = context.config_of(log).filter(|_| !*self.is_stopping.lock()) else {
+            return false;
+        };
+        let began = Instant::now();
+        let (mut unpaced_bytes, mut paced_at) = (0, began);
+        let mut pace = |bytes: u64| {
+            unpaced_bytes += bytes;
+            unpaced_bytes < PACE_BYTES
+                || self.throttle(context, std::mem::take(&mut unpaced_bytes), &mut paced_at)
+        };
+        let cleaned = loop {
+            match log.clean(&config, context.memory, now_ms(), &mut pace) {
+                Err(CleanerError::Memory(_)) if config.max_map_bytes > MIN_MAP_BYTES => {
+                    config.max_map_bytes =
+                        (config.max_map_bytes.min(context.memory.limit()) / 8).max(MIN_MAP_BYTES);
+                }
+                other => break other,
+            }
+        };
+        let stats = match cleaned {
+            Ok(stats) => stats,
+            Err(error) => return self.report(log, &error),
+        };
+        log.set_uncleanable_since_ms(None);
+        tracing::info!(
+            partition = %log.topic_partition(),
+            end_offset = stats.end_offset,
+            keys = stats.keys,
+            read_bytes = stats.read_bytes,
+            retained_bytes = stats.retained_bytes,
+            milliseconds = began.elapsed().as_millis() as u64,
+            "compacted"
+        );
+        let mut status = self.status.lock();
+        (status.last_pass, status.last_pass_time) = (stats, began.elapsed());
+        status.passes += 1;
+        status.mapped_bytes += stats.mapped_bytes;
+        status.removed_bytes += stats.read_bytes.saturating_sub(stats.retained_bytes);
+        status.io_bytes += unpaced_bytes;
+        true
+    }
+
+    /// Waits until `bytes` since `paced_at` are within `log.cleaner.io.max.bytes.per.second`. Returns false at shutdown.
+    fn throttle(&self, context: &CleanerContext<'_>, bytes: u64, paced_at: &mut Instant) -> bool {
+        self.status.lock().io_bytes += bytes;
+        let mut is_stopping = self.is_stopping.lock();
+        while !*is_stopping {
+            // Read each time, so that a changed limit ends a long wait.
+            let rate = context.config.load().get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
+            let wait = Duration::from_secs_f64(bytes as f64 / rate).saturating_sub(paced_at.elapsed());
+            if wait.is_zero() {
+                break;
+            }
+            self.stopping.wait_for(&mut is_stopping, wait.min(Duration::from_secs(1)));
+        }
+        *paced_at = Instant::now();
+        !*is_stopping
+    }
+
+    /// Marks a log uncleanable. Returns whether that is news.
+    fn report(&self, log: &Log, error: &CleanerError) -> bool {
+        if matches!(error, CleanerError::Interrupted) || log.is_out_of_service() {
+            return false;
+        }
+        let (name, is_news) = (log.topic_partition(), log.uncleanable_since_ms().is_none());
+        match error {
+            _ if !is_news => tracing::debug!(partition = %name, "still cannot compact the log: {error}"),
+            CleanerError::Memory(_) => {
+                tracing::warn!(partition = %name, "cannot compact the log; will retry: {error}")
+            }
+            _ => tracing::error!(partition = %name, "cannot compact the log; will retry: {error}"),
+        }
+        log.set_uncleanable_since_ms(Some(now_ms()));
+        let reasons = &mut self.status.lock().reasons;
+        reasons.retain(|(other, _)| other != name);
+        if reasons.len() < MAX_REASONS {
+            reasons.push((name.clone(), error.to_string()));
+        }
+        is_news
+    }
+}
