@@ -65,6 +65,20 @@ impl Loader<'_> {
         }
         Ok(!self.is_contiguous())
     }
+
+    /// Whether recovery goes on after a gap between `segments[index]` and the next. Without a recovery point nothing shows
+    /// that this broker wrote them, and a compacted segment may have lost just its last records.
+    pub(super) fn allows_gap_after(
+        &self,
+        segments: &[Arc<Segment>],
+        index: usize,
+    ) -> Result<bool, StorageError> {
+        if !self.allows_gap(segments, index)? && self.options.recovery_point < 0 {
+            tracing::warn!(partition = %self.name(), "segments have a gap and no recovery point; treating the log as compacted");
+            self.compacted.set(true);
+        }
+        Ok(!self.is_contiguous())
+    }
 }
 
 impl Log {

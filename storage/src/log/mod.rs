@@ -134,7 +134,7 @@ pub struct LogOptions {
     pub config: Arc<LogConfig>,
     /// True when the last user stopped cleanly, so that nothing needs a check.
     pub clean: bool,
-    /// From `recovery-point-offset-checkpoint`; 0 when unknown.
+    /// From `recovery-point-offset-checkpoint`; 0 when unknown. -1 also keeps the segments after a gap.
     pub recovery_point: i64,
     /// From `log-start-offset-checkpoint`; 0 when unknown.
     pub log_start_offset: i64,

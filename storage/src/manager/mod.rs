@@ -404,7 +404,7 @@ impl LogManager {
                         dir: path,
                         config,
                         clean: dir.had_clean_shutdown(),
-                        recovery_point: recovery_points.get(&partition).copied().unwrap_or(0),
+                        recovery_point: recovery_points.get(&partition).copied().unwrap_or(-1),
                         log_start_offset: dir.log_start_offset(&partition),
                         compacted: cleaned.contains_key(&partition),
                         synced_appends: false,
@@ -522,7 +522,7 @@ impl LogManager {
                 (dir, options)
             }
         };
-        let (path, was_compacted) = (options.dir.clone(), options.compacted);
+        let path = options.dir.clone();
         let log = match Log::open(Arc::clone(&self.shared), Arc::clone(&dir), options.clone()) {
             Err(StorageError::TopicIdMismatch { .. }) => {
                 self.rename_stray(&path, name)?;
@@ -530,9 +530,6 @@ impl LogManager {
             }
             other => other?,
         };
-        if was_compacted {
-            log.restore_cleaner_checkpoint(0);
-        }
         self.forget_predecessor(log.log_dir(), name)?;
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));
@@ -802,7 +799,7 @@ impl LogManager {
             (
                 RECOVERY_POINT_CHECKPOINT,
                 |log| Some(log.recovery_point().get()),
-                |options| Some(options.recovery_point),
+                |options| Some(options.recovery_point).filter(|offset| *offset >= 0),
                 &mut last.recovery_points,
             ),
             (

@@ -455,3 +455,21 @@ fn truncation_and_retention_interrupt_a_pass() {
         assert_eq!(leftovers(&home), [""; 0]);
     }
 }
+
+#[test]
+fn a_moved_log_whose_only_gaps_are_between_segments_keeps_its_records() {
+    let (home, batch) = (Home::default(), Batch::new(1, 10, NOW));
+    let segments = [(0, Vec::new()), (5, batch.stored(5, 0)), (9, batch.stored(9, 0))];
+    segments.iter().for_each(|(base_offset, bytes)| home.write_segment(*base_offset, bytes));
+    for _startup in 0..2 {
+        let dirs = [home.root.path().to_path_buf()];
+        let manager = LogManager::lock(&Disk::new(), &dirs, &LogManagerConfig::default()).unwrap();
+        let claim = |_: &TopicPartition| Claim::Open { config: Arc::default(), topic_id: None };
+        manager.load(&claim, NOW, &|_, _| {}).unwrap();
+        assert_eq!(
+            read_all(&manager.logs()[0], 0).unwrap(),
+            [&segments[1].1[..], &segments[2].1[..]].concat()
+        );
+        manager.close(0, NOW).unwrap();
+    }
+}

@@ -103,11 +103,11 @@ pub(crate) struct Cleaning {
     has_stuck_swap: AtomicBool,
 }
 
-impl Default for Cleaning {
-    fn default() -> Self {
+impl Cleaning {
+    pub(crate) fn new(was_cleaned: bool) -> Self {
         Self {
             files: RecursiveRwLock::default(),
-            checkpoint: AtomicI64::new(-1),
+            checkpoint: AtomicI64::new(if was_cleaned { 0 } else { -1 }),
             target: AtomicI64::new(-1),
             truncations: AtomicU64::new(0),
             failed_ms: AtomicI64::new(-1),

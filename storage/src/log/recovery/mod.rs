@@ -21,6 +21,7 @@ use crate::dir::partition_metadata;
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
 use crate::fs::preallocation::{self, Room};
+use crate::log::cleaner::Cleaning;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recent::RecentBatches;
 use crate::log::recovery::files::Files;
@@ -55,6 +56,8 @@ impl Log {
         };
         let mut loaded = loader.load()?;
         let compacted = loader.compacted.get();
+        // A checkpoint entry tells the next startup about gaps that the settings do not explain.
+        let cleaning = Cleaning::new(options.compacted || (compacted && !options.config.compact));
         let active = match loaded.segments.last() {
             Some(active) => Arc::clone(active),
             None => unreachable!("a loaded log has an active segment"),
@@ -90,7 +93,7 @@ impl Log {
             topic_id: options.topic_id,
             compacted: AtomicBool::new(compacted),
             uncompacted_segment: AtomicI64::new(-1),
-            cleaning: Default::default(),
+            cleaning,
             config: RwLock::new(options.config),
             topic_partition: options.topic_partition,
             dir: options.dir,

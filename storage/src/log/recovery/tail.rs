@@ -40,7 +40,7 @@ impl Loader<'_> {
             let is_first = index == flushed;
             let broken = !is_first
                 && (segment.base_offset < end.0
-                    || (segment.base_offset > end.0 && !self.allows_gap(segments, index - 1)?));
+                    || (segment.base_offset > end.0 && !self.allows_gap_after(segments, index - 1)?));
             if broken {
                 tracing::warn!(
                     partition = %self.name(),
