@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weir_budget::ChunkPool;
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, keys};
+use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_net::SocketBuffers;
 use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
@@ -29,6 +29,9 @@ use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
+use crate::security::authorizer::Authorizer;
+use crate::security::sasl::Sasl;
+use crate::security::tls::Tls;
 use crate::telemetry::Telemetry;
 
 /// A listener as clients know it.
@@ -40,6 +43,8 @@ pub(crate) struct AdvertisedListener {
     pub(crate) host: String,
     /// The port that clients are told.
     pub(crate) port: u16,
+    /// Whether its connections use TLS and SASL.
+    pub(crate) protocol: SecurityProtocol,
 }
 
 /// The shared state of a running server.
@@ -52,7 +57,10 @@ pub(crate) struct Broker {
     pub(crate) socket_buffers: Arc<SocketBuffers>,
     pub(crate) pool: ChunkPool,
     pub(crate) window_pool: ChunkPool,
+    /// `None` without a TLS listener.
+    pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) authorizer: Authorizer,
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,
@@ -70,6 +78,7 @@ pub(crate) struct Broker {
     pub(crate) node_id: i32,
     pub(crate) rack: Option<String>,
     pub(crate) listeners: Vec<AdvertisedListener>,
+    pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
     pub(crate) cleaner: Cleaner,
     pub(crate) lookups: TimestampLookups,
@@ -106,6 +115,11 @@ impl Broker {
     /// The name of the listener with this index, for the log.
     pub(crate) fn listener_name(&self, index: usize) -> &str {
         self.listeners.get(index).map_or("", |listener| listener.name.as_str())
+    }
+
+    /// The protocol of the listener with this index, such as `ConnectionState::listener`.
+    pub(crate) fn listener_protocol(&self, index: usize) -> SecurityProtocol {
+        self.listeners[index].protocol
     }
 
     /// Host and port that a client of the listener with this index is told.

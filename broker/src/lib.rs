@@ -1,7 +1,7 @@
 //! The broker: listeners, request handlers and the wiring between the crates below.
 //!
 //! The top-level modules are layers, and each uses only those after it (`tests/layers.rs`): `server`, `http`, `api`,
-//! `broker`, `cluster`, `coordinators`, `replica`, `net`, `telemetry`, `runtime`, `plan`.
+//! `broker`, `security`, `cluster`, `coordinators`, `replica`, `net`, `telemetry`, `runtime`, `plan`.
 
 mod api;
 mod broker;
@@ -13,9 +13,11 @@ mod net;
 pub mod plan;
 mod replica;
 mod runtime;
+mod security;
 mod server;
 mod telemetry;
 
 pub use runtime::failure::log_panics;
 pub use runtime::threads::runtime;
-pub use server::{Server, ServerError, plan_of, raise_descriptor_limit};
+pub use security::tls::check_tls;
+pub use server::{Server, ServerError, alter_scram_credentials_offline, plan_of, raise_descriptor_limit};

@@ -39,6 +39,26 @@ pub enum Error {
         /// The system's error.
         cause: Arc<io::Error>,
     },
+    /// One end rejected the other in the TLS handshake. Another attempt would fail too.
+    #[error("TLS handshake with {address} failed: {reason}")]
+    #[non_exhaustive]
+    Tls {
+        /// The broker's host and port.
+        address: Arc<str>,
+        /// What was rejected, and what to check.
+        reason: String,
+    },
+    /// The broker refused the SASL credentials, or they could not be obtained. It is not retried.
+    #[error("{mechanism} authentication with {address} failed: {}", one_line(reason))]
+    #[non_exhaustive]
+    Authentication {
+        /// The broker's host and port.
+        address: Arc<str>,
+        /// `sasl.mechanism`.
+        mechanism: &'static str,
+        /// The broker's explanation, or what went wrong on this side.
+        reason: String,
+    },
     /// The peer sent something that is not a valid Kafka response.
     #[error("invalid response from {address}: {reason}")]
     #[non_exhaustive]

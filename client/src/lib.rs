@@ -12,14 +12,16 @@ mod group;
 mod guide;
 mod partition;
 mod producer;
+#[doc(hidden)]
+pub mod raw;
 mod storage;
 
 pub use admin::{
     Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
     ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,
-    PartitionDescription, TopicDescription,
+    PartitionDescription, ScramCredentials, ScramMechanism, ScramPassword, TopicDescription,
 };
-pub use config::ClientConfig;
+pub use config::{ClientConfig, SecurityProtocol};
 pub use consumer::{
     Consumer, ConsumerConfig, ConsumerHandle, HeldPolicy, MemoryPool, OffsetReset, PoolMetrics,
     RebalanceListener, Record,

@@ -8,14 +8,18 @@
 mod arrival;
 mod buffers;
 mod frame;
+mod principal;
 mod progress;
 mod receive;
+pub mod sasl;
 mod sniff;
 mod sockopt;
+pub mod tls;
 mod transport;
 
 pub use buffers::SocketBuffers;
 pub use frame::{Frame, FrameError};
+pub use principal::Principal;
 pub use progress::{ConnectionState, HoldGuard, MemoryWait};
 pub use receive::{ReceiveError, Receiver, SMALL_BYTES, WINDOW_BYTES};
 pub use sniff::foreign_protocol;

@@ -4,12 +4,15 @@
 //! are still read, so a complete request gets its response.
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use weir_budget::CHUNK_BYTES;
 
+use crate::principal::Principal;
 use crate::transport::Transport;
 
 /// What the reaper looks at; one per connection, shared with its task.
@@ -34,6 +37,8 @@ pub struct ConnectionState {
     awaited: AtomicU32,
     /// Nothing more is read than what has come.
     given_up: AtomicBool,
+    /// Behind `AssertUnwindSafe` because it is only ever replaced whole.
+    principal: AssertUnwindSafe<Mutex<Principal>>,
 }
 
 impl ConnectionState {
@@ -51,7 +56,18 @@ impl ConnectionState {
             socket: OnceLock::new(),
             awaited: AtomicU32::new(0),
             given_up: AtomicBool::new(false),
+            principal: AssertUnwindSafe(Mutex::new(Principal::ANONYMOUS)),
         }
+    }
+
+    /// Who the peer is; `User:ANONYMOUS` until it has authenticated.
+    pub fn principal(&self) -> Principal {
+        self.principal.lock().clone()
+    }
+
+    /// Notes who the peer is. The caller leases [`Principal::heap_bytes`].
+    pub fn set_principal(&self, principal: Principal) {
+        *self.principal.lock() = principal;
     }
 
     /// Milliseconds since the connection opened.
@@ -127,7 +143,7 @@ impl ConnectionState {
     }
 
     /// False while a request is processed, and when the awaited bytes have arrived but were not read yet.
-    fn waits_for_peer(&self) -> bool {
+    pub(crate) fn waits_for_peer(&self) -> bool {
         self.transport().is_some_and(|transport| match self.awaited.load(Ordering::Acquire) {
             0 => transport.is_send_blocked(),
             awaited => !transport.has_arrived(awaited as usize),
@@ -153,7 +169,7 @@ impl ConnectionState {
         }
         let Some(socket) = self.transport() else { return false };
         self.given_up.store(true, Ordering::Relaxed);
-        socket.shutdown_read().is_ok()
+        socket.shutdown(rustix::net::Shutdown::Read).is_ok()
     }
 
     /// Notes a window of progress on what the lease is for.

@@ -2,8 +2,10 @@
 
 pub(crate) mod connection;
 mod context;
+mod denied;
 mod error;
 mod handlers;
+mod login;
 mod request;
 mod respond;
 mod response;

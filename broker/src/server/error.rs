@@ -16,6 +16,9 @@ pub enum ServerError {
     /// The table of shares is wrong: our fault.
     #[error("budgets: {0}")]
     Budgets(#[from] BudgetError),
+    /// SASL is configured wrongly, or a file or endpoint that it needs cannot be read.
+    #[error("SASL: {0}")]
+    Sasl(String),
     /// A directory of `log.dirs` or `metadata.log.dir` cannot be locked.
     #[error("log.dirs: {0}")]
     LogDirs(StorageError),
@@ -59,6 +62,9 @@ pub enum ServerError {
         /// What the system says.
         error: std::io::Error,
     },
+    /// The stores or the settings of a TLS listener cannot be used.
+    #[error("{0}")]
+    Tls(String),
     /// The HTTP side cannot be opened.
     #[error(
         "cannot listen on http.listener = {address}: {error}; name another address, or leave the property empty for none"

@@ -80,6 +80,9 @@ impl Broker {
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
         let _turn = self.following.lock();
         let delta = MetadataDelta::between(old, new);
+        if delta.security_changed {
+            self.authorizer.follow(new);
+        }
         if delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
         }
@@ -175,6 +178,9 @@ impl Broker {
         self.registry.set_limits(connection_limits(&config, &self.layout));
         self.logs.set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
         self.config.store(Arc::new(config));
+        if let Some(tls) = &self.tls {
+            tls.reload(&self.config);
+        }
         for topic in self.topics.all() {
             self.follow_topic_configs(image, &topic.name);
         }

@@ -72,6 +72,7 @@ pub(crate) const LIMITS: &[&str] = &[
     "memory.budget.bytes",
     "offset.metadata.max.bytes",
     "receive.stall.timeout.ms",
+    "sasl.server.authentication.timeout.ms",
     "socket.buffers.max.bytes",
     "socket.request.max.bytes",
 ];
@@ -97,6 +98,8 @@ pub(crate) struct Metrics {
     peak_rss_anon: AtomicU64,
     /// Requests by API.
     pub(crate) apis: Apis,
+    /// Operations that the authorizer denied.
+    pub(crate) denials: Counter,
     limits: [AtomicU64; LIMITS.len()],
     /// The idle part of the runtime's threads lately, in thousandths.
     pub(crate) idle_thousandths: AtomicU64,

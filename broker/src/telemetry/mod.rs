@@ -22,8 +22,12 @@ pub(crate) struct Telemetry {
     pub(crate) client_log: LogLimiter,
     pub(crate) storage_log: LogLimiter,
     pub(crate) group_log: LogLimiter,
+    /// Failed SASL logins.
+    pub(crate) login_log: LogLimiter,
     /// Topic and config changes.
     pub(crate) change_log: LogLimiter,
+    /// Denied requests.
+    pub(crate) audit_log: LogLimiter,
     limit_log: LimitLog,
     /// When each property last refused new state.
     refusals: Mutex<BTreeMap<&'static str, Instant>>,
@@ -37,7 +41,9 @@ impl Telemetry {
             client_log: LogLimiter::new(),
             storage_log: LogLimiter::new(),
             group_log: LogLimiter::new(),
+            login_log: LogLimiter::new(),
             change_log: LogLimiter::new(),
+            audit_log: LogLimiter::new(),
             limit_log: LimitLog::default(),
             refusals: Mutex::default(),
         }

@@ -8,7 +8,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use weir_budget::{Budget, ChunkPool, Holder};
+use weir_net::tls::ClientTls;
 use weir_net::{
     ConnectionState, Frame, FrameError, ReceiveError, Receiver, SMALL_BYTES, Transport, WINDOW_BYTES,
 };
@@ -67,6 +69,8 @@ pub(crate) struct RequestWriter {
     versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's feature levels, such as `transaction.version`, when the connection was opened.
     pub(crate) features: HashMap<String, i16>,
+    /// When the SASL session must be renewed before another request.
+    pub(crate) renew_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -81,6 +85,7 @@ impl Connection {
         address: &Address,
         config: &ClientConfig,
         memory: &ConnectionMemory,
+        tls: Option<&ClientTls>,
     ) -> Result<Self> {
         let (stream, peer) = connect(address, config).await.map_err(|cause| failed(address, cause))?;
         let state = Arc::new(ConnectionState::new(0, peer, 0));
@@ -90,6 +95,9 @@ impl Connection {
             memory.windows.clone(),
             memory.chunks.clone(),
         );
+        if let Some(tls) = tls {
+            Box::pin(super::tls::handshake(tls, address, &receiver)).await?;
+        }
         let writer = RequestWriter {
             address: address.clone(),
             transport: receiver.transport.clone(),
@@ -98,15 +106,19 @@ impl Connection {
             correlation_id: 0,
             versions: HashMap::new(),
             features: HashMap::new(),
+            renew_at: None,
         };
         let reader = ResponseReader { address: address.clone(), receiver, control: memory.control.clone() };
         let mut connection = Self { writer, reader };
         connection.negotiate().await.map_err(|error| match error {
             Error::Connection { cause, .. } if is_hangup(&cause) => {
-                let hint = "it was closed before the first response; the port may expect TLS or not be a Kafka listener";
+                let hint = match tls {
+                    Some(_) => "it was closed after the TLS handshake; the broker may not accept the client's certificate",
+                    None => "it was closed before the first response; the port may expect TLS or not be a Kafka listener",
+                };
                 failed(address, io::Error::new(cause.kind(), hint))
             }
-            error => error,
+            error => super::tls::final_if_rejected(error),
         })?;
         Ok(connection)
     }
@@ -147,11 +159,24 @@ impl Connection {
     pub(crate) async fn call<R: Request>(&mut self, build: impl FnOnce(i16) -> R) -> Result<R::Response> {
         let version = self.writer.version::<R>()?;
         let sent = self.writer.send(&build(version), version).await?;
-        self.reader.receive::<R>(sent).await
+        self.reader.receive::<R>(sent).await.map_err(|error| match error {
+            // The first request after ApiVersions.
+            Error::Connection { address, cause }
+                if sent.correlation_id == 2 && is_hangup(&cause) && R::KEY == ApiKey::Metadata =>
+            {
+                let hint = "the broker closed it; if the listener requires SASL, set security.protocol";
+                failed(&address, io::Error::new(cause.kind(), hint))
+            }
+            error => error,
+        })
     }
 }
 
 impl RequestWriter {
+    pub(crate) fn is_renewal_due(&self) -> bool {
+        self.renew_at.is_some_and(|at| at <= Instant::now())
+    }
+
     /// The highest version that both sides implement.
     pub(crate) fn version<R: Request>(&self) -> Result<i16> {
         let (address, name, ours) = (&self.address, R::KEY.name(), R::VERSIONS);
@@ -226,7 +251,7 @@ impl ResponseReader {
             weir_net::foreign_protocol(prefix.to_be_bytes()).filter(|_| sent.key == ApiKey::ApiVersions)
         {
             let hint = if protocol.contains("TLS") {
-                "only PLAINTEXT listeners are supported"
+                "set security.protocol to SSL or SASL_SSL"
             } else {
                 "check the port"
             };
@@ -269,6 +294,9 @@ impl ResponseReader {
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, DecodeError>,
     ) -> Result<T> {
         let size = self.body_size(sent).await?;
+        if size as u64 > self.control.limit() {
+            return Err(self.too_large(sent, size));
+        }
         let most = size
             .saturating_mul(DECODED_BYTES_PER_BYTE)
             .max(4 * SMALL_BYTES)

@@ -1,30 +1,34 @@
 //! Configuration: one table per client yields its typed builder and its Kafka property names.
 
+mod security;
 mod value;
 
 use std::time::Duration;
 
+use self::security::SaslSettings;
+pub use self::security::SecurityProtocol;
 pub(crate) use self::value::{Value, one_of};
 use crate::{Error, Result};
 
 /// Declares a configuration. Each row gives a builder method, a property name and a default. A row whose argument is
 /// converted names that type in brackets. With `extends ClientConfig`, the common properties apply too.
-/// `with` adds an optional field that is not a property.
+/// `with` adds an optional field that is not a property. `families` adds fields that each take a family of properties.
 macro_rules! options {
     ($(#[$meta:meta])* $config:ident $(extends $common:ident)? {
         $($(#[$doc:meta])* $name:literal $field:ident: $type:ty $([$argument:ty])? = $default:expr,)*
-    } $(with { $extra:ident: $extra_type:ty })?) => {
+    } $(with { $extra:ident: $extra_type:ty })? $(families { $($family:ident: $family_type:ty,)* })?) => {
         $(#[$meta])*
         #[derive(Debug, Clone)]
         pub struct $config {
             $(pub(crate) client: $common,)?
             $(pub(crate) $field: $type,)*
             $(pub(crate) $extra: Option<$extra_type>,)?
+            $($(pub(crate) $family: $family_type,)*)?
         }
 
         impl Default for $config {
             fn default() -> Self {
-                Self { $(client: $common::default(),)? $($field: $default,)* $($extra: None,)? }
+                Self { $(client: $common::default(),)? $($field: $default,)* $($extra: None,)? $($($family: Default::default(),)*)? }
             }
         }
 
@@ -47,6 +51,7 @@ macro_rules! options {
             pub fn set(&mut self, name: &str, value: &str) -> $crate::Result<&mut Self> {
                 match name {
                     $($name => self.$field = $crate::config::parse($name, value)?,)*
+                    $($(_ if self.$family.set(name, name, value) => {})*)?
                     _ => $crate::config::options!(@fallback self name value $($common)?)?,
                 }
                 Ok(self)
@@ -72,7 +77,7 @@ macro_rules! options {
     (@argument $type:ty, $argument:ty) => { impl Into<$argument> };
     (@convert $value:ident) => { $value };
     (@convert $value:ident, $argument:ty) => { From::<$argument>::from($value.into()) };
-    (@fallback $self:ident $name:ident $value:ident) => { $crate::config::set_fixed($name, $value) };
+    (@fallback $self:ident $name:ident $value:ident) => { $crate::config::unknown($name) };
     (@fallback $self:ident $name:ident $value:ident $common:ident) => { $self.client.set($name, $value).map(drop) };
 }
 pub(crate) use options;
@@ -103,6 +108,11 @@ options! {
         "receive.buffer.bytes" receive_buffer_bytes: Option<usize> [usize] = None,
         /// The kernel's send buffer per connection, in bytes, outside `buffer.memory`. Default: sized by the kernel.
         "send.buffer.bytes" send_buffer_bytes: Option<usize> [usize] = None,
+        /// Whether connections use TLS, SASL or both. Default: neither.
+        "security.protocol" security_protocol: SecurityProtocol = SecurityProtocol::Plaintext,
+    } families {
+        tls: weir_net::tls::TlsSettings,
+        sasl: SaslSettings,
     }
 }
 
@@ -132,15 +142,8 @@ pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
     T::parse(text).map_err(|expected| Error::config(name, format!("{text:?} is not {expected}")))
 }
 
-/// Accepts a property that has only one supported value.
-pub(crate) fn set_fixed(name: &str, value: &str) -> Result<()> {
-    match name {
-        "security.protocol" if value.trim().eq_ignore_ascii_case("PLAINTEXT") => Ok(()),
-        "security.protocol" => {
-            Err(Error::config("security.protocol", format!("{value:?} is not supported; only PLAINTEXT is")))
-        }
-        _ => Err(Error::UnknownProperty(name.to_owned())),
-    }
+pub(crate) fn unknown(name: &str) -> Result<()> {
+    Err(Error::UnknownProperty(name.to_owned()))
 }
 
 pub(crate) fn at_least<T: PartialOrd + std::fmt::Display>(

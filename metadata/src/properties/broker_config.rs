@@ -4,13 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use super::change_check::ChangeCheck;
 use super::check;
 use super::dynamic::check_admits_clients;
 use super::file::PropertySet;
 use super::keys::{self, Key};
 use super::listeners::{ListenerProperties, Listeners, split_host_port};
+use super::per_listener::is_per_listener;
 use super::suggest::nearest;
 use super::table::{Handling, Property, Scope, index_of, lookup, properties};
 use super::value::{FromValue, Value};
@@ -69,9 +72,16 @@ pub struct Loaded {
 }
 
 /// The properties of a broker: dynamic over dynamic default over static over default.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BrokerConfig {
     inner: Arc<Inner>,
+}
+
+/// Leaves the values out, for they include passwords.
+impl fmt::Debug for BrokerConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BrokerConfig").field("written", &self.inner.written).finish_non_exhaustive()
+    }
 }
 
 /// What the memory plan of a running server has room for: no later change of a config may ask for more.
@@ -90,9 +100,10 @@ impl Default for Ceilings {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Inner {
     ceilings: Ceilings,
+    change_check: Option<ChangeCheck>,
     written: PropertySet,
     dynamic: ConfigMap,
     dynamic_default: ConfigMap,
@@ -104,18 +115,16 @@ struct Inner {
 }
 
 /// Families of properties whose members are not in the table: how their names begin, and what became of them.
-const FAMILIES: [(&str, &str); 11] = [
+const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "remote log storage is not served yet"),
     ("rlmm.config.", "remote log storage is not served yet"),
-    ("config.providers.", "values are taken as written; config providers are not served"),
-    ("quota.", "client quotas are not served yet"),
+    ("config.providers.", "configures a config provider"),
+    ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),
     ("confluent.", "belongs to Confluent's server and has no effect"),
     ("strimzi.", "belongs to Strimzi's plug-ins, which are not loaded"),
-    ("oauth.", "SASL listeners are not served yet"),
-    ("super.users", "authorization is not served yet"),
-    ("allow.everyone.if.no.acl.found", "authorization is not served yet: everybody is let in"),
-    ("ldap.", "authorization is not served yet"),
+    ("oauth.", "belongs to Strimzi's OAuth plug-in, which is not loaded"),
+    ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 
 impl BrokerConfig {
@@ -153,6 +162,8 @@ impl BrokerConfig {
                     Err(error) if given.get(name).is_none() => copied_errors.push(error),
                     Err(error) => errors.push(error),
                 },
+                None if is_listener_override(name) => {}
+                None if super::authorization::is_of_the_authorizer(name) => {}
                 None => notes.push(unknown(name)),
             }
         }
@@ -199,6 +210,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: Ceilings::default(),
+                change_check: None,
                 written: written.clone(),
                 dynamic: ConfigMap::new(),
                 dynamic_default: ConfigMap::new(),
@@ -264,6 +276,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: self.inner.ceilings,
+                change_check: self.inner.change_check.clone(),
                 written: self.inner.written.clone(),
                 dynamic: dynamic.clone(),
                 dynamic_default: dynamic_default.clone(),
@@ -299,6 +312,21 @@ impl BrokerConfig {
     /// The same properties on a server whose memory plan has room for this much.
     pub fn with_ceilings(&self, ceilings: Ceilings) -> Self {
         Self { inner: Arc::new(Inner { ceilings, ..(*self.inner).clone() }) }
+    }
+
+    /// The same properties, but a change of this broker's dynamic configs must also pass `check`, which takes the current and
+    /// the proposed configuration.
+    pub fn with_change_check(
+        &self,
+        check: impl Fn(&Self, &Self) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        let change_check = Some(ChangeCheck(AssertUnwindSafe(Arc::new(check))));
+        Self { inner: Arc::new(Inner { change_check, ..(*self.inner).clone() }) }
+    }
+
+    pub(super) fn check_change(&self, dynamic: &ConfigMap) -> Result<(), MetadataError> {
+        let Some(ChangeCheck(check)) = &self.inner.change_check else { return Ok(()) };
+        check.0(self, &self.with_dynamic(self.dynamic_default(), dynamic).0).map_err(MetadataError::Conflict)
     }
 
     /// What the memory plan has room for.
@@ -435,6 +463,18 @@ pub(super) fn note(level: NoteLevel, property: &str, text: String) -> Note {
     Note { level, property: property.to_owned(), text }
 }
 
+/// The row that `base` names in `listener.name.<name>.<base>`, where a SASL mechanism may come before the property.
+fn overridden(base: &str) -> Option<&'static Property> {
+    lookup(Scope::Broker, base)
+        .or_else(|| base.split_once('.').and_then(|(_, base)| lookup(Scope::Broker, base)))
+}
+
+/// Whether `name` sets a property for one listener, with effect.
+fn is_listener_override(name: &str) -> bool {
+    let row = name.strip_prefix("listener.name.").and_then(|rest| overridden(rest.split_once('.')?.1));
+    row.is_some_and(|row| row.handling == Handling::Served && is_per_listener(row.name))
+}
+
 /// What to say about a name that the table does not have.
 fn unknown(name: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
@@ -443,10 +483,7 @@ fn unknown(name: &str) -> Note {
     if let Some(base) =
         name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(_, base)| base)
     {
-        // `listener.name.<name>.<property>`, with the SASL mechanism between them for some properties.
-        let known = lookup(Scope::Broker, base)
-            .or_else(|| base.split_once('.').and_then(|(_, base)| lookup(Scope::Broker, base)));
-        return match known {
+        return match overridden(base) {
             Some(row) if row.handling == Handling::Served => note(
                 NoteLevel::Warning,
                 name,
@@ -505,7 +542,7 @@ mod tests {
         assert!(text("num.partition").unwrap().contains("did you mean num.partitions?"));
         assert!(text("retention.ms").unwrap().contains("the broker property is log.retention.ms"));
         assert!(text("rsm.config.bucket").unwrap().contains("remote log storage"));
-        assert!(text("listener.name.plaintext.ssl.keystore.type").unwrap().contains("TLS"));
+        assert_eq!(text("listener.name.plaintext.ssl.keystore.type"), None);
         assert!(text("listener.name.plaintext.max.connections").unwrap().contains("all listeners"));
     }
 

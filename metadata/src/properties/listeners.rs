@@ -40,6 +40,16 @@ impl SecurityProtocol {
         }
     }
 
+    /// Whether connections are encrypted.
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether connections authenticate with SASL.
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     fn parse(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
             .into_iter()
@@ -152,17 +162,6 @@ impl Listeners {
                 "listeners must name at least one listener that is not in controller.listener.names"
                     .to_owned(),
             ));
-        }
-        for listener in &bind {
-            if listener.security_protocol != SecurityProtocol::Plaintext {
-                errors.push(MetadataError::NotServed {
-                    name: "listeners".to_owned(),
-                    what: format!("{} on the listener {}", listener.security_protocol.name(), listener.name),
-                    remedy: "only PLAINTEXT listeners are served yet; remove the listener or map it to PLAINTEXT in \
-                             listener.security.protocol.map"
-                        .to_owned(),
-                });
-            }
         }
         let explicit = advertised.is_some();
         let advertised: Vec<Listener> = advertised
@@ -354,7 +353,6 @@ mod tests {
             let errors = resolve(text).unwrap_err();
             assert!(errors.iter().any(|error| error.contains(part)), "{text}: {errors:?}");
         };
-        fails("listeners=SSL://:9092", "SSL on the listener SSL");
         fails(
             "listeners=SASL_PLAINTEXT://:9092\nsecurity.inter.broker.protocol=SASL_PLAINTEXT",
             "SASL_PLAINTEXT",
