@@ -8,6 +8,7 @@ pub(crate) mod jobs;
 pub(crate) mod lookup;
 mod partition;
 pub(crate) mod read;
+pub(crate) mod remote;
 pub(crate) mod replay;
 mod topics;
 mod watch;
