@@ -56,7 +56,9 @@ pub(super) async fn authenticate(
             )));
         }
         code => {
-            return Err(refused(format!("{code}; the listener may not use SASL, so check security.protocol")));
+            return Err(refused(format!(
+                "{code}; the listener may not use SASL, so check security.protocol"
+            )));
         }
     }
     loop {

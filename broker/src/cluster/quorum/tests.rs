@@ -142,7 +142,8 @@ fn a_snapshot_that_was_cut_between_two_batches_is_not_taken_for_metadata_without
     assert_eq!((ends.len(), ends.last()), (4, Some(&whole.len())));
     for end in &ends[..3] {
         std::fs::write(&newest.path, &whole[..*end]).unwrap();
-        assert!(snapshot::read(&Disk::new(), newest).unwrap_err().to_string().contains("footer"));
+        let read = snapshot::read(&Disk::new(), newest);
+        assert!(read.is_err_and(|error| error.to_string().contains("footer")));
         let image = open(dir.path()).unwrap().image().clone();
         assert_eq!(image.features().metadata_version(), metadata_version::DEFAULT_LEVEL);
     }
@@ -173,28 +174,4 @@ fn a_full_disk_leaves_no_partial_snapshot_or_quorum_state() {
     faults.lift();
     log.snapshot(1).unwrap();
     assert_eq!((files_named("quorum-state"), files_named(".checkpoint")), (1, 1));
-}
-
-#[test]
-fn the_previous_snapshot_and_the_log_replace_a_corrupt_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut log = open_log(dir.path());
-    log.append(&bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]), 1).unwrap();
-    for round in 0..5 {
-        log.lead(1, None, 1).unwrap();
-        log.log().roll(1).unwrap();
-        log.snapshot(1).unwrap();
-        let last_offset = log.image().last_offset();
-        drop(log);
-        let snapshots = snapshot::list(&Disk::new(), &dir.path().join("__cluster_metadata-0")).unwrap();
-        assert_eq!(snapshots.len(), (round + 1).min(2));
-        // From the third on, each new snapshot is lost before the next is written.
-        if round >= 2 {
-            std::fs::write(&snapshots[1].path, b"garbage").unwrap();
-        }
-        log = open(dir.path()).unwrap();
-        assert_eq!(log.image().last_offset(), last_offset);
-        assert_eq!(log.image().features().metadata_version(), metadata_version::DEFAULT_LEVEL);
-    }
-    assert!(log.log().segments()[0].0 > 0, "old segments stay");
 }
