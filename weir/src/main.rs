@@ -42,6 +42,7 @@ Examples:
   weir group -b localhost:9092 --describe --group billing
   seq 3 | weir produce -b localhost:9092 -t orders
   weir consume -b localhost:9092 -t orders --from-beginning
+  weir user create admin --offline server.properties
   weir bench produce --producers 4 --throughput 50000
   weir doctor heap.hprof                         which threads of a JVM broker hold which bytes of direct memory
   weir doctor --compare before/ after/           what changed between two captures, in exact bytes
@@ -65,6 +66,10 @@ enum Command {
     Topic(commands::topic::Arguments),
     /// List and delete consumer groups, show their lag and members, and reset their offsets
     Group(commands::group::Arguments),
+    /// List, add and remove ACLs
+    Acl(Box<commands::acl::Arguments>),
+    /// Describe and change client quotas
+    Quota(commands::quota::Arguments),
     /// Describe and change the configs of topics and brokers
     Config(commands::config::Arguments),
     /// List, create and delete SCRAM users, also without a running server
@@ -96,6 +101,8 @@ fn main() -> ExitCode {
         Command::Bench(arguments) => commands::bench::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Acl(arguments) => commands::acl::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Quota(arguments) => commands::quota::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::User(arguments) => commands::user::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
