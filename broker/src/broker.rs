@@ -24,6 +24,7 @@ use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::replica::append::Appender;
+use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
@@ -82,6 +83,7 @@ pub(crate) struct Broker {
     pub(crate) listeners: Vec<AdvertisedListener>,
     pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
+    pub(crate) cleaner: Cleaner,
     pub(crate) lookups: TimestampLookups,
     /// `None` while tiered storage is disabled.
     pub(crate) remote: Option<Arc<RemoteLogManager>>,

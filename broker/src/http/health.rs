@@ -41,9 +41,14 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
     let refusals = broker.telemetry.recent_refusals();
     let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
     let [_, _, unloaded] = broker.groups.partitions_by_state();
+    let cleaner = broker.cleaner.status();
+    let uncleanable: u64 = cleaner.uncleanable.iter().map(|(count, _)| count).sum();
+    let reasons = cleaner.reasons.iter();
+    let reasons: Vec<Value> =
+        reasons.map(|(name, reason)| json!({ "partition": name.to_string(), "reason": reason })).collect();
     let remote = broker.remote.as_ref().map(|manager| manager.problems());
     let failing = remote.as_ref().map_or(0, |(count, _)| *count as u64);
-    let status = match (failed, count + unloaded + failing) {
+    let status = match (failed, count + unloaded + failing + uncleanable) {
         (true, _) => "failed",
         (false, 0) if refusals.is_empty() && !defers_rolls => "ok",
         (false, _) => "degraded",
@@ -60,6 +65,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "deferring_rolls": defers_rolls,
         "failed_group_partitions": unloaded,
         "log_dirs": directories,
+        "uncleanable_logs": { "count": uncleanable, "first": reasons },
         "read_only_logs": { "count": count, "first": named },
     });
     if let Some((count, named)) = remote {

@@ -35,6 +35,7 @@ pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     super::sasl_metrics::render(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
+    super::cleaner_metrics::render(&mut page, &broker).await?;
     super::remote_metrics::render(&mut page, &broker).await?;
     own_metrics::render(&mut page, &broker).await?;
     page.finish().await

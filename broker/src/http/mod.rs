@@ -8,6 +8,7 @@
 //! Invariant: whatever clients of this side do, it takes no more than the base term of the plan has for it.
 
 mod admission;
+mod cleaner_metrics;
 mod document;
 mod health;
 mod memory_page;

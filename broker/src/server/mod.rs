@@ -7,6 +7,7 @@
 mod acceptor;
 mod background;
 mod bootstrap;
+mod cleaning;
 mod config;
 mod descriptors;
 mod directories;
@@ -197,6 +198,7 @@ impl Server {
                 Arc::clone(logs.shared()),
                 descriptors.spools,
             ),
+            cleaner: Default::default(),
             sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             remote: remote.and_then(|opened| {
@@ -342,6 +344,7 @@ impl Server {
         broker.controller.stop().await;
         // The thread answers the stop as its last act.
         let _ = self.controller.join();
+        broker.cleaner.stop();
         *broker.rounds.lock() = true;
         let metadata_closed = broker.metadata_log.close(now_ms(), true);
         if let Err(error) = &metadata_closed {

@@ -142,8 +142,10 @@ fn a_snapshot_that_was_cut_between_two_batches_is_not_taken_for_metadata_without
     assert_eq!((ends.len(), ends.last()), (4, Some(&whole.len())));
     for end in &ends[..3] {
         std::fs::write(&newest.path, &whole[..*end]).unwrap();
-        let error = open(dir.path()).err().expect("topics may be missing").to_string();
-        assert!(error.contains("no readable snapshot reaches the log start"), "{error}");
+        let read = snapshot::read(&Disk::new(), newest);
+        assert!(read.is_err_and(|error| error.to_string().contains("footer")));
+        let image = open(dir.path()).unwrap().image().clone();
+        assert_eq!(image.features().metadata_version(), metadata_version::DEFAULT_LEVEL);
     }
     std::fs::write(&newest.path, &whole).unwrap();
     let image = open(dir.path()).unwrap().image().clone();
