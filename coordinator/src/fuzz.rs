@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::config::{GroupConfig, Limits, Usage};
 use crate::shard::Shard;
 use crate::subscription::visit_subscription_topics;
+use crate::transaction::TransactionShard;
 
 /// A stream of records as length-prefixed keys and values, replayed into a shard that is then served and recounted.
 pub fn fuzz_replay(data: &[u8]) {
@@ -25,6 +26,29 @@ pub fn fuzz_replay(data: &[u8]) {
     drop(shard.loaded(1_000));
     drop(shard.tick(10_000_000_000));
     assert!(shard.is_consistent());
+}
+
+/// As [`fuzz_replay`], for `__transaction_state`. Every prepared transaction must complete.
+pub fn fuzz_transaction_replay(data: &[u8]) {
+    let usage = Arc::new(Usage::default());
+    let mut shard = TransactionShard::new(Arc::default(), Arc::clone(&usage));
+    let mut rest = data;
+    while let Some((key, (value, after))) = take_prefixed(rest).and_then(|it| Some((it.0, take_prefixed(it.1)?))) {
+        let _ = shard.replay(key, Some(value).filter(|value| !value.is_empty()));
+        rest = after;
+    }
+    drop(shard.loaded(1_000));
+    for append in shard.tick(10_000_000_000).appends {
+        drop(shard.append_done(10_000_000_000, append.id, Ok(0)));
+    }
+    while let Some(id) = shard.next_unfinished(None) {
+        assert!(shard.take_markers(&id).is_some());
+        for append in shard.markers_done(10_000_000_000, &id, Arc::default()).appends {
+            drop(shard.append_done(10_000_000_000, append.id, Ok(0)));
+        }
+    }
+    drop(shard);
+    assert_eq!(usage.bytes(), 0);
 }
 
 fn take_prefixed(data: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -6,6 +6,7 @@
 //! connections behind the [`Token`]s and turns [`GroupError`]s into Kafka's error codes.
 
 pub mod fuzz;
+pub mod transaction;
 
 mod charge;
 mod command;

@@ -54,6 +54,10 @@ pub(crate) enum Then {
     Delete(DeleteJob),
     /// Go on removing the offsets of deleted topics.
     Sweep,
+    /// Keep these offsets pending until the producer's marker.
+    HoldOffsets { producer_id: i64, ops: Vec<Op> },
+    /// The producer's marker is in the log.
+    EndTransaction { producer_id: i64, commit: bool },
 }
 
 #[derive(Debug)]
@@ -132,6 +136,8 @@ impl AppendQueue {
             }
             Then::Replaced(replaced) => replaced.old.charge_bytes(),
             Then::Delete(job) => job.results.iter().map(|(id, _)| 128 + id.len()).sum(),
+            Then::HoldOffsets { ops, .. } => ops.iter().map(Op::charge_bytes).sum(),
+            Then::EndTransaction { .. } => 0,
             Then::Nothing | Then::Sweep => 0,
         };
         let bytes =

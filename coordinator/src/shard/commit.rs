@@ -34,6 +34,7 @@ impl Shard {
         now_ms: i64,
         token: Token,
         request: OffsetCommit,
+        producer_id: Option<i64>,
         effects: &mut Effects,
     ) {
         let (groups, mut turn) = self.turn(now_ms, effects);
@@ -59,7 +60,7 @@ impl Shard {
             }
         };
         if let Some(group) = groups.get_mut(&group_id) {
-            turn.commit(group, token, request);
+            turn.commit(group, token, request, producer_id);
         }
         self.settle(&group_id);
     }
@@ -85,7 +86,7 @@ impl Shard {
     }
 }
 
-fn validate_commit(group: &Group, request: &OffsetCommit) -> Result<(), GroupError> {
+fn validate_commit(group: &Group, request: &OffsetCommit, is_transactional: bool) -> Result<(), GroupError> {
     let generation = request.generation_id;
     if group.is_in(GroupState::Dead) {
         return Err(GroupError::unavailable(Unavailable::GroupIsBeingDeleted));
@@ -98,23 +99,23 @@ fn validate_commit(group: &Group, request: &OffsetCommit) -> Result<(), GroupErr
         if generation != group.generation {
             return Err(GroupError::IllegalGeneration { given: generation, current: group.generation });
         }
-    } else if !group.is_in(GroupState::Empty) {
-        // Offsets of a live group cannot be set from outside.
+    } else if !is_transactional {
+        // Offsets of a live group cannot be set from outside. Producers before KIP-447 do not know the member.
         return Err(GroupError::UnknownMemberId);
     }
     // The member knows of the generation but has no assignment yet, so it cannot have consumed anything in it.
-    if group.is_in(GroupState::CompletingRebalance) {
+    if !is_transactional && group.is_in(GroupState::CompletingRebalance) {
         return Err(GroupError::RebalanceInProgress);
     }
     Ok(())
 }
 
 impl Turn<'_> {
-    fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit) {
-        if let Err(error) = validate_commit(group, &request) {
+    fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit, producer_id: Option<i64>) {
+        if let Err(error) = validate_commit(group, &request, producer_id.is_some()) {
             return self.reply(token, refused(request, &error));
         }
-        if matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance) {
+        if producer_id.is_none() && matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance) {
             self.touch(group, &request.member_id);
         }
         let expire_timestamp_ms = match request.retention_time_ms {
@@ -182,7 +183,10 @@ impl Turn<'_> {
         if records.is_empty() {
             return self.reply(token, Reply::OffsetCommit(replies));
         }
-        let id = self.append(group, records, ops, Then::Nothing);
+        let id = match producer_id {
+            None => self.append(group, records, ops, Then::Nothing),
+            Some(producer_id) => self.append(group, records, Vec::new(), Then::HoldOffsets { producer_id, ops }),
+        };
         self.queue.attach_reply(id, token, Reply::OffsetCommit(replies));
     }
 

@@ -195,6 +195,9 @@ impl Shard {
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
                 continue;
             }
+            if self.pending_offsets.has_group(&group.id) {
+                continue;
+            }
             let mut holds_nothing = true;
             let subscribed = group.subscribed_topics(|topic| group.offsets.has_topic(topic));
             let is_blind = group.is_in(GroupState::Stable) && !subscribed.is_known();
@@ -248,6 +251,8 @@ impl Shard {
         let deleted_at_ms = self.usage.wall_ms(now_ms);
         if self.is_active() {
             self.deleted_topics.extend(topics.into_iter().map(|name| DeletedTopic { name, deleted_at_ms }));
+            let deleted: HashSet<&str> = self.deleted_topics.iter().map(|topic| &*topic.name).collect();
+            self.pending_offsets.supersede_topics(|topic| deleted.contains(topic));
             self.sweep(&mut effects);
         }
         effects

@@ -25,6 +25,7 @@ mod inspect;
 mod join;
 mod membership;
 mod rebalance;
+mod transactional;
 mod turn;
 
 use std::collections::{BTreeSet, HashMap};
@@ -39,6 +40,7 @@ pub use self::inspect::{
 
 use self::append::{AppendQueue, Op, PendingAppend, Then, with_error};
 use self::delete::DeletedTopic;
+use self::transactional::PendingOffsets;
 use self::turn::Turn;
 use crate::command::{
     AppendId, Command, Effects, JoinGroupReply, Notice, OffsetTopicReply, Reply, SyncGroupReply, Token,
@@ -90,6 +92,7 @@ pub struct Shard {
     wakes: BTreeSet<(i64, Arc<str>)>,
     parked: HashMap<Token, Arc<str>>,
     queue: AppendQueue,
+    pending_offsets: PendingOffsets,
     next_expiry_check_ms: i64,
     deleted_topics: Vec<DeletedTopic>,
     is_sweeping: bool,
@@ -97,7 +100,7 @@ pub struct Shard {
     counters: Counters,
     /// Bytes of all groups in `usage`.
     group_bytes: usize,
-    /// Bytes of appends under way in `usage`.
+    /// Bytes of appends under way and of pending offsets in `usage`.
     accounted_queue_bytes: usize,
 }
 
@@ -113,6 +116,7 @@ impl Shard {
             wakes: BTreeSet::new(),
             parked: HashMap::new(),
             queue: AppendQueue::default(),
+            pending_offsets: PendingOffsets::default(),
             next_expiry_check_ms: i64::MAX,
             deleted_topics: Vec::new(),
             is_sweeping: false,
@@ -125,7 +129,7 @@ impl Shard {
 
     /// Replays one record of the partition, in the order of the log. Input is untrusted. Only while loading.
     ///
-    /// Records of transactional batches must not come here before their transaction is known to be committed.
+    /// Records of transactional batches go to [`Shard::replay_in_transaction`].
     ///
     /// # Errors
     /// A record that cannot be decoded changes nothing; the caller decides whether to go on. [`ReplayError::StateFull`]
@@ -193,7 +197,7 @@ impl Shard {
             Command::SyncGroup(request) => self.sync_group(now_ms, token, request, &mut effects),
             Command::Heartbeat(request) => self.heartbeat(now_ms, token, request, &mut effects),
             Command::LeaveGroup(request) => self.leave_group(now_ms, token, request, &mut effects),
-            Command::OffsetCommit(request) => self.offset_commit(now_ms, token, request, &mut effects),
+            Command::OffsetCommit(request) => self.offset_commit(now_ms, token, request, None, &mut effects),
             Command::OffsetDelete(request) => self.offset_delete(now_ms, token, request, &mut effects),
             Command::DeleteGroups(request) => self.delete_groups(token, request, &mut effects),
         }
@@ -283,6 +287,13 @@ impl Shard {
         effects
     }
 
+    /// Changes [`GroupConfig::max_append_bytes`], after `max.message.bytes` of the offsets topic has changed.
+    pub fn set_max_append_bytes(&mut self, bytes: usize) {
+        if self.config.max_append_bytes != bytes {
+            Arc::make_mut(&mut self.config).max_append_bytes = bytes;
+        }
+    }
+
     /// Bytes of state that this shard holds, appends under way included.
     pub fn memory_bytes(&self) -> usize {
         self.group_bytes + self.accounted_queue_bytes
@@ -291,7 +302,7 @@ impl Shard {
     /// The bytes counted anew from the state itself, which takes time in proportion to it. For tests and checks:
     /// [`Shard::memory_bytes`] must equal it after every call.
     pub fn recount_memory_bytes(&self) -> usize {
-        self.groups.values().map(|group| group.recount().bytes).sum::<usize>() + self.queue.bytes()
+        self.groups.values().map(|group| group.recount().bytes).sum::<usize>() + self.queue.bytes() + self.pending_offsets.bytes()
     }
 
     /// Whether every derived count equals what it is derived from. For tests and checks.
@@ -381,7 +392,7 @@ impl Shard {
     }
 
     fn account_queue(&mut self) {
-        let before = std::mem::replace(&mut self.accounted_queue_bytes, self.queue.bytes());
+        let before = std::mem::replace(&mut self.accounted_queue_bytes, self.queue.bytes() + self.pending_offsets.bytes());
         Usage::shift(&self.usage.bytes, before, self.accounted_queue_bytes);
     }
 
@@ -393,10 +404,13 @@ impl Shard {
         self.wakes.clear();
         self.parked.clear();
         self.deleted_topics.clear();
+        self.pending_offsets = PendingOffsets::default();
+        self.account_queue();
     }
 
     /// The one step that changes what records carry.
     fn apply(&mut self, op: Op, wall_ms: i64) {
+        self.pending_offsets.supersede(&op);
         let group_id = Arc::clone(op.group());
         match op {
             Op::Offset { group, topic, partition, value: Some(value) } => {
@@ -493,6 +507,11 @@ impl Shard {
         }
         match append.then {
             Then::Nothing => {}
+            Then::HoldOffsets { .. } | Then::EndTransaction { .. } if error.is_some() => {}
+            Then::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
+            Then::EndTransaction { producer_id, commit } => {
+                self.counters.offset_commits += self.release_offsets(producer_id, commit, self.usage.wall_ms(now_ms));
+            }
             Then::Delete(job) => self.deletion_done(job, error, effects),
             Then::Sweep => self.sweep_done(now_ms, error.is_some(), effects),
             Then::Assign { group, generation, assignments } => {

@@ -246,6 +246,10 @@ fn replication(config: &BrokerConfig, notes: &mut Vec<Note>) {
         keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name,
         config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR).into(),
     );
+    too_many(
+        keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR.name,
+        config.get(keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR).into(),
+    );
     let min_insync = config.get(keys::MIN_INSYNC_REPLICAS);
     if min_insync > 1 && config.written().get(keys::MIN_INSYNC_REPLICAS.name).is_some() {
         notes.push(note(

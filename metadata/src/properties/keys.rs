@@ -110,11 +110,19 @@ keys! {
     RECEIVE_STALL_TIMEOUT_MS: i64 = "receive.stall.timeout.ms";
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: bool = "remote.log.storage.system.enable";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
+    SKIP_CORRUPT_COORDINATOR_BATCHES: bool = "skip.corrupt.coordinator.batches";
     SOCKET_BUFFERS_MAX_BYTES: i64 = "socket.buffers.max.bytes";
     SOCKET_LISTEN_BACKLOG_SIZE: i32 = "socket.listen.backlog.size";
     SOCKET_RECEIVE_BUFFER_BYTES: i32 = "socket.receive.buffer.bytes";
     SOCKET_REQUEST_MAX_BYTES: i32 = "socket.request.max.bytes";
     SOCKET_SEND_BUFFER_BYTES: i32 = "socket.send.buffer.bytes";
+    TRANSACTIONAL_ID_EXPIRATION_MS: i32 = "transactional.id.expiration.ms";
+    TRANSACTION_ABORT_INTERVAL_MS: i32 = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+    TRANSACTION_EXPIRATION_INTERVAL_MS: i32 = "transaction.remove.expired.transaction.cleanup.interval.ms";
+    TRANSACTION_MAX_TIMEOUT_MS: i32 = "transaction.max.timeout.ms";
+    TRANSACTION_STATE_LOG_NUM_PARTITIONS: i32 = "transaction.state.log.num.partitions";
+    TRANSACTION_STATE_LOG_REPLICATION_FACTOR: i16 = "transaction.state.log.replication.factor";
+    TRANSACTION_STATE_LOG_SEGMENT_BYTES: i32 = "transaction.state.log.segment.bytes";
     ZOOKEEPER_CONNECT: Option<String> = "zookeeper.connect";
 }
 

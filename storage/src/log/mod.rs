@@ -340,10 +340,11 @@ impl Log {
         HighWatermark(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// The first offset of an open transaction, at most the high watermark.
+    /// The first offset of an open transaction, between the log start and the high watermark.
     pub fn last_stable_offset(&self) -> LastStableOffset {
         let high_watermark = self.high_watermark().get();
-        LastStableOffset(self.first_unstable.load(Ordering::Acquire).min(high_watermark))
+        let first_unstable = self.first_unstable.load(Ordering::Acquire);
+        LastStableOffset(first_unstable.max(self.log_start_offset().get()).min(high_watermark))
     }
 
     /// Everything below it is on the disk.
@@ -434,6 +435,11 @@ impl Log {
     /// [`Self::active_producers`], no more than `most` of them: there may be more since they were counted.
     pub fn active_producers_at_most(&self, most: usize) -> Vec<ActiveProducer> {
         self.writer.lock().producers.active_producers(most)
+    }
+
+    /// What the log remembers of one producer.
+    pub fn active_producer(&self, producer_id: i64) -> Option<ActiveProducer> {
+        self.writer.lock().producers.active_producer(producer_id)
     }
 
     /// How many producer ids the log remembers.

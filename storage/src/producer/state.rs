@@ -47,6 +47,19 @@ pub struct ActiveProducer {
     pub current_txn_start_offset: i64,
 }
 
+impl ActiveProducer {
+    fn of(entry: SnapshotEntry) -> Self {
+        ActiveProducer {
+            producer_id: entry.producer_id,
+            producer_epoch: entry.producer_epoch,
+            last_sequence: entry.last_sequence,
+            last_timestamp: entry.timestamp,
+            coordinator_epoch: entry.coordinator_epoch,
+            current_txn_start_offset: entry.current_txn_first_offset,
+        }
+    }
+}
+
 /// What a check says about a batch that may be appended or is known already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
@@ -349,15 +362,12 @@ impl ProducerState {
     /// The lines of DescribeProducers, by producer id.
     pub(crate) fn active_producers(&self, most: usize) -> Vec<ActiveProducer> {
         let mut active = Vec::with_capacity(self.len().min(most));
-        active.extend(self.snapshot_entries().take(most).map(|entry| ActiveProducer {
-            producer_id: entry.producer_id,
-            producer_epoch: entry.producer_epoch,
-            last_sequence: entry.last_sequence,
-            last_timestamp: entry.timestamp,
-            coordinator_epoch: entry.coordinator_epoch,
-            current_txn_start_offset: entry.current_txn_first_offset,
-        }));
+        active.extend(self.snapshot_entries().take(most).map(ActiveProducer::of));
         active
+    }
+
+    pub(crate) fn active_producer(&self, producer_id: i64) -> Option<ActiveProducer> {
+        self.get(producer_id).map(|entry| ActiveProducer::of(entry.to_snapshot(producer_id)))
     }
 
     /// The entries of a snapshot, by producer id.

@@ -1,47 +1,33 @@
-//! InitProducerId: an id for an idempotent producer.
-//!
-//! Transactions are not served yet. A transactional producer is told UNSUPPORTED_VERSION: of the codes that clients
-//! take as final it is the one that says what is true, while COORDINATOR_NOT_AVAILABLE would be tried again for ever
-//! and an authorization error would send its user to look for ACLs.
+//! InitProducerId: an id for an idempotent producer, or the next epoch of a transactional id.
 
+use weir_coordinator::transaction::{Producer, TransactionCommand};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k22_init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
+use crate::api::transactional::{fenced_since, new_producer_id, run};
 
-/// Answers with a new id of epoch 0, whatever id the producer had before, as Kafka does.
+/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(InitProducerIdRequest::decode)?;
-    let result = match check(&asked) {
-        Ok(()) => {
-            let broker = &request.broker;
-            broker.producer_ids.next(&broker.controller, broker.node_id, broker.broker_epoch).await
+    let expected = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let result = match &asked.transactional_id {
+        _ if (expected.id == -1) != (expected.epoch == -1) => Err(ErrorCode::INVALID_REQUEST),
+        // A new id of epoch 0, whatever id the producer had before, as in Kafka.
+        None => new_producer_id(&request.broker).await.map(|id| Producer { id, epoch: 0 }),
+        Some(id) => {
+            let expected = Some(expected).filter(|it| it.id != -1);
+            run(&request.broker, id, TransactionCommand::Init { timeout_ms: asked.transaction_timeout_ms, expected }).await
         }
-        Err(code) => Err(code),
     };
-    let response = match result {
-        Ok(producer_id) => {
-            InitProducerIdResponse { producer_id, producer_epoch: 0, ..InitProducerIdResponse::default() }
-        }
-        Err(error_code) => InitProducerIdResponse {
-            error_code,
-            producer_id: -1,
-            producer_epoch: -1,
-            ..InitProducerIdResponse::default()
-        },
+    let producer = result.unwrap_or(Producer { id: -1, epoch: -1 });
+    let response = InitProducerIdResponse {
+        error_code: fenced_since(4, request.version, result),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..InitProducerIdResponse::default()
     };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
-}
-
-fn check(asked: &InitProducerIdRequest) -> Result<(), ErrorCode> {
-    if (asked.producer_id == -1) != (asked.producer_epoch == -1) {
-        return Err(ErrorCode::INVALID_REQUEST);
-    }
-    match asked.transactional_id.as_deref() {
-        None => Ok(()),
-        Some("") => Err(ErrorCode::INVALID_REQUEST),
-        Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
-    }
 }

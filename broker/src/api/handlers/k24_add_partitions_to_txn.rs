@@ -1,0 +1,79 @@
+//! AddPartitionsToTxn: from a client up to version 3; from a broker, which may only verify, since version 4.
+
+use weir_coordinator::transaction::{Partitions, Producer};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::k24_add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
+};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::api::transactional::fenced_since;
+
+const FIRST_FROM_BROKERS: i16 = 4;
+/// Memory of a topic or partition beside its name: in the command, the record and the response.
+const ITEM_BYTES: usize = 192;
+
+/// Handles one request.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let mut asked = request.decode(AddPartitionsToTxnRequest::decode)?;
+    let is_from_client = request.version < FIRST_FROM_BROKERS;
+    if is_from_client {
+        asked.transactions.push(AddPartitionsToTxnTransaction {
+            transactional_id: asked.v3_and_below_transactional_id,
+            producer_id: asked.v3_and_below_producer_id,
+            producer_epoch: asked.v3_and_below_producer_epoch,
+            topics: asked.v3_and_below_topics,
+            ..AddPartitionsToTxnTransaction::default()
+        });
+    }
+    let topics = asked.transactions.iter().flat_map(|transaction| &transaction.topics);
+    let bytes: usize = topics.map(|topic| 4 * topic.name.len() + ITEM_BYTES * (1 + topic.partitions.len())).sum();
+    request.lease_more(bytes + ITEM_BYTES * asked.transactions.len()).await?;
+    let mut response = AddPartitionsToTxnResponse::default();
+    for transaction in asked.transactions {
+        let topic_results = add(&request, &transaction).await;
+        if is_from_client {
+            response.results_by_topic_v3_and_below = topic_results;
+        } else {
+            let transactional_id = transaction.transactional_id;
+            let result = AddPartitionsToTxnResult { transactional_id, topic_results, ..Default::default() };
+            response.results_by_transaction.push(result);
+        }
+    }
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+/// All partitions are added, or none.
+async fn add(request: &Request, asked: &AddPartitionsToTxnTransaction) -> Vec<AddPartitionsToTxnTopicResult> {
+    let (broker, id) = (&request.broker, &asked.transactional_id);
+    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let image = broker.image();
+    let check = |topic: &str, index: i32| {
+        let known = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
+        known.map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    };
+    let is_valid = asked.topics.iter().all(|it| it.partitions.iter().all(|index| check(&it.name, *index).is_ok()));
+    let outcome = if !is_valid {
+        Some(Err(ErrorCode::OPERATION_NOT_ATTEMPTED))
+    } else if asked.verify_only {
+        None
+    } else {
+        let partitions = Partitions::of(asked.topics.iter().map(|it| (it.name.as_str().into(), it.partitions.clone())));
+        Some(broker.transactions.add(id, producer, partitions, request.version >= FIRST_FROM_BROKERS).await)
+    };
+    let result = |topic: &str, partition_index: i32| {
+        let verify = || broker.transactions.verify(id, producer, topic, partition_index);
+        let result = check(topic, partition_index).and_then(|()| outcome.unwrap_or_else(verify));
+        let partition_error_code = fenced_since(2, request.version, result);
+        AddPartitionsToTxnPartitionResult { partition_index, partition_error_code, ..Default::default() }
+    };
+    let topics = asked.topics.iter().map(|topic| AddPartitionsToTxnTopicResult {
+        name: topic.name.clone(),
+        results_by_partition: topic.partitions.iter().map(|index| result(&topic.name, *index)).collect(),
+        ..Default::default()
+    });
+    topics.collect()
+}

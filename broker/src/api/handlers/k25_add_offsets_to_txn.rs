@@ -1,0 +1,26 @@
+//! AddOffsetsToTxn: adds a group's partition of the offsets topic to a transaction.
+
+use weir_coordinator::partition_for;
+use weir_coordinator::transaction::{Partitions, Producer};
+use weir_metadata::properties::keys;
+use weir_protocol::messages::k25_add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::api::transactional::fenced_since;
+use crate::coordinators::groups::OFFSETS_TOPIC;
+
+/// Handles one request.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let asked = request.decode(AddOffsetsToTxnRequest::decode)?;
+    let broker = &request.broker;
+    // The client's next request, FindCoordinator, creates the topic if it is missing.
+    let count = broker.image().topics().by_name(OFFSETS_TOPIC).map(|topic| topic.partitions().len() as i32);
+    let count = count.unwrap_or_else(|| broker.config.load().get(keys::OFFSETS_TOPIC_NUM_PARTITIONS));
+    let partitions = Partitions::one(OFFSETS_TOPIC.into(), partition_for(&asked.group_id, count));
+    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let added = broker.transactions.add(&asked.transactional_id, producer, partitions, false).await;
+    let response = AddOffsetsToTxnResponse { error_code: fenced_since(2, request.version, added), ..Default::default() };
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}

@@ -1,0 +1,31 @@
+//! EndTxn: commits or aborts a transaction.
+
+use weir_coordinator::transaction::{Producer, TransactionCommand};
+use weir_protocol::messages::k26_end_txn::{EndTxnRequest, EndTxnResponse};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::api::transactional::{fenced_since, run};
+
+/// From this version on, the response has the epoch of the next transaction (KIP-890).
+const FIRST_WITH_EPOCH_BUMP: i16 = 5;
+
+/// Handles one request.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let asked = request.decode(EndTxnRequest::decode)?;
+    let command = TransactionCommand::End {
+        producer: Producer { id: asked.producer_id, epoch: asked.producer_epoch },
+        commit: asked.committed,
+        bumps_epoch: request.version >= FIRST_WITH_EPOCH_BUMP,
+    };
+    let result = run(&request.broker, &asked.transactional_id, command).await;
+    let producer = result.unwrap_or(Producer { id: -1, epoch: -1 });
+    let response = EndTxnResponse {
+        error_code: fenced_since(2, request.version, result),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..EndTxnResponse::default()
+    };
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}

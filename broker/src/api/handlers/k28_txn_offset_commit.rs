@@ -1,0 +1,120 @@
+//! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
+
+use weir_coordinator::transaction::Producer;
+use weir_coordinator::{OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::k28_txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::coordinators::errors::group_result;
+
+const FIRST_WITH_ABORTABLE: i16 = 4;
+/// From this version on, the request adds its partition to the transaction (KIP-890).
+const FIRST_WITH_EPOCH_BUMP: i16 = 5;
+/// From this version on, topics go by id, and clients know the errors of KIP-848.
+const FIRST_BY_ID: i16 = 6;
+/// The version of OffsetCommit whose rules apply.
+const COMMIT_VERSION: i16 = 9;
+/// Memory of one offset on its way into the log, beside its names.
+const OFFSET_BYTES: usize = 512;
+
+/// Handles one request.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let mut asked = request.decode(TxnOffsetCommitRequest::decode)?;
+    request.lease_more(work_bytes(&request, &asked)).await?;
+    let (mut response, topics) = resolve(&request, &mut asked);
+    if !topics.is_empty() {
+        let outcome = commit(&request, asked, topics).await;
+        let committed = match &outcome {
+            Ok(GroupReply::OffsetCommit(topics)) => &topics[..],
+            _ => &[],
+        };
+        let mut codes = committed.iter().flat_map(|topic| &topic.partitions).map(|it| group_result(it.1.as_ref()));
+        let otherwise = outcome.as_ref().err().copied().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for partition in partitions.filter(|partition| partition.error_code.is_ok()) {
+            partition.error_code = for_version(codes.next().unwrap_or(otherwise), request.version);
+        }
+    }
+    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
+    /// The longest name behind a topic id.
+    const NAME_BYTES: usize = 249;
+    let (mut count, mut names_bytes) = (asked.topics.len(), 0);
+    for topic in &asked.topics {
+        let name_bytes = if request.version >= FIRST_BY_ID { NAME_BYTES } else { topic.name.len() };
+        count += topic.partitions.len();
+        names_bytes += topic.partitions.len() * (asked.group_id.len() + name_bytes);
+        names_bytes += topic.partitions.iter().flat_map(|it| &it.committed_metadata).map(String::len).sum::<usize>();
+    }
+    count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
+}
+
+/// The response with the errors of unknown partitions, and the other offsets in the same order.
+fn resolve(request: &Request, asked: &mut TxnOffsetCommitRequest) -> (TxnOffsetCommitResponse, Vec<OffsetCommitTopic>) {
+    let image = request.broker.image();
+    let (mut response, mut accepted) = (TxnOffsetCommitResponse::default(), Vec::new());
+    for topic in std::mem::take(&mut asked.topics) {
+        let known = match request.version >= FIRST_BY_ID {
+            true => image.topics().by_id(topic.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+            false => image.topics().by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        };
+        let (mut results, mut partitions) = (Vec::with_capacity(topic.partitions.len()), Vec::new());
+        for partition in topic.partitions {
+            let partition_index = partition.partition_index;
+            let found = known.and_then(|it| it.partition(partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            let error_code = found.err().unwrap_or(ErrorCode::NONE);
+            results.push(TxnOffsetCommitResponsePartition { partition_index, error_code, ..Default::default() });
+            partitions.extend(error_code.is_ok().then_some(OffsetCommitPartition {
+                partition: partition_index,
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.committed_metadata,
+            }));
+        }
+        if let (Ok(known), false) = (known, partitions.is_empty()) {
+            accepted.push(OffsetCommitTopic { topic: known.name().to_string(), partitions });
+        }
+        let (name, topic_id) = (topic.name, topic.topic_id);
+        response.topics.push(TxnOffsetCommitResponseTopic { name, topic_id, partitions: results, ..Default::default() });
+    }
+    (response, accepted)
+}
+
+async fn commit(request: &Request, asked: TxnOffsetCommitRequest, topics: Vec<OffsetCommitTopic>) -> Result<GroupReply, ErrorCode> {
+    let broker = &request.broker;
+    let slot = broker.groups.home(&asked.group_id)?;
+    let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
+    let bumps_epoch = request.version >= FIRST_WITH_EPOCH_BUMP;
+    let admitted = broker.transactions.admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch).await;
+    let guard = admitted.map_err(|code| match code {
+        // The client would take it to mean the group's coordinator.
+        ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::CONCURRENT_TRANSACTIONS if !bumps_epoch => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        code => code,
+    })?;
+    let commit = OffsetCommit {
+        api_version: COMMIT_VERSION,
+        group_id: asked.group_id,
+        generation_id: asked.generation_id_or_member_epoch,
+        member_id: asked.member_id,
+        group_instance_id: asked.group_instance_id,
+        retention_time_ms: -1,
+        topics,
+    };
+    broker.groups.commit_in_transaction(&slot, producer, &guard, commit).await
+}
+
+fn for_version(code: ErrorCode, version: i16) -> ErrorCode {
+    match code {
+        ErrorCode::TRANSACTION_ABORTABLE if version < FIRST_WITH_ABORTABLE => ErrorCode::INVALID_TXN_STATE,
+        ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH if version < FIRST_BY_ID => ErrorCode::ILLEGAL_GENERATION,
+        code => code,
+    }
+}

@@ -1,0 +1,390 @@
+//! Runs a coordinator's pure shards: one per led partition of its internal topic, each behind its own lock.
+//!
+//! A command runs under the lock, and its batches are appended under it, so the log has them in the shard's order. The
+//! shard learns of an append, and so responds, only once the high watermark has passed it. A shard belongs to one leader
+//! epoch; another epoch replays the log into a new one. No lock is held across an await, and no shard's lock is taken
+//! under another's.
+
+mod load;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::sync::{Notify, oneshot};
+use weir_budget::Budget;
+use weir_coordinator::{Append, AppendError, AppendId, ReplayError, Token, Usage, partition_for};
+use weir_metadata::image::MetadataImage;
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::BatchHeader;
+
+use self::load::Load;
+pub(crate) use self::write::BatchKind;
+use self::write::Uncommitted;
+use crate::replica::{Partition, Watch};
+use crate::runtime::executor::block_in_place;
+use crate::runtime::now_ms;
+use crate::telemetry::Telemetry;
+
+/// Longest sleep of the ticker.
+const MAX_SLEEP_MS: i64 = 1_000;
+/// A sleep that ends this much too late means that the process was paused.
+const PAUSE_MS: i64 = 2_000;
+/// After a pause, how long clients have to be heard before timeouts apply again.
+const GRACE: Duration = Duration::from_secs(5);
+/// How long a thread of the runtime waits for a shard's lock before its other tasks go on elsewhere.
+const LOCK_PATIENCE: Duration = Duration::from_millis(1);
+/// Capacity that a shard keeps for waiting requests.
+const KEPT_WAITING: usize = 16;
+
+/// What one call to a shard leads to.
+pub(crate) struct Step<R> {
+    pub(crate) replies: Vec<(Token, R)>,
+    pub(crate) appends: Vec<Append>,
+}
+
+/// A kind of coordinator: how the runtime makes and calls its shards. `now_ms` is a clock that nobody sets.
+pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
+    type Shard: Send + 'static;
+    type Effects;
+    type Reply: Send + 'static;
+    /// The internal topic. Its keys are a type and then the id that selects the partition.
+    const TOPIC: &'static str;
+
+    /// What all shards hold together.
+    fn usage(&self) -> &Usage;
+    /// Resizes the lease of that state.
+    fn settle(&self);
+    /// An empty shard that is loading.
+    fn new_shard(&self) -> Self::Shard;
+    /// Replays one record, and returns whether it is of a known type.
+    fn replay(
+        shard: &mut Self::Shard,
+        batch: &BatchHeader,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<bool, ReplayError>;
+    /// Ends the replay. The effects are carried out in order.
+    fn loaded(&self, shard: &mut Self::Shard, partition: &Partition, now_ms: i64) -> Vec<Self::Effects>;
+    fn append_done(
+        shard: &mut Self::Shard,
+        now_ms: i64,
+        id: AppendId,
+        result: Result<i64, AppendError>,
+    ) -> Self::Effects;
+    fn tick(&self, shard: &mut Self::Shard, now_ms: i64) -> Self::Effects;
+    fn next_deadline_ms(shard: &Self::Shard) -> Option<i64>;
+    /// The connection of a waiting request is gone.
+    fn cancel(shard: &mut Self::Shard, now_ms: i64, token: Token) -> Self::Effects;
+    fn unload(shard: &mut Self::Shard) -> Self::Effects;
+    /// Handles what only this coordinator understands, such as notices, and returns the rest.
+    fn step(&self, effects: Self::Effects, partition: i32) -> Step<Self::Reply>;
+}
+
+/// One partition of the internal topic under one leader epoch, and its shard.
+pub(crate) struct Slot<C: Coordinator> {
+    partition: Arc<Partition>,
+    epoch: i32,
+    state: Mutex<SlotState<C>>,
+}
+
+struct SlotState<C: Coordinator> {
+    shard: C::Shard,
+    waiting: HashMap<Token, oneshot::Sender<C::Reply>>,
+    /// Appends above the high watermark, oldest first. The shard charges them.
+    uncommitted: VecDeque<Uncommitted>,
+    load: Load,
+}
+
+impl<C: Coordinator> Slot<C> {
+    pub(crate) fn index(&self) -> i32 {
+        self.partition.index()
+    }
+
+    pub(crate) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    /// The coordinator epoch.
+    pub(crate) fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Where records must be durable, another request may hold the lock for as long as a sync takes.
+    fn lock(&self) -> MutexGuard<'_, SlotState<C>> {
+        lock(&self.state)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| block_in_place(|| mutex.lock()))
+}
+
+/// What a runtime uses of the server.
+#[derive(Clone)]
+pub(crate) struct Services {
+    /// Pays for large records on their way into the log.
+    pub(crate) work: Budget,
+    /// Pays for the batches that are replayed.
+    pub(crate) receive: Budget,
+    pub(crate) image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) telemetry: Arc<Telemetry>,
+    /// `skip.corrupt.coordinator.batches`.
+    pub(crate) skips_corrupt_batches: bool,
+}
+
+/// All shards of one coordinator on this broker.
+pub(crate) struct Runtime<C: Coordinator> {
+    pub(super) coordinator: C,
+    pub(super) services: Services,
+    slots: RwLock<HashMap<i32, Arc<Slot<C>>>>,
+    next_token: AtomicU64,
+    next_tick_ms: AtomicI64,
+    wake: Notify,
+    to_load: Notify,
+    loaded: Notify,
+    is_stopping: AtomicBool,
+    began: (Instant, i64),
+}
+
+/// A response, or a handle to wait for it.
+pub(crate) type Submitted<'a, C> = Result<<C as Coordinator>::Reply, Waiting<'a, C>>;
+
+impl<C: Coordinator> Runtime<C> {
+    /// No shards yet.
+    pub(crate) fn new(coordinator: C, services: Services) -> Self {
+        Runtime {
+            coordinator,
+            services,
+            slots: RwLock::default(),
+            next_token: AtomicU64::new(1),
+            next_tick_ms: AtomicI64::new(i64::MAX),
+            wake: Notify::new(),
+            to_load: Notify::new(),
+            loaded: Notify::new(),
+            is_stopping: AtomicBool::new(false),
+            began: (Instant::now(), now_ms()),
+        }
+    }
+
+    /// The shards' clock: the wall clock's time at startup, and what has passed since.
+    fn now_ms(&self) -> i64 {
+        let (began, began_ms) = self.began;
+        let now = began_ms.saturating_add(began.elapsed().as_millis() as i64);
+        self.usage().set_wall_ahead_ms(now_ms().saturating_sub(now));
+        now
+    }
+
+    /// What all shards hold together.
+    pub(crate) fn usage(&self) -> &Usage {
+        self.coordinator.usage()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Slot<C>>> {
+        self.slots.read().values().cloned().collect()
+    }
+
+    /// The shard of a partition, or NOT_COORDINATOR.
+    pub(crate) fn slot(&self, index: i32) -> Result<Arc<Slot<C>>, ErrorCode> {
+        self.slots.read().get(&index).cloned().ok_or(ErrorCode::NOT_COORDINATOR)
+    }
+
+    /// The number of partitions of the internal topic, if it exists.
+    pub(super) fn partition_count(&self) -> Option<usize> {
+        // The image names the topic only once all of its partitions are here: their number must not seem to change.
+        self.services.image.load().topics().by_name(C::TOPIC).map(|topic| topic.partitions().len())
+    }
+
+    /// The shard of a group or transactional id.
+    ///
+    /// # Errors
+    /// NOT_COORDINATOR where the topic or the partition is not here; a client then looks for the coordinator.
+    pub(crate) fn home(&self, id: &str) -> Result<Arc<Slot<C>>, ErrorCode> {
+        let count = self.partition_count().ok_or(ErrorCode::NOT_COORDINATOR)?;
+        self.slot(partition_for(id, i32::try_from(count).unwrap_or(i32::MAX)))
+    }
+
+    /// Runs a request on a shard. Its last append is written as `kind`; the second result is why the log refused that.
+    pub(super) fn request<'a>(
+        &'a self,
+        slot: &'a Slot<C>,
+        kind: BatchKind<'_>,
+        handle: impl FnOnce(&mut C::Shard, i64, Token) -> C::Effects,
+    ) -> (Submitted<'a, C>, Option<ErrorCode>) {
+        let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
+        let (sender, mut receiver) = oneshot::channel();
+        let mut state = slot.lock();
+        state.waiting.insert(token, sender);
+        let effects = handle(&mut state.shard, self.now_ms(), token);
+        let refusal = self.carry_out(slot, &mut state, effects, kind);
+        drop(state);
+        (receiver.try_recv().map_err(|_| Waiting { runtime: self, slot, receiver, token: Some(token) }), refusal)
+    }
+
+    /// Changes a shard without a request.
+    pub(super) fn update(&self, slot: &Slot<C>, change: impl FnOnce(&mut C::Shard, i64) -> C::Effects) {
+        let mut state = slot.lock();
+        let effects = change(&mut state.shard, self.now_ms());
+        self.carry_out(slot, &mut state, effects, BatchKind::Plain);
+    }
+
+    /// Calls a shard under its lock, for what has no effects.
+    pub(super) fn with_shard<R>(&self, slot: &Slot<C>, call: impl FnOnce(&mut C::Shard) -> R) -> R {
+        call(&mut slot.lock().shard)
+    }
+
+    /// Looks at one shard under its lock.
+    pub(crate) fn look<R>(&self, slot: &Slot<C>, look: impl FnOnce(&C::Shard) -> R) -> R {
+        look(&slot.lock().shard)
+    }
+
+    /// Looks at every shard in turn, each under its lock.
+    pub(crate) fn for_each_shard(&self, mut look: impl FnMut(&C::Shard)) {
+        for slot in self.all() {
+            look(&slot.lock().shard);
+        }
+    }
+
+    /// Requests that wait, in all shards.
+    pub(crate) fn waiting_count(&self) -> usize {
+        self.all().iter().map(|slot| slot.lock().waiting.len()).sum()
+    }
+
+    /// Partitions that are active, are being loaded, and could not be loaded.
+    pub(crate) fn partitions_by_state(&self) -> [u64; 3] {
+        let mut counts = [0; 3];
+        for slot in self.all() {
+            match slot.lock().load {
+                Load::Done => counts[0] += 1,
+                Load::Wanted | Load::Running => counts[1] += 1,
+                Load::Failed(_) => counts[2] += 1,
+                Load::GivenUp => {}
+            }
+        }
+        counts
+    }
+
+    /// Unloads every shard: the topic is gone.
+    pub(crate) fn unload_all(&self) {
+        let slots: Vec<_> = self.slots.write().drain().map(|(_, slot)| slot).collect();
+        for slot in slots {
+            self.unload(&slot, &mut slot.lock(), Load::GivenUp);
+        }
+    }
+
+    /// Unloads everything for good: clients are told to look for another coordinator.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+        self.unload_all();
+    }
+
+    /// Drops the shard's state and refuses its waiting requests. `next` says whether it is loaded again.
+    fn unload(&self, slot: &Slot<C>, state: &mut SlotState<C>, next: Load) {
+        state.load = next;
+        state.uncommitted = VecDeque::new();
+        let step = self.coordinator.step(C::unload(&mut state.shard), slot.index());
+        state.respond(step.replies);
+        state.waiting = HashMap::new();
+        self.coordinator.settle();
+        if next == Load::Wanted {
+            self.to_load.notify_one();
+        }
+    }
+
+    /// Calls shards when a deadline is reached or a high watermark has moved, for ever.
+    pub(crate) async fn tick(&self) {
+        loop {
+            let now_ms = self.now_ms();
+            // While the shards are asked, every new deadline wakes: the shard it is of may have been passed already.
+            self.next_tick_ms.store(i64::MAX, Ordering::SeqCst);
+            let (mut next_ms, mut watch) = (i64::MAX, Watch::default());
+            for slot in self.all() {
+                let mut state = slot.lock();
+                if !state.uncommitted.is_empty() {
+                    watch.add(Arc::clone(&slot.partition));
+                    self.commit(&slot, &mut state, now_ms);
+                }
+                if C::next_deadline_ms(&state.shard).is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+                    let effects = self.coordinator.tick(&mut state.shard, now_ms);
+                    self.carry_out(&slot, &mut state, effects, BatchKind::Plain);
+                }
+                next_ms = next_ms.min(C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX));
+            }
+            self.next_tick_ms.store(next_ms, Ordering::SeqCst);
+            let began_ms = self.now_ms();
+            let rest_ms = next_ms.saturating_sub(began_ms).clamp(1, MAX_SLEEP_MS);
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_millis(rest_ms as u64)) => {}
+                () = self.wake.notified() => {}
+                () = watch.changed() => {}
+            }
+            let late_ms = self.now_ms() - began_ms - rest_ms;
+            if late_ms > PAUSE_MS {
+                // The clients were not silent: their requests may lie in the sockets at this moment.
+                tracing::warn!(
+                    topic = C::TOPIC,
+                    late_ms,
+                    "the server was stopped for a while: members have {} ms to be heard",
+                    GRACE.as_millis()
+                );
+                tokio::time::sleep(GRACE).await;
+            }
+        }
+    }
+}
+
+impl<C: Coordinator> SlotState<C> {
+    fn respond(&mut self, replies: Vec<(Token, C::Reply)>) {
+        for (token, reply) in replies {
+            if let Some(sender) = self.waiting.remove(&token) {
+                // A client that has gone needs no response.
+                let _ = sender.send(reply);
+            }
+        }
+        if self.waiting.capacity() > 4 * KEPT_WAITING && self.waiting.len() < self.waiting.capacity() / 4 {
+            self.waiting.shrink_to((2 * self.waiting.len()).max(KEPT_WAITING));
+        }
+    }
+}
+
+/// A request that waits for its response; withdrawn when its connection goes before that.
+pub(crate) struct Waiting<'a, C: Coordinator> {
+    receiver: oneshot::Receiver<C::Reply>,
+    runtime: &'a Runtime<C>,
+    slot: &'a Slot<C>,
+    /// `None` once it has its response.
+    token: Option<Token>,
+}
+
+impl<C: Coordinator> Waiting<'_, C> {
+    /// The response, or NOT_COORDINATOR if the shard is unloaded first.
+    pub(crate) async fn reply(mut self) -> Result<C::Reply, ErrorCode> {
+        let reply = (&mut self.receiver).await;
+        self.token = None;
+        reply.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    }
+}
+
+impl<C: Coordinator> Drop for Waiting<'_, C> {
+    fn drop(&mut self) {
+        let Some(token) = self.token else { return };
+        let mut state = self.slot.lock();
+        state.waiting.remove(&token);
+        let effects = C::cancel(&mut state.shard, self.runtime.now_ms(), token);
+        self.runtime.carry_out(self.slot, &mut state, effects, BatchKind::Plain);
+    }
+}
+
+/// The response to a submitted request, after the wait if there is one.
+pub(super) async fn response<C: Coordinator>(submitted: Submitted<'_, C>) -> Result<C::Reply, ErrorCode> {
+    match submitted {
+        Ok(reply) => Ok(reply),
+        Err(waiting) => waiting.reply().await,
+    }
+}

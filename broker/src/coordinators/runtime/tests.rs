@@ -1,0 +1,137 @@
+//! The runtime with a shard that counts its records, on a partition whose high watermark the test moves.
+
+use std::sync::mpsc;
+
+use weir_coordinator::CoordinatorRecord;
+use weir_storage::disk::Disk;
+use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
+
+use super::*;
+use crate::replica::Leadership;
+
+struct Counting(Usage);
+
+impl Coordinator for Counting {
+    type Shard = u64;
+    type Effects = Step<u64>;
+    type Reply = u64;
+    const TOPIC: &'static str = "counts";
+
+    fn usage(&self) -> &Usage {
+        &self.0
+    }
+    fn settle(&self) {}
+    fn new_shard(&self) -> u64 {
+        0
+    }
+    fn replay(shard: &mut u64, _: &BatchHeader, _: &[u8], _: Option<&[u8]>) -> Result<bool, ReplayError> {
+        *shard += 1;
+        Ok(true)
+    }
+    fn loaded(&self, _: &mut u64, _: &Partition, _: i64) -> Vec<Step<u64>> {
+        Vec::new()
+    }
+    fn append_done(shard: &mut u64, _: i64, id: AppendId, result: Result<i64, AppendError>) -> Step<u64> {
+        *shard += u64::from(result.is_ok());
+        Step { replies: vec![(Token(id.0), *shard)], ..nothing() }
+    }
+    fn tick(&self, _: &mut u64, _: i64) -> Step<u64> {
+        nothing()
+    }
+    fn next_deadline_ms(_: &u64) -> Option<i64> {
+        None
+    }
+    fn cancel(_: &mut u64, _: i64, _: Token) -> Step<u64> {
+        nothing()
+    }
+    fn unload(_: &mut u64) -> Step<u64> {
+        nothing()
+    }
+    fn step(&self, effects: Step<u64>, _: i32) -> Step<u64> {
+        effects
+    }
+}
+
+fn nothing() -> Step<u64> {
+    Step { replies: Vec::new(), appends: Vec::new() }
+}
+
+fn count(_: &mut u64, _: i64, token: Token) -> Step<u64> {
+    let records = vec![CoordinatorRecord { key: vec![0], value: None }];
+    Step { appends: vec![Append { id: AppendId(token.0), records }], ..nothing() }
+}
+
+async fn active(runtime: &Runtime<Counting>) -> Arc<Slot<Counting>> {
+    runtime.start_loading();
+    while runtime.partitions_by_state() != [1, 0, 0] {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    runtime.slot(0).unwrap()
+}
+
+#[tokio::test]
+async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_epoch() {
+    let root = tempfile::tempdir().unwrap();
+    let logs = LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
+    let log = logs.get_or_create(&TopicPartition::new("counts", 0), None, None, Arc::default(), 0).unwrap();
+    let leader = |epoch| Leadership { is_leader: true, epoch };
+    let partition = Arc::new(Partition::new(Arc::clone(&log), Arc::default(), leader(0)));
+    partition.has_followers.store(true, Ordering::Relaxed);
+    let replicate = || {
+        log.advance_high_watermark(i64::MAX);
+        partition.wake();
+    };
+    let memory = Budget::root("test", 16 << 20);
+    let services = Services {
+        work: memory.clone(),
+        receive: memory,
+        image: Arc::new(ArcSwap::from_pointee(MetadataImage::empty())),
+        telemetry: Arc::new(Telemetry::new([])),
+        skips_corrupt_batches: false,
+    };
+    let runtime = Arc::new(Runtime::new(Counting(Usage::default()), services));
+    let ticking = Arc::clone(&runtime);
+    tokio::spawn(async move { ticking.tick().await });
+    tokio::spawn(Arc::clone(&runtime).load_all());
+    runtime.follow(&partition);
+
+    let slot = active(&runtime).await;
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    assert_eq!((log.log_end_offset().get(), runtime.look(&slot, |shard| *shard)), (1, 0));
+    replicate();
+    assert_eq!(waiting.reply().await, Ok(1));
+
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    partition.set_leadership(Leadership { is_leader: false, epoch: 1 });
+    replicate();
+    assert!(!partition.is_committed(1, 0), "a follower's high watermark confirms nothing");
+    runtime.follow(&partition);
+    assert_eq!(waiting.reply().await, Err(ErrorCode::NOT_COORDINATOR));
+    assert!(runtime.slot(0).is_err());
+
+    partition.set_leadership(leader(2));
+    runtime.follow(&partition);
+    assert_eq!(runtime.request(&slot, BatchKind::Plain, count).1, Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    let slot = active(&runtime).await;
+    assert_eq!((slot.epoch(), runtime.look(&slot, |shard| *shard)), (2, 2));
+}
+
+#[test]
+fn while_a_request_waits_for_a_shard_the_other_tasks_of_its_thread_go_on() {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+    let shard = Arc::new(Mutex::new(()));
+    let (release, released) = mpsc::channel();
+    let (hold, held) = mpsc::channel();
+    let holder = Arc::clone(&shard);
+    let syncing = std::thread::spawn(move || {
+        let _guard = holder.lock();
+        hold.send(()).unwrap();
+        released.recv().unwrap();
+    });
+    held.recv().unwrap();
+    let waiting = runtime.spawn(async move { drop(lock(&shard)) });
+    // The thread is taken by the first task: whoever wants to be heard meanwhile is this one.
+    let other = runtime.spawn(async move { release.send(()).unwrap() });
+    runtime.block_on(async { (waiting.await, other.await) }).0.unwrap();
+    syncing.join().unwrap();
+}

@@ -1,0 +1,153 @@
+//! Appends a shard's batches, and reports each to the shard once it is committed.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+
+use weir_budget::Holder;
+use weir_coordinator::transaction::{Marker, Producer};
+use weir_coordinator::{AppendError, AppendId, CoordinatorRecord};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::{BatchBuilder, BatchError, Codec};
+use weir_storage::{AppendInfo, StorageError};
+
+use super::{Coordinator, Load, Runtime, Slot, SlotState};
+use crate::replica::errors::storage_code;
+use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
+use crate::runtime::now_ms;
+
+/// Smaller records are covered by the fixed terms of the plan.
+const LARGE_RECORD_BYTES: usize = 128 * 1024;
+
+/// How an append is written.
+#[derive(Clone, Copy)]
+pub(crate) enum BatchKind<'a> {
+    Plain,
+    /// As part of the producer's transaction.
+    Transactional(Producer, &'a VerificationGuard),
+    /// As a marker, in place of the records.
+    Marker { marker: Marker, coordinator_epoch: i32 },
+}
+
+/// An append that the high watermark has not passed.
+pub(super) struct Uncommitted {
+    id: AppendId,
+    first_offset: i64,
+    last_offset: i64,
+    deadline_ms: i64,
+}
+
+impl<C: Coordinator> Runtime<C> {
+    /// Sends responses and appends batches until nothing more follows from them. The last append of `effects` is written
+    /// as `kind`; returns why the log refused it.
+    pub(super) fn carry_out(
+        &self,
+        slot: &Slot<C>,
+        state: &mut SlotState<C>,
+        effects: C::Effects,
+        kind: BatchKind<'_>,
+    ) -> Option<ErrorCode> {
+        let (mut next, mut queue) = (Some(effects), VecDeque::new());
+        let (mut own_kind, mut refusal) = (Some(kind), None);
+        while let Some(effects) = next.take().or_else(|| queue.pop_front()) {
+            let step = self.coordinator.step(effects, slot.index());
+            state.respond(step.replies);
+            let own = own_kind.take().zip(step.appends.last().map(|append| append.id));
+            for append in step.appends {
+                let kind = own.filter(|(_, id)| *id == append.id).map(|(kind, _)| kind);
+                let result = match self.append(slot, append.records, kind.unwrap_or(BatchKind::Plain)) {
+                    Ok(appended) => {
+                        if let Err(error) = slot.partition.sync_if_needed(&appended, now_ms()) {
+                            self.services.telemetry.storage_failed("append", slot.partition.name(), &error);
+                            // What is in the log is known only once it is read again.
+                            self.unload(slot, state, Load::Wanted);
+                            return None;
+                        }
+                        let AppendInfo { first_offset, last_offset, .. } = appended;
+                        if !state.uncommitted.is_empty() || !slot.partition.is_committed(last_offset, slot.epoch) {
+                            let deadline_ms = self.now_ms() + COMMIT_TIMEOUT.as_millis() as i64;
+                            state.uncommitted.push_back(Uncommitted { id: append.id, first_offset, last_offset, deadline_ms });
+                            self.wake.notify_one();
+                            continue;
+                        }
+                        Ok(first_offset)
+                    }
+                    Err((error, code)) => {
+                        refusal = refusal.or(kind.map(|_| code));
+                        Err(error)
+                    }
+                };
+                queue.push_back(C::append_done(&mut state.shard, self.now_ms(), append.id, result));
+            }
+        }
+        if C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX) < self.next_tick_ms.load(Ordering::SeqCst) {
+            self.wake.notify_one();
+        }
+        self.coordinator.settle();
+        refusal
+    }
+
+    /// Reports the appends that the high watermark has passed.
+    pub(super) fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
+        while let Some(&Uncommitted { id, first_offset, last_offset, deadline_ms }) = state.uncommitted.front() {
+            if !slot.partition.is_committed(last_offset, slot.epoch) {
+                if now_ms >= deadline_ms {
+                    // It may still be committed, so it cannot be reported as failed.
+                    tracing::warn!("{} was not replicated within {COMMIT_TIMEOUT:?}; reloading it", slot.partition.name());
+                    self.unload(slot, state, Load::Wanted);
+                }
+                return;
+            }
+            state.uncommitted.pop_front();
+            let effects = C::append_done(&mut state.shard, now_ms, id, Ok(first_offset));
+            self.carry_out(slot, state, effects, BatchKind::Plain);
+        }
+        state.uncommitted.shrink_to(4);
+    }
+
+    /// After an error, nothing of the batch is in the log.
+    fn append(
+        &self,
+        slot: &Slot<C>,
+        records: Vec<CoordinatorRecord>,
+        kind: BatchKind<'_>,
+    ) -> Result<AppendInfo, (AppendError, ErrorCode)> {
+        let (partition, now_ms) = (&slot.partition, now_ms());
+        if partition.check_leader(slot.epoch).is_err() {
+            return Err((AppendError::NotLeader, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        // Requests lease the records that they cause. A record that holds all of a group or transaction is in memory as
+        // the record, in the builder and in the batch.
+        let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));
+        let large_bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
+        let lease = (large_bytes > 0).then(|| self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0)));
+        if let Some(Err(_)) = lease {
+            return Err((AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        }
+        let batch = BatchBuilder::new(Codec::None);
+        let appended = match kind {
+            BatchKind::Plain => partition.append_built(build(batch, records, now_ms), None, now_ms),
+            BatchKind::Transactional(producer, guard) => {
+                let batch = batch.producer(producer.id, producer.epoch, 0).transactional();
+                partition.append_built(build(batch, records, now_ms), Some(guard), now_ms)
+            }
+            BatchKind::Marker { marker, coordinator_epoch } => partition.append_marker(marker, coordinator_epoch, now_ms),
+        };
+        appended.map_err(|error| {
+            self.services.telemetry.storage_failed("append", partition.name(), &error);
+            let kind = match error {
+                StorageError::BatchTooLarge { .. } | StorageError::InvalidBatch { .. } => AppendError::TooLarge,
+                StorageError::Closed { .. } | StorageError::UnknownLog { .. } => AppendError::NotLeader,
+                _ => AppendError::NotAvailable,
+            };
+            (kind, storage_code(&error))
+        })
+    }
+}
+
+fn build(mut batch: BatchBuilder, records: Vec<CoordinatorRecord>, now_ms: i64) -> Result<Vec<u8>, BatchError> {
+    // Each record is freed as soon as it is in the batch.
+    for record in records {
+        batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[])?;
+    }
+    batch.build()
+}

@@ -1,0 +1,204 @@
+//! The transaction coordinator in the coordinator runtime: one shard per partition of `__transaction_state`.
+
+mod delivery;
+mod markers;
+mod survey;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use weir_budget::Budget;
+use weir_coordinator::transaction::{
+    Partitions, Producer, TransactionCommand, TransactionConfig, TransactionEffects, TransactionNotice,
+    TransactionReply, TransactionShard,
+};
+use weir_coordinator::{AppendError, AppendId, ReplayError, Token, Usage};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::keys;
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::BatchHeader;
+use weir_storage::ProducerIdQuota;
+
+pub(crate) use self::markers::{LocalMarkers, MarkerChannel};
+use self::survey::Survey;
+use super::charge::StateCharge;
+use super::runtime::{BatchKind, Coordinator, Runtime, Services, Step, response};
+use crate::replica::{Partition, VerificationGuard};
+use crate::telemetry::Telemetry;
+
+/// The topic that holds the state of transactional ids.
+pub(crate) const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+
+/// All transaction shards of the server.
+pub(crate) type Transactions = Runtime<TransactionCoordinator>;
+
+/// What the transaction shards share.
+pub(crate) struct TransactionCoordinator {
+    config: Arc<TransactionConfig>,
+    usage: Arc<Usage>,
+    charge: Arc<StateCharge>,
+    channel: Box<dyn MarkerChannel>,
+    has_markers: Notify,
+    survey: Mutex<Survey>,
+    image: Arc<ArcSwap<MetadataImage>>,
+    telemetry: Arc<Telemetry>,
+}
+
+impl TransactionCoordinator {
+    pub(crate) fn new(
+        config: TransactionConfig,
+        budget: &Budget,
+        producers: Arc<ProducerIdQuota>,
+        channel: Box<dyn MarkerChannel>,
+        services: &Services,
+    ) -> Self {
+        let charge = Arc::new(StateCharge::new(budget, "transaction state", producers));
+        TransactionCoordinator {
+            config: Arc::new(config),
+            usage: Arc::new(Usage::with_memory(charge.clone())),
+            charge,
+            channel,
+            has_markers: Notify::new(),
+            survey: Mutex::default(),
+            image: Arc::clone(&services.image),
+            telemetry: Arc::clone(&services.telemetry),
+        }
+    }
+
+    fn follow_feature_level(&self, shard: &mut TransactionShard) {
+        shard.set_transaction_version(self.image.load().features().level("transaction.version"));
+    }
+}
+
+impl Coordinator for TransactionCoordinator {
+    type Shard = TransactionShard;
+    type Effects = TransactionEffects;
+    type Reply = TransactionReply;
+    const TOPIC: &'static str = TRANSACTION_STATE_TOPIC;
+
+    fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    fn settle(&self) {
+        self.charge.settle(&self.usage);
+    }
+
+    fn new_shard(&self) -> TransactionShard {
+        TransactionShard::new(Arc::clone(&self.config), Arc::clone(&self.usage))
+    }
+
+    fn replay(shard: &mut TransactionShard, batch: &BatchHeader, key: &[u8], value: Option<&[u8]>) -> Result<bool, ReplayError> {
+        if batch.is_control() { Ok(true) } else { shard.replay(key, value) }
+    }
+
+    fn loaded(&self, shard: &mut TransactionShard, _: &Partition, now_ms: i64) -> Vec<TransactionEffects> {
+        self.follow_feature_level(shard);
+        let mut survey = self.survey.lock();
+        let notices = shard.reconcile(|producer_id| survey.claim(producer_id));
+        let mut effects = shard.loaded(now_ms);
+        effects.notices = notices;
+        // This may be the last shard that the orphans have waited for.
+        effects.has_markers = true;
+        vec![effects]
+    }
+
+    fn append_done(shard: &mut TransactionShard, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> TransactionEffects {
+        shard.append_done(now_ms, id, result)
+    }
+
+    fn tick(&self, shard: &mut TransactionShard, now_ms: i64) -> TransactionEffects {
+        self.follow_feature_level(shard);
+        shard.tick(now_ms)
+    }
+
+    fn next_deadline_ms(shard: &TransactionShard) -> Option<i64> {
+        shard.next_deadline_ms()
+    }
+
+    fn cancel(_: &mut TransactionShard, _: i64, _: Token) -> TransactionEffects {
+        TransactionEffects::default()
+    }
+
+    fn unload(shard: &mut TransactionShard) -> TransactionEffects {
+        shard.unload()
+    }
+
+    fn step(&self, effects: TransactionEffects, partition: i32) -> Step<TransactionReply> {
+        for notice in &effects.notices {
+            if let TransactionNotice::MemoryExhausted { .. } = notice {
+                self.telemetry.state_refused(keys::MEMORY_BUDGET_BYTES.name, notice);
+            } else if let Some(suppressed) = self.telemetry.group_log.allow() {
+                tracing::warn!(partition, suppressed, "{notice}");
+            }
+        }
+        if effects.has_markers {
+            self.has_markers.notify_one();
+        }
+        Step { replies: effects.replies, appends: effects.appends }
+    }
+}
+
+impl Transactions {
+    /// Runs a command. If it ends a transaction, the markers are written before it returns, so that the producer's next
+    /// transaction need not wait.
+    pub(crate) async fn run(&self, id: &str, command: TransactionCommand, unused_producer_id: Option<i64>) -> TransactionReply {
+        let slot = match self.home(id) {
+            Ok(slot) => slot,
+            Err(_) if id.is_empty() => return TransactionReply::Refused(ErrorCode::INVALID_REQUEST),
+            Err(code) => return TransactionReply::Refused(code),
+        };
+        let may_end = !matches!(command, TransactionCommand::Add { .. });
+        let (submitted, _) = self.request(&slot, BatchKind::Plain, |shard, now_ms, token| {
+            self.coordinator.follow_feature_level(shard);
+            shard.handle(now_ms, token, id, command, unused_producer_id)
+        });
+        let reply = response(submitted).await.unwrap_or_else(TransactionReply::Refused);
+        if may_end {
+            self.deliver(&slot, id).await;
+        }
+        reply
+    }
+
+    /// Adds partitions to the producer's transaction.
+    pub(crate) async fn add(&self, id: &str, producer: Producer, partitions: Partitions, bumps_epoch: bool) -> Result<(), ErrorCode> {
+        match self.run(id, TransactionCommand::Add { producer, partitions, bumps_epoch }, None).await {
+            TransactionReply::Refused(code) => Err(code),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a partition is in the producer's transaction.
+    pub(crate) fn verify(&self, id: &str, producer: Producer, topic: &str, index: i32) -> Result<(), ErrorCode> {
+        self.look(&*self.home(id)?, |shard| shard.verify(id, producer, topic, index))
+    }
+
+    /// Makes sure that a batch for `partition` is going to get a marker. With `bumps_epoch` (transaction version 2) the
+    /// partition is added to the transaction; otherwise the client must have added it.
+    ///
+    /// # Errors
+    /// The coordinator's code, but INVALID_PRODUCER_EPOCH for a fenced producer.
+    pub(crate) async fn admit(
+        &self,
+        id: &str,
+        producer: Producer,
+        partition: &Arc<Partition>,
+        bumps_epoch: bool,
+    ) -> Result<VerificationGuard, ErrorCode> {
+        let (topic, index) = (partition.name().topic(), partition.index());
+        let guard = VerificationGuard::new(partition, producer.id, bumps_epoch);
+        let verified = match self.verify(id, producer, topic, index) {
+            Err(ErrorCode::TRANSACTION_ABORTABLE) if bumps_epoch => {
+                self.add(id, producer, Partitions::one(topic.into(), index), true).await
+            }
+            verified => verified,
+        };
+        match verified {
+            Ok(()) => Ok(guard),
+            Err(ErrorCode::PRODUCER_FENCED) => Err(ErrorCode::INVALID_PRODUCER_EPOCH),
+            Err(code) => Err(code),
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Transactions in one partition: markers, and the guards that keep a verified batch from following its marker (KIP-890).
+//!
+//! A guard is taken before the coordinator is asked, and a marker revokes its producer's guards before it is appended. So
+//! a batch either precedes the marker or is refused, however long it takes to arrive.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use weir_coordinator::transaction::Marker;
+use weir_protocol::records::{
+    BatchBuilder, BatchError, BatchHeader, Codec, ControlRecordType, EndTxnMarker, HEADER_SIZE_BYTES,
+};
+use weir_storage::{AppendInfo, AppendOrigin, StorageError};
+
+use super::Partition;
+use crate::runtime::executor::block_in_place;
+
+#[derive(Debug)]
+struct Permit {
+    producer_id: i64,
+    bumps_epoch: bool,
+    /// Locked for the duration of the append.
+    is_valid: Mutex<bool>,
+}
+
+/// The guards of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Guards(Mutex<Vec<Arc<Permit>>>);
+
+/// Allows a transactional batch to be appended until its producer's next marker.
+#[derive(Debug)]
+pub(crate) struct VerificationGuard {
+    partition: Arc<Partition>,
+    permit: Arc<Permit>,
+}
+
+impl VerificationGuard {
+    /// With `bumps_epoch`, the producer starts every transaction at sequence 0.
+    pub(crate) fn new(partition: &Arc<Partition>, producer_id: i64, bumps_epoch: bool) -> Self {
+        let permit = Arc::new(Permit { producer_id, bumps_epoch, is_valid: Mutex::new(true) });
+        partition.guards.0.lock().push(Arc::clone(&permit));
+        VerificationGuard { partition: Arc::clone(partition), permit }
+    }
+
+    /// Runs `append` under `guard`, if there is one.
+    pub(crate) fn protect(
+        guard: Option<&Self>,
+        header: &BatchHeader,
+        append: impl FnOnce() -> Result<AppendInfo, StorageError>,
+    ) -> Result<AppendInfo, StorageError> {
+        let Some(Self { partition, permit }) = guard else { return append() };
+        let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+        let is_valid = permit.is_valid.lock();
+        if !*is_valid {
+            let topic_partition = partition.name().clone();
+            return Err(match partition.active_producer(producer_id).map(|it| it.producer_epoch) {
+                Some(last_epoch) if last_epoch > epoch => {
+                    StorageError::InvalidProducerEpoch { topic_partition, producer_id, epoch, last_epoch }
+                }
+                _ => StorageError::InvalidTxnState { topic_partition, producer_id },
+            });
+        }
+        // The log accepts any sequence of an unknown producer, and would then refuse the retry of its first batch.
+        if permit.bumps_epoch && header.base_sequence > 0 && partition.active_producer(producer_id).is_none() {
+            let (topic_partition, sequence) = (partition.name().clone(), header.base_sequence);
+            return Err(StorageError::OutOfOrderSequence { topic_partition, producer_id, epoch, sequence, last_sequence: -1 });
+        }
+        append()
+    }
+}
+
+impl Drop for VerificationGuard {
+    fn drop(&mut self) {
+        let mut permits = self.partition.guards.0.lock();
+        permits.retain(|permit| !Arc::ptr_eq(permit, &self.permit));
+        if permits.is_empty() {
+            *permits = Vec::new();
+        }
+    }
+}
+
+impl Partition {
+    /// Appends a batch that the broker has built itself.
+    pub(crate) fn append_built(
+        &self,
+        batch: Result<Vec<u8>, BatchError>,
+        guard: Option<&VerificationGuard>,
+        now_ms: i64,
+    ) -> Result<AppendInfo, StorageError> {
+        let invalid = |reason| StorageError::InvalidBatch { topic_partition: self.name().clone(), reason };
+        let bytes = batch.map_err(|error| invalid(error.to_string()))?;
+        let (header, body) = bytes.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
+        let header = BatchHeader::parse(header).map_err(|error| invalid(error.to_string()))?;
+        VerificationGuard::protect(guard, &header, || {
+            self.append(&header, &[IoSlice::new(body)], AppendOrigin::Coordinator, now_ms)
+        })
+    }
+
+    /// Ends a producer's transaction in this partition.
+    pub(crate) fn append_marker(
+        &self,
+        Marker { producer, commit, bumps_epoch }: Marker,
+        coordinator_epoch: i32,
+        now_ms: i64,
+    ) -> Result<AppendInfo, StorageError> {
+        let append = || {
+            if let Some(known) = self.active_producer(producer.id) {
+                // A late duplicate must not end the next transaction, which has the marker's epoch.
+                let is_next = bumps_epoch && known.current_txn_start_offset >= 0 && producer.epoch < i16::MAX;
+                if producer.epoch < known.producer_epoch || (is_next && producer.epoch == known.producer_epoch) {
+                    return Err(StorageError::InvalidProducerEpoch {
+                        topic_partition: self.name().clone(),
+                        producer_id: producer.id,
+                        epoch: producer.epoch,
+                        last_epoch: known.producer_epoch,
+                    });
+                }
+            }
+            let permits: Vec<_> =
+                self.guards.0.lock().iter().filter(|it| it.producer_id == producer.id).cloned().collect();
+            for permit in permits {
+                *permit.is_valid.try_lock().unwrap_or_else(|| block_in_place(|| permit.is_valid.lock())) = false;
+            }
+            let kind = if commit { ControlRecordType::Commit } else { ControlRecordType::Abort };
+            let mut batch = BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, -1).transactional();
+            let built = batch.append_control(now_ms, kind, &EndTxnMarker { coordinator_epoch }.value());
+            self.append_built(built.and_then(|batch| batch.build()), None, now_ms)
+        };
+        if self.is_copying() { block_in_place(append) } else { append() }
+    }
+}

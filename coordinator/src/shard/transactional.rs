@@ -1,0 +1,281 @@
+//! Offsets committed in a transaction: pending until their producer's marker.
+//!
+//! As after compaction, the last record of a key wins: a pending offset is dropped at its commit if a later record has
+//! set or deleted the same offset meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::charge;
+use crate::command::{Effects, Notice, OffsetCommit, Reply, Token};
+use crate::config::Growth;
+use crate::error::{GroupError, ReplayError, Unavailable};
+use crate::offsets::CommittedOffset;
+use crate::records::{self, Decoded};
+use crate::shard::append::{Op, Then};
+use crate::shard::{Command, Phase, Replayed, Shard, refusal};
+
+/// Group, topic and partition.
+type Key = (Arc<str>, Arc<str>, i32);
+
+#[derive(Debug)]
+struct Pending {
+    producer_id: i64,
+    /// `None` once it is superseded.
+    value: Option<CommittedOffset>,
+    bytes: usize,
+}
+
+fn pending_bytes(group: &str, topic: &str, metadata_bytes: usize) -> usize {
+    charge::tree_entry(size_of::<(Key, Vec<Pending>)>())
+        + charge::tree_entry(size_of::<(i64, Key)>())
+        + charge::block(size_of::<Pending>())
+        + charge::shared(group.len())
+        + charge::shared(topic.len())
+        + charge::block(metadata_bytes)
+}
+
+/// The pending offsets of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct PendingOffsets {
+    /// In the order of the log, one per producer.
+    by_key: BTreeMap<Key, Vec<Pending>>,
+    by_producer: BTreeSet<(i64, Key)>,
+    bytes: usize,
+}
+
+impl PendingOffsets {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn has_group(&self, group: &Arc<str>) -> bool {
+        !self.by_key.is_empty()
+            && (self.by_key.range((Arc::clone(group), Arc::default(), i32::MIN)..).next())
+                .is_some_and(|(key, _)| key.0 == *group)
+    }
+
+    /// A committed record overrides the pending ones before it.
+    pub(crate) fn supersede(&mut self, op: &Op) {
+        if let Op::Offset { group, topic, partition, .. } = op
+            && !self.by_key.is_empty()
+            && let Some(all) = self.by_key.get_mut(&(Arc::clone(group), Arc::clone(topic), *partition))
+        {
+            all.iter_mut().for_each(|pending| pending.value = None);
+        }
+    }
+
+    pub(crate) fn supersede_topics(&mut self, is_deleted: impl Fn(&str) -> bool) {
+        let deleted = self.by_key.iter_mut().filter(|(key, _)| is_deleted(&key.1));
+        deleted.flat_map(|(_, all)| all).for_each(|pending| pending.value = None);
+    }
+
+    fn put(&mut self, producer_id: i64, op: Op) {
+        let Op::Offset { group, topic, partition, value: Some(value) } = op else { return };
+        let bytes = pending_bytes(&group, &topic, value.metadata.len());
+        let key = (group, topic, partition);
+        self.by_producer.insert((producer_id, key.clone()));
+        let all = self.by_key.entry(key).or_default();
+        if let Some(at) = all.iter().position(|pending| pending.producer_id == producer_id) {
+            self.bytes -= all.remove(at).bytes;
+        }
+        all.reserve_exact(1);
+        all.push(Pending { producer_id, value: Some(value), bytes });
+        self.bytes += bytes;
+    }
+
+    /// The first producer from `producer_id` on that has pending offsets, with its first key.
+    fn first_from(&self, producer_id: i64) -> Option<&(i64, Key)> {
+        self.by_producer.range((producer_id, (Arc::default(), Arc::default(), i32::MIN))..).next()
+    }
+}
+
+impl Shard {
+    /// TxnOffsetCommit. The broker writes the append, if there is one, as a transactional batch of the producer.
+    pub fn commit_in_transaction(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        producer_id: i64,
+        request: OffsetCommit,
+    ) -> Effects {
+        let mut effects = Effects::default();
+        let each = request.topics.iter().flat_map(|topic| {
+            let sizes = topic.partitions.iter().map(|it| it.metadata.as_ref().map_or(0, String::len));
+            sizes.map(|metadata_bytes| pending_bytes(&request.group_id, &topic.topic, metadata_bytes))
+        });
+        let bytes = each.sum();
+        let admitted = self.check_serving().and_then(|()| {
+            self.usage.admit(bytes, self.limits.state_bytes, Growth::ExistingGroup).map_err(|limit| {
+                let limit = Unavailable::StateBytes { limit };
+                effects.notices.push(Notice::LimitReached { group_id: request.group_id.as_str().into(), limit });
+                GroupError::unavailable(limit)
+            })
+        });
+        match admitted {
+            Ok(()) => self.offset_commit(now_ms, token, request, Some(producer_id), &mut effects),
+            Err(error) => effects.replies.push((token, refusal(Command::OffsetCommit(request), error))),
+        }
+        effects
+    }
+
+    /// Ends a producer's transaction. The broker writes the append, which has no records, as the marker. The response
+    /// is a [`Reply::OffsetDelete`] without topics.
+    pub fn end_transaction(&mut self, token: Token, producer_id: i64, commit: bool) -> Effects {
+        let mut effects = Effects::default();
+        if let Err(error) = self.check_serving() {
+            effects.replies.push((token, Reply::OffsetDelete(Err(error))));
+            return effects;
+        }
+        let then = Then::EndTransaction { producer_id, commit };
+        let id = self.queue.push(Vec::new(), Vec::new(), then, Vec::new(), &mut effects);
+        self.queue.attach_reply(id, token, Reply::OffsetDelete(Ok(Vec::new())));
+        self.account_queue();
+        effects
+    }
+
+    /// As [`Shard::replay`], for a record of a transactional batch.
+    ///
+    /// # Errors
+    /// As [`Shard::replay`].
+    pub fn replay_in_transaction(
+        &mut self,
+        producer_id: i64,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Replayed, ReplayError> {
+        if self.phase != Phase::Loading {
+            return Err(ReplayError::NotLoading);
+        }
+        let Decoded::Offset { group, topic, partition, value } = records::decode(key, value)? else {
+            return Ok(Replayed::Ignored { key_type: key.first_chunk().map_or(-1, |it| i16::from_be_bytes(*it)) });
+        };
+        self.hold_offsets(producer_id, [Op::Offset { group, topic, partition, value }]);
+        let admitted = self.usage.admit(0, self.limits.state_bytes, Growth::Replay);
+        admitted.map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })?;
+        Ok(Replayed::Applied)
+    }
+
+    /// Replays a producer's marker. Only while loading.
+    pub fn replay_marker(&mut self, producer_id: i64, commit: bool) {
+        if self.phase == Phase::Loading {
+            self.release_offsets(producer_id, commit, 0);
+        }
+    }
+
+    /// Drops the pending offsets of producers without an open transaction, whose marker was unreadable.
+    pub fn retain_open_transactions(&mut self, is_open: impl Fn(i64) -> bool) {
+        let mut from = Some(i64::MIN);
+        while let Some(&(producer_id, _)) = from.and_then(|from| self.pending_offsets.first_from(from)) {
+            if !is_open(producer_id) {
+                self.release_offsets(producer_id, false, 0);
+            }
+            from = producer_id.checked_add(1);
+        }
+    }
+
+    /// Whether an open transaction has committed this offset (UNSTABLE_OFFSET_COMMIT).
+    pub fn is_offset_pending(&self, group_id: &str, topic: &str, partition: i32) -> bool {
+        let by_key = &self.pending_offsets.by_key;
+        !by_key.is_empty() && by_key.contains_key(&(group_id.into(), topic.into(), partition))
+    }
+
+    pub(super) fn hold_offsets(&mut self, producer_id: i64, ops: impl IntoIterator<Item = Op>) {
+        ops.into_iter().for_each(|op| self.pending_offsets.put(producer_id, op));
+        self.account_queue();
+    }
+
+    /// Applies or drops the producer's pending offsets, and returns how many it applied.
+    pub(super) fn release_offsets(&mut self, producer_id: i64, commit: bool, wall_ms: i64) -> u64 {
+        let mut applied = 0;
+        while let Some(entry) = self.pending_offsets.first_from(producer_id).filter(|it| it.0 == producer_id).cloned() {
+            self.pending_offsets.by_producer.remove(&entry);
+            // Taken out while the offset is applied, which would supersede the later ones too.
+            let Some((key, mut all)) = self.pending_offsets.by_key.remove_entry(&entry.1) else { continue };
+            if let Some(at) = all.iter().position(|pending| pending.producer_id == producer_id) {
+                let own = all.remove(at);
+                self.pending_offsets.bytes -= own.bytes;
+                if commit && own.value.is_some() {
+                    all[..at].iter_mut().for_each(|earlier| earlier.value = None);
+                    let (group, topic, partition) = entry.1;
+                    self.apply(Op::Offset { group, topic, partition, value: own.value }, wall_ms);
+                    applied += 1;
+                }
+            }
+            if !all.is_empty() {
+                all.shrink_to_fit();
+                self.pending_offsets.by_key.insert(key, all);
+            }
+        }
+        self.account_queue();
+        applied
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{OffsetCommitPartition, OffsetCommitTopic};
+
+    enum Step {
+        Commit(Option<i64>, i64),
+        Marker(i64, bool),
+    }
+    use Step::{Commit, Marker};
+
+    fn request(offset: i64) -> OffsetCommit {
+        let partitions = vec![OffsetCommitPartition { partition: 0, offset, leader_epoch: -1, metadata: None }];
+        OffsetCommit {
+            api_version: 8,
+            group_id: "g".into(),
+            generation_id: -1,
+            member_id: String::new(),
+            group_instance_id: None,
+            retention_time_ms: -1,
+            topics: vec![OffsetCommitTopic { topic: "t".into(), partitions }],
+        }
+    }
+
+    /// The offset and whether it is unstable, which must be the same after a replay.
+    fn after(steps: &[Step]) -> (Option<i64>, bool) {
+        let new = || Shard::new(Arc::default(), Arc::default(), Arc::default());
+        let (mut live, mut replayed) = (new(), new());
+        drop(live.loaded(0));
+        for step in steps {
+            let effects = match *step {
+                Commit(None, offset) => live.handle(0, Token(0), Command::OffsetCommit(request(offset))),
+                Commit(Some(id), offset) => live.commit_in_transaction(0, Token(0), id, request(offset)),
+                Marker(id, commit) => live.end_transaction(Token(0), id, commit),
+            };
+            let append = &effects.appends[0];
+            assert_eq!(live.append_done(0, append.id, Ok(0)).replies.len(), 1);
+            let (key, value) = append.records.first().map_or((&[][..], None), |it| (&it.key, it.value.as_deref()));
+            match *step {
+                Commit(None, _) => drop(replayed.replay(key, value).unwrap()),
+                Commit(Some(id), _) => drop(replayed.replay_in_transaction(id, key, value).unwrap()),
+                Marker(id, commit) => replayed.replay_marker(id, commit),
+            }
+        }
+        drop(replayed.loaded(0));
+        let [live, replayed] = [live, replayed].map(|shard| {
+            assert!(shard.is_consistent());
+            (shard.offsets("g").unwrap().get("t", 0).map(|it| it.offset), shard.is_offset_pending("g", "t", 0))
+        });
+        assert_eq!(live, replayed);
+        live
+    }
+
+    #[test]
+    fn an_offset_counts_by_its_own_producers_marker_and_the_last_record_wins() {
+        assert_eq!(after(&[Commit(None, 1), Commit(Some(7), 2)]), (Some(1), true));
+        assert_eq!(after(&[Commit(Some(7), 2), Marker(8, true)]), (None, true));
+        assert_eq!(after(&[Commit(Some(7), 2), Commit(Some(7), 3), Marker(7, true)]), (Some(3), false));
+        assert_eq!(after(&[Commit(None, 1), Commit(Some(7), 2), Marker(7, false)]), (Some(1), false));
+        assert_eq!(after(&[Commit(Some(7), 2), Commit(None, 1), Marker(7, true)]), (Some(1), false));
+        for (first, second) in [(7, 8), (8, 7)] {
+            let steps = [Commit(Some(7), 2), Commit(Some(8), 3), Marker(first, true), Marker(second, true)];
+            assert_eq!(after(&steps), (Some(3), false));
+        }
+        assert_eq!(after(&[Commit(Some(7), 2), Commit(Some(8), 3), Marker(8, false), Marker(7, true)]), (Some(2), false));
+    }
+}

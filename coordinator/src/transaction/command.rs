@@ -1,0 +1,147 @@
+//! What the broker asks of a transaction shard, and what comes back.
+
+use std::sync::Arc;
+
+use weir_protocol::messages::ErrorCode;
+
+use super::Partitions;
+use crate::command::{Append, Token};
+
+/// Kafka's properties of the transaction coordinator, in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionConfig {
+    /// `transaction.max.timeout.ms`.
+    pub max_timeout_ms: i32,
+    /// `transactional.id.expiration.ms`.
+    pub id_expiration_ms: i64,
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+    pub timeout_check_interval_ms: i64,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    pub expiration_check_interval_ms: i64,
+}
+
+impl Default for TransactionConfig {
+    fn default() -> Self {
+        TransactionConfig {
+            max_timeout_ms: 900_000,
+            id_expiration_ms: 604_800_000,
+            timeout_check_interval_ms: 10_000,
+            expiration_check_interval_ms: 3_600_000,
+        }
+    }
+}
+
+/// A producer id with its epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Producer {
+    /// The producer id.
+    pub id: i64,
+    /// The producer epoch.
+    pub epoch: i16,
+}
+
+/// A request that can change a transactional id. Input is untrusted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionCommand {
+    /// InitProducerId.
+    Init {
+        /// `transaction.timeout.ms`.
+        timeout_ms: i32,
+        /// What the producer had before, if it wants to continue (KIP-360).
+        expected: Option<Producer>,
+    },
+    /// AddPartitionsToTxn, AddOffsetsToTxn, or the implicit add of KIP-890.
+    Add {
+        /// Who asks.
+        producer: Producer,
+        /// Partitions that exist.
+        partitions: Partitions,
+        /// The client uses transaction version 2.
+        bumps_epoch: bool,
+    },
+    /// EndTxn.
+    End {
+        /// Who asks.
+        producer: Producer,
+        /// Commit or abort.
+        commit: bool,
+        /// The client uses transaction version 2.
+        bumps_epoch: bool,
+    },
+}
+
+/// The response to a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionReply {
+    /// The producer id and epoch with which the client continues.
+    Done(Producer),
+    /// Nothing changed.
+    Refused(ErrorCode),
+    /// Nothing changed; repeat the command with an unused producer id.
+    NeedsProducerId,
+}
+
+/// What one call to a shard leads to.
+#[derive(Debug, Default)]
+#[must_use = "replies must be sent and appends written"]
+#[non_exhaustive]
+pub struct TransactionEffects {
+    /// Responses to send now.
+    pub replies: Vec<(Token, TransactionReply)>,
+    /// Batches to append, in this order.
+    pub appends: Vec<Append>,
+    /// Events for the log.
+    pub notices: Vec<TransactionNotice>,
+    /// Markers became due that no request is going to take.
+    pub has_markers: bool,
+}
+
+/// An event that an operator may want to see.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionNotice {
+    /// A transaction is aborted because it exceeded its timeout.
+    TimedOut {
+        /// Whose transaction.
+        transactional_id: Arc<str>,
+        /// Its `transaction.timeout.ms`.
+        timeout_ms: i32,
+    },
+    /// The state log and the partitions disagree, as after a power failure.
+    Repaired {
+        /// Whose transaction.
+        transactional_id: Arc<str>,
+        /// Partitions that get a marker.
+        partitions: usize,
+    },
+    /// A request was refused for lack of memory.
+    MemoryExhausted {
+        /// Bytes available to transaction state.
+        limit_bytes: usize,
+    },
+}
+
+impl std::fmt::Display for TransactionNotice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let shown = |id: &str| format!("{:?}", &id[..id.floor_char_boundary(256)]);
+        match self {
+            Self::TimedOut { transactional_id, timeout_ms } => write!(
+                f,
+                "aborting the transaction of {}: it exceeded transaction.timeout.ms = {timeout_ms}",
+                shown(transactional_id)
+            ),
+            Self::Repaired { transactional_id, partitions } => write!(
+                f,
+                "the state of transactional id {} disagrees with its partitions; ending {partitions} open transactions",
+                shown(transactional_id)
+            ),
+            Self::MemoryExhausted { limit_bytes } => write!(
+                f,
+                "transaction state has reached {limit_bytes} bytes; raise memory.budget.bytes or lower \
+                 transactional.id.expiration.ms"
+            ),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Hands out the markers of decided transactions, one delivery per id at a time, and completes them.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::metadata::EPOCH_BUMP_VERSION;
+use super::{Partitions, Producer, TransactionEffects, TransactionShard, TransactionState};
+
+/// The control record that ends a producer's transaction in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Marker {
+    /// Whose transaction.
+    pub producer: Producer,
+    /// Commit or abort.
+    pub commit: bool,
+    /// The epoch is above that of the transaction's records, so the marker cannot end a later transaction (KIP-890).
+    pub bumps_epoch: bool,
+}
+
+/// One marker for several partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Markers {
+    /// What to write.
+    pub marker: Marker,
+    /// Where to write it.
+    pub partitions: Arc<Partitions>,
+}
+
+impl Markers {
+    pub(super) fn charge_bytes(&self) -> usize {
+        2 * size_of::<Self>() + self.partitions.charge_bytes()
+    }
+}
+
+impl TransactionShard {
+    /// The next id after `after` that may have markers to take.
+    pub fn next_unfinished(&self, after: Option<&str>) -> Option<Arc<str>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.unfinished.range::<str, _>((from, Bound::Unbounded)).next().cloned()
+    }
+
+    /// The markers that the id waits for, unless they are being written. Report with [`Self::markers_done`].
+    pub fn take_markers(&mut self, id: &str) -> Option<Markers> {
+        self.check_serving().ok()?;
+        let entry = self.entries.get_mut(id).filter(|entry| !entry.is_delivering && !entry.is_appending)?;
+        let markers = entry.repairs.last().cloned().or_else(|| {
+            let metadata = entry.metadata.as_ref().filter(|it| it.state.is_prepared())?;
+            let marker = Marker {
+                producer: metadata.producer,
+                commit: metadata.state == TransactionState::PrepareCommit,
+                bumps_epoch: metadata.client_version >= EPOCH_BUMP_VERSION,
+            };
+            Some(Markers { marker, partitions: Arc::clone(&metadata.partitions) })
+        })?;
+        entry.is_delivering = true;
+        Some(markers)
+    }
+
+    /// Ends a delivery. `remaining` are the partitions whose marker is not committed; they can be taken again.
+    pub fn markers_done(&mut self, now_ms: i64, id: &str, remaining: Arc<Partitions>) -> TransactionEffects {
+        let mut effects = TransactionEffects::default();
+        let Some(id) = self.unfinished.get(id).cloned() else { return effects };
+        let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.is_delivering) else { return effects };
+        entry.is_delivering = false;
+        if let Some(repair) = entry.repairs.pop() {
+            entry.repairs.extend((!remaining.is_empty()).then_some(Markers { partitions: remaining, ..repair }));
+            if entry.repairs.is_empty() {
+                entry.repairs = Vec::new();
+            }
+        } else if let Some(metadata) = &mut entry.metadata {
+            metadata.partitions = remaining;
+            if metadata.partitions.is_empty() {
+                let next = metadata.completed(self.usage.wall_ms(now_ms));
+                self.append(vec![(Arc::clone(&id), Some(next))], None, &mut effects);
+            }
+        }
+        self.settle(&id);
+        effects
+    }
+}

@@ -1,0 +1,204 @@
+//! The state of one transactional id, and its record in `__transaction_state`.
+
+use std::sync::Arc;
+
+use weir_protocol::messages::transaction_records::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
+use weir_protocol::wire::{DecodeError, EncodeError, Reader, put_i16, put_string};
+
+use super::{Partitions, Producer};
+use crate::command::CoordinatorRecord;
+use crate::error::ReplayError;
+
+/// From this `transaction.version` on, every transaction has its own epoch (KIP-890).
+pub(super) const EPOCH_BUMP_VERSION: i16 = 2;
+
+/// Kafka's states, numbered as in its records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionState {
+    /// Initialized; no transaction yet.
+    Empty = 0,
+    /// A transaction is open.
+    Ongoing = 1,
+    /// Committed; markers are being written.
+    PrepareCommit = 2,
+    /// Aborted; markers are being written.
+    PrepareAbort = 3,
+    /// The last transaction was committed.
+    CompleteCommit = 4,
+    /// The last transaction was aborted.
+    CompleteAbort = 5,
+    /// Expired. No id is ever in this state here.
+    Dead = 6,
+    /// About to be fenced. No id is ever in this state here.
+    PrepareEpochFence = 7,
+}
+
+impl TransactionState {
+    /// All states, by number.
+    pub const ALL: [Self; 8] = [
+        Self::Empty,
+        Self::Ongoing,
+        Self::PrepareCommit,
+        Self::PrepareAbort,
+        Self::CompleteCommit,
+        Self::CompleteAbort,
+        Self::Dead,
+        Self::PrepareEpochFence,
+    ];
+
+    /// The name in DescribeTransactions and ListTransactions.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::PrepareCommit => "PrepareCommit",
+            Self::PrepareAbort => "PrepareAbort",
+            Self::CompleteCommit => "CompleteCommit",
+            Self::CompleteAbort => "CompleteAbort",
+            Self::Dead => "Dead",
+            Self::PrepareEpochFence => "PrepareEpochFence",
+        }
+    }
+
+    pub(super) fn is_prepared(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+
+    pub(super) fn is_idle(self) -> bool {
+        self != Self::Ongoing && !self.is_prepared()
+    }
+}
+
+/// The state of one transactional id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionMetadata {
+    /// Its producer id and epoch.
+    pub producer: Producer,
+    /// Its state.
+    pub state: TransactionState,
+    /// `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// When its last transaction began, in milliseconds since 1970; -1 for none.
+    pub start_ms: i64,
+    /// The partitions of its transaction that have no marker yet.
+    pub partitions: Arc<Partitions>,
+    pub(super) update_ms: i64,
+    /// The id before the epochs were exhausted, or -1.
+    pub(super) previous_producer_id: i64,
+    /// The id after this transaction if the epochs are exhausted, or -1.
+    pub(super) next_producer_id: i64,
+    /// The epoch from which a retried InitProducerId may continue, or -1. Not stored.
+    pub(super) last_epoch: i16,
+    pub(super) client_version: i16,
+}
+
+impl TransactionMetadata {
+    pub(super) fn new(producer: Producer, timeout_ms: i32, wall_ms: i64) -> Self {
+        TransactionMetadata {
+            producer,
+            state: TransactionState::Empty,
+            timeout_ms,
+            start_ms: -1,
+            partitions: Arc::default(),
+            update_ms: wall_ms,
+            previous_producer_id: -1,
+            next_producer_id: -1,
+            last_epoch: -1,
+            client_version: 0,
+        }
+    }
+
+    /// The last epoch is kept for fencing, and never given to a client.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.producer.epoch >= i16::MAX - 1
+    }
+
+    /// The producer once the prepared transaction is complete.
+    pub(super) fn next_producer(&self) -> Producer {
+        if self.next_producer_id >= 0 { Producer { id: self.next_producer_id, epoch: 0 } } else { self.producer }
+    }
+
+    fn encode(&self, transaction_version: i16) -> Result<Vec<u8>, EncodeError> {
+        let topics = self.partitions.by_topic().iter().map(|(topic, indexes)| PartitionsSchema {
+            topic: topic.to_string(),
+            partition_ids: indexes.clone(),
+            ..PartitionsSchema::default()
+        });
+        let mut value = TransactionLogValue {
+            producer_id: self.producer.id,
+            producer_epoch: self.producer.epoch,
+            transaction_timeout_ms: self.timeout_ms,
+            transaction_status: self.state as i8,
+            transaction_partitions: (self.state != TransactionState::Empty).then(|| topics.collect()),
+            transaction_last_update_timestamp_ms: self.update_ms,
+            transaction_start_timestamp_ms: self.start_ms,
+            ..TransactionLogValue::default()
+        };
+        let version = transaction_version.clamp(0, 1);
+        if version == 1 {
+            value.previous_producer_id = self.previous_producer_id;
+            value.next_producer_id = self.next_producer_id;
+            value.client_transaction_version = self.client_version;
+        }
+        let mut bytes = Vec::with_capacity(128);
+        put_i16(&mut bytes, version);
+        value.encode(&mut bytes, version)?;
+        Ok(bytes)
+    }
+}
+
+/// The record of an id's state, or its tombstone.
+pub(super) fn encode(
+    id: &str,
+    metadata: Option<&TransactionMetadata>,
+    transaction_version: i16,
+) -> Result<CoordinatorRecord, EncodeError> {
+    let mut key = Vec::with_capacity(4 + id.len());
+    put_i16(&mut key, TransactionLogKey::KEY);
+    put_string(&mut key, false, id)?;
+    Ok(CoordinatorRecord { key, value: metadata.map(|it| it.encode(transaction_version)).transpose()? })
+}
+
+fn reader(bytes: &[u8]) -> Reader<'_> {
+    // The structs of a list may be larger than their bytes.
+    Reader::new(bytes, bytes.len().saturating_mul(32).saturating_add(1024))
+}
+
+/// The transactional id of a key; `None` for a record of an unknown type. Input is untrusted.
+pub(super) fn decode_key(key: &[u8]) -> Result<Option<String>, ReplayError> {
+    let malformed =
+        |error: DecodeError| ReplayError::Malformed { what: TransactionLogKey::NAME, reason: error.to_string() };
+    let mut reader = reader(key);
+    if reader.i16().map_err(malformed)? != TransactionLogKey::KEY {
+        return Ok(None);
+    }
+    Ok(Some(TransactionLogKey::decode(&mut reader, 0).map_err(malformed)?.transactional_id))
+}
+
+/// The state in a value; `None` if the id has expired. Input is untrusted.
+pub(super) fn decode_value(value: &[u8]) -> Result<Option<TransactionMetadata>, ReplayError> {
+    let what = TransactionLogValue::NAME;
+    let malformed = |reason: String| ReplayError::Malformed { what, reason };
+    let mut reader = reader(value);
+    let version = reader.i16().map_err(|error| malformed(error.to_string()))?;
+    let value = TransactionLogValue::decode(&mut reader, version).map_err(|it| malformed(it.to_string()))?;
+    let state = match TransactionState::ALL.into_iter().find(|it| *it as i8 == value.transaction_status) {
+        None => return Err(malformed(format!("unknown state {}", value.transaction_status))),
+        Some(TransactionState::Dead) => return Ok(None),
+        Some(TransactionState::PrepareEpochFence) => TransactionState::Ongoing,
+        Some(state) => state,
+    };
+    let topics = value.transaction_partitions.filter(|_| !state.is_idle()).unwrap_or_default();
+    Ok(Some(TransactionMetadata {
+        producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
+        state,
+        timeout_ms: value.transaction_timeout_ms,
+        start_ms: value.transaction_start_timestamp_ms,
+        partitions: Arc::new(Partitions::of(topics.into_iter().map(|it| (it.topic.into(), it.partition_ids)))),
+        update_ms: value.transaction_last_update_timestamp_ms,
+        previous_producer_id: value.previous_producer_id,
+        next_producer_id: value.next_producer_id,
+        last_epoch: -1,
+        client_version: value.client_transaction_version,
+    }))
+}

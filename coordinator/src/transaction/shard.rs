@@ -1,0 +1,440 @@
+//! The transactional ids of one partition: their records on the way to the log, their timeouts and their memory.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use weir_protocol::messages::ErrorCode;
+
+use super::metadata::{decode_key, decode_value, encode};
+use super::transitions::{self, Context, Decision};
+use super::{
+    Markers, Producer, TransactionCommand, TransactionConfig, TransactionEffects, TransactionMetadata,
+    TransactionNotice, TransactionReply, TransactionState,
+};
+use crate::charge;
+use crate::command::{Append, AppendId, Token};
+use crate::config::{Growth, Usage};
+use crate::error::{AppendError, ReplayError};
+
+/// Most ids that one tick aborts or expires; the rest follow at once.
+const IDS_PER_TICK: usize = 128;
+/// Most bytes of ids in one batch of tombstones.
+const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
+
+/// Counts since the shard was loaded.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionCounters {
+    /// Transactions committed.
+    pub committed: u64,
+    /// Transactions aborted, for any reason.
+    pub aborted: u64,
+    /// Aborts begun because of a timeout.
+    pub timed_out: u64,
+    /// Transactional ids expired.
+    pub expired: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// `None` until the first record is committed.
+    pub(super) metadata: Option<TransactionMetadata>,
+    /// When the open transaction times out, on the shard's clock.
+    deadline_ms: i64,
+    pub(super) is_appending: bool,
+    pub(super) is_delivering: bool,
+    /// Markers that must be written before the id is used again.
+    pub(super) repairs: Vec<Markers>,
+    charged_bytes: usize,
+}
+
+impl Entry {
+    fn is_busy(&self) -> bool {
+        self.is_appending || !self.repairs.is_empty()
+    }
+}
+
+fn entry_bytes(id: &str) -> usize {
+    charge::shared(id.len())
+        + charge::block(size_of::<Entry>())
+        + charge::tree_entry(size_of::<(Arc<str>, Box<Entry>)>())
+        + charge::tree_entry(size_of::<Arc<str>>())
+}
+
+fn partitions_bytes(metadata: Option<&TransactionMetadata>) -> usize {
+    metadata.map_or(0, |it| it.partitions.charge_bytes())
+}
+
+type Change = (Arc<str>, Option<TransactionMetadata>);
+
+#[derive(Debug)]
+struct PendingAppend {
+    id: AppendId,
+    changes: Vec<Change>,
+    reply: Option<(Token, TransactionReply)>,
+    bytes: usize,
+}
+
+/// The coordinator of one partition's transactional ids. See the [module](super).
+#[derive(Debug)]
+pub struct TransactionShard {
+    config: Arc<TransactionConfig>,
+    pub(super) usage: Arc<Usage>,
+    /// Why requests are refused, unless the shard is active.
+    unavailable: Option<ErrorCode>,
+    transaction_version: i16,
+    pub(super) entries: BTreeMap<Arc<str>, Box<Entry>>,
+    /// Ids that are prepared or have repairs.
+    pub(super) unfinished: BTreeSet<Arc<str>>,
+    pending: VecDeque<PendingAppend>,
+    next_append: u64,
+    next_timeout_check_ms: i64,
+    next_expiration_check_ms: i64,
+    counters: TransactionCounters,
+    bytes: usize,
+}
+
+impl TransactionShard {
+    /// An empty shard that is loading. All transaction shards share `usage`, which counts only bytes.
+    pub fn new(config: Arc<TransactionConfig>, usage: Arc<Usage>) -> Self {
+        TransactionShard {
+            config,
+            usage,
+            unavailable: Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            transaction_version: 0,
+            entries: BTreeMap::new(),
+            unfinished: BTreeSet::new(),
+            pending: VecDeque::new(),
+            next_append: 0,
+            next_timeout_check_ms: i64::MAX,
+            next_expiration_check_ms: i64::MAX,
+            counters: TransactionCounters::default(),
+            bytes: 0,
+        }
+    }
+
+    /// Sets the finalized `transaction.version`, which selects the record format.
+    pub fn set_transaction_version(&mut self, level: i16) {
+        self.transaction_version = level;
+    }
+
+    /// Replays one record, and returns whether its type is known. Input is untrusted.
+    ///
+    /// # Errors
+    /// As [`crate::Shard::replay`].
+    pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<bool, ReplayError> {
+        if self.unavailable != Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) {
+            return Err(ReplayError::NotLoading);
+        }
+        let Some(id) = decode_key(key)? else { return Ok(false) };
+        let metadata = value.map(decode_value).transpose()?.flatten();
+        let id = self.intern(&id);
+        self.entry(&id).metadata = metadata;
+        self.settle(&id);
+        let admitted = self.usage.admit(0, usize::MAX, Growth::Replay);
+        admitted.map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })?;
+        Ok(true)
+    }
+
+    /// Everything is replayed. Prepared transactions are completed; open ones get the rest of their timeout.
+    pub fn loaded(&mut self, now_ms: i64) -> TransactionEffects {
+        if self.unavailable == Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) {
+            self.unavailable = None;
+            let wall_ms = self.usage.wall_ms(now_ms);
+            for entry in self.entries.values_mut() {
+                if let Some(metadata) = &entry.metadata {
+                    let age_ms = wall_ms.saturating_sub(metadata.start_ms).max(0);
+                    entry.deadline_ms = now_ms.saturating_add(metadata.timeout_ms.into()).saturating_sub(age_ms);
+                }
+            }
+            self.next_timeout_check_ms = now_ms;
+            // At once too, or a broker that restarts more often than the interval would expire nothing.
+            self.next_expiration_check_ms = now_ms;
+        }
+        TransactionEffects { has_markers: !self.unfinished.is_empty(), ..TransactionEffects::default() }
+    }
+
+    /// Handles a request. Its response is in the effects of this call or of a later one, exactly once. After a
+    /// response to `Init` or `End`, the caller should take the id's markers.
+    pub fn handle(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        transactional_id: &str,
+        command: TransactionCommand,
+        unused_producer_id: Option<i64>,
+    ) -> TransactionEffects {
+        let mut effects = TransactionEffects::default();
+        let context = Context { unused_producer_id, ..self.context(now_ms) };
+        let decided = self.decide(transactional_id, command, context).and_then(|(next, reply)| {
+            // Ending a transaction is always admitted.
+            let (bytes, growth) = match self.entries.contains_key(transactional_id) {
+                false => (entry_bytes(transactional_id) + next.partitions.charge_bytes(), Growth::NewGroup),
+                true if next.state == TransactionState::Ongoing => {
+                    (next.partitions.charge_bytes(), Growth::ExistingGroup)
+                }
+                true => return Ok((next, reply)),
+            };
+            self.usage.admit(bytes, usize::MAX, growth).map(|()| (next, reply)).map_err(|limit_bytes| {
+                effects.notices.push(TransactionNotice::MemoryExhausted { limit_bytes });
+                TransactionReply::Refused(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            })
+        });
+        match decided {
+            Ok((next, reply)) => {
+                let change = (self.intern(transactional_id), Some(next));
+                self.append(vec![change], Some((token, reply)), &mut effects);
+            }
+            Err(reply) => effects.replies.push((token, reply)),
+        }
+        effects
+    }
+
+    fn decide(&self, id: &str, command: TransactionCommand, context: Context) -> Decision {
+        let refuse = |code| Err(TransactionReply::Refused(code));
+        if id.is_empty() || id.len() > i16::MAX as usize {
+            return refuse(ErrorCode::INVALID_REQUEST);
+        }
+        if let TransactionCommand::Init { timeout_ms, .. } = command
+            && !(1..=self.config.max_timeout_ms).contains(&timeout_ms)
+        {
+            return refuse(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
+        }
+        self.check_serving().map_err(TransactionReply::Refused)?;
+        let entry = self.entries.get(id);
+        if entry.is_some_and(|entry| entry.is_busy()) {
+            return refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
+        }
+        match (entry.and_then(|entry| entry.metadata.as_ref()), command) {
+            (None, TransactionCommand::Init { timeout_ms, .. }) => transitions::create(timeout_ms, context),
+            (None, _) => refuse(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
+            (Some(it), TransactionCommand::Init { timeout_ms, expected }) => it.init(timeout_ms, expected, context),
+            (Some(it), TransactionCommand::Add { producer, partitions, bumps_epoch }) => {
+                it.add(producer, partitions, bumps_epoch, context)
+            }
+            (Some(it), TransactionCommand::End { producer, commit, bumps_epoch: false }) => {
+                it.end(producer, commit, context)
+            }
+            (Some(it), TransactionCommand::End { producer, commit, bumps_epoch: true }) => {
+                it.end_with_bump(producer, commit, context)
+            }
+        }
+    }
+
+    /// Checks that the partition is in the producer's open transaction, and so is going to get a marker.
+    ///
+    /// # Errors
+    /// TRANSACTION_ABORTABLE if it is not; otherwise as AddPartitionsToTxn.
+    pub fn verify(&self, id: &str, producer: Producer, topic: &str, index: i32) -> Result<(), ErrorCode> {
+        self.check_serving()?;
+        let entry = self.entries.get(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
+        let metadata = entry.metadata.as_ref().ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
+        metadata.check_writer(producer)?;
+        if !entry.repairs.is_empty() {
+            return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+        }
+        if metadata.partitions.contains(topic, index) { Ok(()) } else { Err(ErrorCode::TRANSACTION_ABORTABLE) }
+    }
+
+    /// The result of an append, once it is committed or has failed. Unknown ids are ignored.
+    pub fn append_done(&mut self, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> TransactionEffects {
+        let mut effects = TransactionEffects::default();
+        let position = self.pending.iter().position(|append| append.id == id);
+        let Some(append) = position.and_then(|at| self.pending.remove(at)) else { return effects };
+        if self.pending.is_empty() {
+            self.pending.shrink_to(4);
+        }
+        self.account(append.bytes, 0);
+        for (id, next) in append.changes {
+            self.entry(&id).is_appending = false;
+            if result.is_ok() {
+                effects.has_markers |= append.reply.is_none() && next.as_ref().is_some_and(|it| it.state.is_prepared());
+                self.apply(now_ms, &id, next);
+            }
+            self.settle(&id);
+        }
+        effects.replies.extend(append.reply.map(|(token, reply)| {
+            let code = match result {
+                Ok(_) => return (token, reply),
+                Err(AppendError::NotAvailable) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                Err(AppendError::NotLeader) => ErrorCode::NOT_COORDINATOR,
+                Err(AppendError::TooLarge | AppendError::Other) => ErrorCode::UNKNOWN_SERVER_ERROR,
+            };
+            (token, TransactionReply::Refused(code))
+        }));
+        effects
+    }
+
+    fn apply(&mut self, now_ms: i64, id: &Arc<str>, next: Option<TransactionMetadata>) {
+        match next.as_ref().map(|it| it.state) {
+            None => self.counters.expired += 1,
+            Some(TransactionState::PrepareCommit) => self.counters.committed += 1,
+            Some(TransactionState::PrepareAbort) => self.counters.aborted += 1,
+            Some(_) => {}
+        }
+        let entry = self.entry(id);
+        if let Some(idle) = entry.metadata.as_ref().filter(|it| it.state.is_idle()) {
+            entry.deadline_ms = now_ms.saturating_add(idle.timeout_ms.into());
+        }
+        entry.metadata = next;
+    }
+
+    /// Aborts transactions that have timed out, and expires idle ids.
+    pub fn tick(&mut self, now_ms: i64) -> TransactionEffects {
+        let mut effects = TransactionEffects::default();
+        if self.unavailable.is_some() {
+            return effects;
+        }
+        let next_ms = |count: usize, interval_ms: i64| {
+            now_ms.saturating_add(if count == IDS_PER_TICK { interval_ms.min(50) } else { interval_ms })
+        };
+        let context = self.context(now_ms);
+        if now_ms >= self.next_timeout_check_ms {
+            let late = self.select(|entry, it| it.state == TransactionState::Ongoing && now_ms > entry.deadline_ms);
+            self.next_timeout_check_ms = next_ms(late.len(), self.config.timeout_check_interval_ms);
+            for (id, metadata) in late {
+                self.counters.timed_out += 1;
+                let (transactional_id, timeout_ms) = (Arc::clone(&id), metadata.timeout_ms);
+                effects.notices.push(TransactionNotice::TimedOut { transactional_id, timeout_ms });
+                self.append(vec![(id, Some(metadata.fenced(context)))], None, &mut effects);
+            }
+        }
+        if now_ms >= self.next_expiration_check_ms {
+            let oldest_ms = context.wall_ms.saturating_sub(self.config.id_expiration_ms);
+            let expired = self.select(|_, it| it.state.is_idle() && it.update_ms <= oldest_ms);
+            self.next_expiration_check_ms = next_ms(expired.len(), self.config.expiration_check_interval_ms);
+            let longest = expired.iter().map(|(id, _)| id.len()).max().unwrap_or(0);
+            for batch in expired.chunks(1 + TOMBSTONE_BATCH_BYTES / (longest + 16)) {
+                self.append(batch.iter().map(|(id, _)| (Arc::clone(id), None)).collect(), None, &mut effects);
+            }
+        }
+        effects
+    }
+
+    fn select(&self, is_due: impl Fn(&Entry, &TransactionMetadata) -> bool) -> Vec<(Arc<str>, TransactionMetadata)> {
+        let due = self.entries.iter().filter(|(_, entry)| !entry.is_busy()).filter_map(|(id, entry)| {
+            let metadata = entry.metadata.as_ref().filter(|it| is_due(entry, it))?;
+            Some((Arc::clone(id), metadata.clone()))
+        });
+        due.take(IDS_PER_TICK).collect()
+    }
+
+    /// When [`Self::tick`] must be called at the latest.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
+        self.unavailable.is_none().then(|| self.next_timeout_check_ms.min(self.next_expiration_check_ms))
+    }
+
+    /// The partition is no longer led here: waiting requests get NOT_COORDINATOR, and all state is dropped.
+    pub fn unload(&mut self) -> TransactionEffects {
+        self.unavailable = Some(ErrorCode::NOT_COORDINATOR);
+        self.entries.clear();
+        self.unfinished.clear();
+        self.account(self.bytes, 0);
+        let refused = |(token, _)| (token, TransactionReply::Refused(ErrorCode::NOT_COORDINATOR));
+        let replies = self.pending.drain(..).filter_map(|append| append.reply).map(refused).collect();
+        TransactionEffects { replies, ..TransactionEffects::default() }
+    }
+
+    /// The committed state of an id.
+    ///
+    /// # Errors
+    /// TRANSACTIONAL_ID_NOT_FOUND, or why the shard is not serving.
+    pub fn describe(&self, id: &str) -> Result<&TransactionMetadata, ErrorCode> {
+        self.check_serving()?;
+        self.entries.get(id).and_then(|it| it.metadata.as_ref()).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)
+    }
+
+    /// All ids in order, with their committed state.
+    ///
+    /// # Errors
+    /// Why the shard is not serving.
+    pub fn list(&self) -> Result<impl Iterator<Item = (&str, &TransactionMetadata)>, ErrorCode> {
+        self.check_serving()?;
+        Ok(self.entries.iter().filter_map(|(id, entry)| Some((&**id, entry.metadata.as_ref()?))))
+    }
+
+    /// Counts for metrics.
+    pub fn counters(&self) -> TransactionCounters {
+        self.counters
+    }
+
+    pub(super) fn check_serving(&self) -> Result<(), ErrorCode> {
+        self.unavailable.map_or(Ok(()), Err)
+    }
+
+    fn context(&self, now_ms: i64) -> Context {
+        let (wall_ms, transaction_version) = (self.usage.wall_ms(now_ms), self.transaction_version);
+        Context { wall_ms, transaction_version, unused_producer_id: None }
+    }
+
+    fn intern(&self, id: &str) -> Arc<str> {
+        self.entries.get_key_value(id).map_or_else(|| id.into(), |(id, _)| Arc::clone(id))
+    }
+
+    fn entry(&mut self, id: &Arc<str>) -> &mut Entry {
+        self.entries.entry(Arc::clone(id)).or_insert_with(|| {
+            Box::new(Entry {
+                metadata: None,
+                deadline_ms: i64::MAX,
+                is_appending: false,
+                is_delivering: false,
+                repairs: Vec::new(),
+                charged_bytes: 0,
+            })
+        })
+    }
+
+    pub(super) fn append(
+        &mut self,
+        changes: Vec<Change>,
+        reply: Option<(Token, TransactionReply)>,
+        effects: &mut TransactionEffects,
+    ) {
+        let records = changes.iter().map(|(id, next)| encode(id, next.as_ref(), self.transaction_version));
+        let Ok(records) = records.collect() else {
+            // Only a topic name of more than 32767 bytes gets here.
+            let refused = TransactionReply::Refused(ErrorCode::INVALID_REQUEST);
+            return effects.replies.extend(reply.map(|(token, _)| (token, refused)));
+        };
+        let mut bytes = size_of::<PendingAppend>();
+        for (id, next) in &changes {
+            bytes += size_of::<Change>() + partitions_bytes(next.as_ref());
+            self.entry(id).is_appending = true;
+            self.settle(id);
+        }
+        self.account(0, bytes);
+        let id = AppendId(self.next_append);
+        self.next_append += 1;
+        self.pending.push_back(PendingAppend { id, changes, reply, bytes });
+        effects.appends.push(Append { id, records });
+    }
+
+    /// Updates what is derived from an entry, and drops the entry if nothing is left of it.
+    pub(super) fn settle(&mut self, id: &Arc<str>) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if !entry.repairs.is_empty() || entry.metadata.as_ref().is_some_and(|it| it.state.is_prepared()) {
+            self.unfinished.insert(Arc::clone(id));
+        } else {
+            self.unfinished.remove(id);
+        }
+        let is_vacant = entry.metadata.is_none() && !entry.is_appending;
+        let repairs: usize = entry.repairs.iter().map(Markers::charge_bytes).sum();
+        let bytes = if is_vacant { 0 } else { entry_bytes(id) + partitions_bytes(entry.metadata.as_ref()) + repairs };
+        let before = std::mem::replace(&mut entry.charged_bytes, bytes);
+        if is_vacant {
+            self.entries.remove(id);
+        }
+        self.account(before, bytes);
+    }
+
+    fn account(&mut self, before: usize, after: usize) {
+        self.bytes = self.bytes + after - before;
+        Usage::shift(&self.usage.bytes, before, after);
+    }
+}
+
+impl Drop for TransactionShard {
+    fn drop(&mut self) {
+        self.account(self.bytes, 0);
+    }
+}
