@@ -2,9 +2,11 @@
 
 pub(crate) mod connection;
 mod context;
+mod denied;
 mod error;
 mod handlers;
 mod request;
 mod respond;
 mod response;
 pub(crate) mod table;
+mod transactional;

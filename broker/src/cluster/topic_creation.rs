@@ -1,4 +1,4 @@
-//! Topics that the broker creates by itself: on demand of a metadata request, and its own offsets topic.
+//! Topics that the broker creates by itself: on demand of a metadata request, and its coordinators' topics.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,7 @@ use weir_protocol::messages::k19_create_topics::{
 use super::random_uuid;
 use crate::cluster::quorum::{ControllerError, ControllerHandle};
 use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::telemetry::Telemetry;
 
 /// Creates topics through the controller.
@@ -23,7 +24,7 @@ pub(crate) struct TopicCreator<'a> {
 }
 
 impl TopicCreator<'_> {
-    /// Creates the topics with the broker's defaults; the offsets topic with settings of its own. What fails is logged.
+    /// Creates the topics with the broker's defaults; a coordinator's topic with its own settings. What fails is logged.
     /// `held` covers their memory, if it is not small.
     pub(crate) async fn create_topics_on_demand(
         &self,
@@ -61,22 +62,24 @@ impl TopicCreator<'_> {
         let config = self.config.load();
         let broker_default =
             CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
-        if broker_default.name != OFFSETS_TOPIC {
-            return broker_default;
-        }
+        let (partitions, segment_bytes, compression) = match broker_default.name.as_str() {
+            OFFSETS_TOPIC => (keys::OFFSETS_TOPIC_NUM_PARTITIONS, keys::OFFSETS_TOPIC_SEGMENT_BYTES, "producer"),
+            TRANSACTION_STATE_TOPIC => (keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS, keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES, "uncompressed"),
+            _ => return broker_default,
+        };
         let setting = |name: &str, value: String| CreatableTopicConfig {
             name: name.to_string(),
             value: Some(value),
             ..CreatableTopicConfig::default()
         };
         CreatableTopic {
-            num_partitions: config.get(keys::OFFSETS_TOPIC_NUM_PARTITIONS),
-            // Whatever offsets.topic.replication.factor says: the start has told of it.
+            num_partitions: config.get(partitions),
+            // Whatever the topic's own replication factor says: startup has warned of it.
             replication_factor: config.default_replication_factor(),
             configs: vec![
                 setting("cleanup.policy", "compact".to_string()),
-                setting("compression.type", "producer".to_string()),
-                setting("segment.bytes", config.get(keys::OFFSETS_TOPIC_SEGMENT_BYTES).to_string()),
+                setting("compression.type", compression.to_string()),
+                setting("segment.bytes", config.get(segment_bytes).to_string()),
             ],
             ..broker_default
         }

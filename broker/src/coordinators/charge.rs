@@ -1,7 +1,8 @@
-//! Charges group state to the pool.
+//! Charges a coordinator's state to the pool.
 //!
-//! The lease includes a margin, which no other use can take. A new group is admitted only with the whole margin, so existing
-//! groups can still gain members and offsets when the pool is full. They leave half of it for the next startup's replay.
+//! The lease includes a margin, which no other use can take. A new group or transactional id is admitted only with the
+//! whole margin, so existing ones can still grow when the pool is full. They leave half of it for the next
+//! startup's replay.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,14 +17,14 @@ const STEP_BYTES: u64 = 64 * 1024;
 
 /// The lease for the state of all shards.
 #[derive(Debug)]
-pub(super) struct GroupCharge {
+pub(super) struct StateCharge {
     lease: Mutex<Lease>,
     producers: Arc<ProducerIdQuota>,
 }
 
-impl GroupCharge {
-    pub(super) fn new(budget: &Budget, producers: Arc<ProducerIdQuota>) -> Self {
-        GroupCharge { lease: Mutex::new(budget.empty_lease(Holder::new("group state", 0))), producers }
+impl StateCharge {
+    pub(super) fn new(budget: &Budget, name: &'static str, producers: Arc<ProducerIdQuota>) -> Self {
+        StateCharge { lease: Mutex::new(budget.empty_lease(Holder::new(name, 0))), producers }
     }
 
     /// Resizes the lease to what the shards hold.
@@ -38,7 +39,7 @@ impl GroupCharge {
     }
 }
 
-impl GroupMemory for GroupCharge {
+impl GroupMemory for StateCharge {
     fn reserve(&self, total_bytes: usize, growth: Growth) -> Result<(), usize> {
         let mut lease = self.lease();
         let bytes = with_margin(total_bytes, growth);

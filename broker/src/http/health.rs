@@ -41,7 +41,8 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
     let refusals = broker.telemetry.recent_refusals();
     let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
     let [_, _, unloaded] = broker.groups.partitions_by_state();
-    let status = match (failed, count + unloaded) {
+    let [_, _, failed_transaction_partitions] = broker.transactions.partitions_by_state();
+    let status = match (failed, count + unloaded + failed_transaction_partitions) {
         (true, _) => "failed",
         (false, 0) if refusals.is_empty() && !defers_rolls => "ok",
         (false, _) => "degraded",
@@ -53,9 +54,11 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "failed_part": part,
         "uptime_seconds": broker.started.elapsed().as_secs(),
         "metadata_log": { "writable": metadata.is_none(), "reason": metadata.as_deref() },
+        "warnings": Vec::from_iter(broker.authorizer.unenforced_acls(&broker.image())),
         "refused_by": refusals,
         "deferring_rolls": defers_rolls,
         "failed_group_partitions": unloaded,
+        "failed_transaction_partitions": failed_transaction_partitions,
         "log_dirs": directories,
         "read_only_logs": { "count": count, "first": named },
     });

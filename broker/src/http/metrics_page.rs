@@ -33,6 +33,7 @@ pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     requests(&mut page, &broker).await?;
     network(&mut page, &broker).await?;
     groups(&mut page, &broker).await?;
+    super::transaction_metrics::render(&mut page, &broker).await?;
     logs(&mut page, &broker).await?;
     own_metrics::render(&mut page, &broker).await?;
     page.finish().await

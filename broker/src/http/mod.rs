@@ -14,6 +14,7 @@ mod metrics_page;
 mod own_metrics;
 pub(crate) mod process;
 mod text;
+mod transaction_metrics;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -9,9 +9,11 @@ mod partition;
 pub(crate) mod read;
 pub(crate) mod replay;
 mod topics;
+mod transactions;
 mod watch;
 mod watchers;
 
-pub(crate) use partition::{Leadership, Partition, RecordSource};
+pub(crate) use partition::{COMMIT_TIMEOUT, Leadership, Partition, RecordSource};
 pub(crate) use topics::{Topic, TopicSettings, Topics, is_internal, log_config};
+pub(crate) use transactions::VerificationGuard;
 pub(crate) use watch::Watch;

@@ -2,7 +2,8 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio::sync::{Mutex as AsyncMutex, RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -16,10 +17,15 @@ use weir_storage::{
     StorageError, TopicPartition,
 };
 
+use super::Watch;
 use super::replay::{self, ReplayError, StoredBatch};
+use super::transactions::Guards;
 use super::watchers::Watchers;
 use crate::runtime::executor::block_in_place;
 use crate::telemetry::metrics::Traffic;
+
+/// How long the broker's own appends wait for the high watermark.
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This broker's role for a partition, according to the metadata.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +65,9 @@ pub(crate) struct Partition {
     /// The counters of its topic.
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
+    pub(super) guards: Guards,
+    /// Appends leave the high watermark to replication.
+    pub(crate) has_followers: AtomicBool,
     log: Arc<Log>,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
     leadership: RwLock<Leadership>,
@@ -77,6 +86,8 @@ impl Partition {
         Partition {
             traffic,
             watchers: Watchers::default(),
+            guards: Guards::default(),
+            has_followers: AtomicBool::new(false),
             log,
             leadership: RwLock::new(leadership),
             copying: AsyncRwLock::new(()),
@@ -169,11 +180,34 @@ impl Partition {
             return Err(StorageError::Closed { topic_partition: self.name().clone() });
         }
         let appended = write(&AppendOptions { leader_epoch: leadership.epoch, origin, now_ms })?;
-        // The only replica has the batch, so it is committed.
-        self.log.advance_high_watermark(appended.last_offset + 1);
+        if !self.has_followers.load(Ordering::Relaxed) {
+            self.log.advance_high_watermark(appended.last_offset + 1);
+        }
         drop(leadership);
         self.wake();
         Ok(appended)
+    }
+
+    /// Whether the high watermark has passed an offset that this broker appended as the leader of `epoch`.
+    pub(crate) fn is_committed(&self, offset: i64, epoch: i32) -> bool {
+        self.high_watermark().get() > offset && self.check_leader(epoch).is_ok()
+    }
+
+    /// Waits for [`Partition::is_committed`], at most [`COMMIT_TIMEOUT`].
+    pub(crate) async fn committed(self: &Arc<Self>, offset: i64, epoch: i32) -> Result<(), ErrorCode> {
+        if self.is_committed(offset, epoch) {
+            return Ok(());
+        }
+        let wait = async {
+            let mut watch = Watch::default();
+            watch.add(Arc::clone(self));
+            while !self.is_committed(offset, epoch) {
+                self.check_leader(epoch).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+                watch.changed().await;
+            }
+            Ok(())
+        };
+        Box::pin(tokio::time::timeout(COMMIT_TIMEOUT, wait)).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
     }
 
     /// Syncs an append if `flush.messages` requires it; call it before acknowledging. Concurrent callers share one sync.
@@ -223,13 +257,14 @@ impl Partition {
         })
     }
 
-    /// Calls `each` for every batch. `reserve` is told each batch's memory before it is allocated.
+    /// Calls `each` for every batch from the one that holds `from`. `reserve` is told each batch's memory before it is allocated.
     pub(crate) fn replay<E: From<ReplayError>>(
         &self,
+        from: i64,
         reserve: impl FnMut(u64) -> Result<(), E>,
         each: impl FnMut(&StoredBatch) -> Result<(), E>,
     ) -> Result<(), E> {
-        replay::for_each_batch(&self.log, self.log_start_offset().get(), reserve, each)
+        replay::for_each_batch(&self.log, from, reserve, each)
     }
 
     /// Finds the first record at or after `timestamp` (`None`: the largest timestamp), with its leader epoch.
@@ -292,8 +327,8 @@ impl Partition {
         self.log.end_offset_for_epoch(epoch)
     }
 
-    pub(crate) fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
-        self.log.aborted_transactions(from, to)
+    pub(crate) fn active_producer(&self, producer_id: i64) -> Option<ActiveProducer> {
+        self.log.active_producer(producer_id)
     }
 
     pub(crate) fn producer_count(&self) -> usize {

@@ -41,8 +41,10 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the trimming of memory", trim(Arc::clone(broker))),
         failure.watch("the metrics' clock", turn_windows(Arc::clone(broker))),
         failure.watch("what looks after the logs", look_after_logs(Arc::clone(broker))),
-        failure.watch("the loading of groups", load_groups(Arc::clone(broker))),
+        failure.watch("the loading of groups", Arc::clone(&broker.groups).load_all()),
         failure.watch("the groups' clock", tick_groups(Arc::clone(broker))),
+        failure.watch("the loading of transactions", Arc::clone(&broker.transactions).load_all()),
+        failure.watch("the transaction coordinator", run_transactions(Arc::clone(broker))),
     ]
 }
 
@@ -108,8 +110,8 @@ async fn turn_windows(broker: Arc<Broker>) {
     }
 }
 
-async fn load_groups(broker: Arc<Broker>) {
-    broker.groups.load_all().await;
+async fn run_transactions(broker: Arc<Broker>) {
+    tokio::join!(broker.transactions.tick(), broker.transactions.deliver_all());
 }
 
 async fn tick_groups(broker: Arc<Broker>) {

@@ -110,8 +110,6 @@ pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
 }
 
 pub(super) fn group_config(config: &BrokerConfig, layout: &Layout) -> GroupConfig {
-    /// What a batch and the framing of its records may take beside keys and values.
-    const BATCH_OVERHEAD_BYTES: usize = 16 * 1024;
     GroupConfig {
         min_session_timeout_ms: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
         max_session_timeout_ms: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
@@ -120,10 +118,8 @@ pub(super) fn group_config(config: &BrokerConfig, layout: &Layout) -> GroupConfi
         offset_metadata_max_bytes: config.get(keys::OFFSET_METADATA_MAX_BYTES).max(0) as usize,
         offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
         offsets_retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
-        // The coordinator builds its batches in memory.
-        max_append_bytes: (config.get(keys::MESSAGE_MAX_BYTES).max(0) as usize)
-            .min((layout.pool_bytes as usize / 8).max(2 << 20))
-            .saturating_sub(BATCH_OVERHEAD_BYTES),
+        // The coordinator builds its batches in memory. The offsets topic's limit applies too.
+        max_append_bytes: (layout.pool_bytes as usize / 8).max(2 << 20),
         ..GroupConfig::default()
     }
 }

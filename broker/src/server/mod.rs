@@ -7,6 +7,7 @@
 mod acceptor;
 mod background;
 mod config;
+mod coordinators;
 mod descriptors;
 mod directories;
 mod error;
@@ -33,7 +34,7 @@ use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig};
 
 use self::acceptor::accept_all;
-use self::config::{connection_limits, group_config, group_limits, log_manager_config, written_connections};
+use self::config::{connection_limits, log_manager_config, written_connections};
 use self::descriptors::Descriptors;
 use self::listeners::{bind_http, bind_listeners};
 use self::publisher::ServerPublisher;
@@ -44,7 +45,6 @@ use crate::broker::{AdvertisedListener, Broker};
 use crate::cluster::charge::MetadataCharge;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::{self, SnapshotPolicy};
-use crate::coordinators::groups::Groups;
 use crate::http;
 use crate::net::registry::Registry;
 use crate::replica::Topics;
@@ -53,6 +53,7 @@ use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
+use crate::security::authorizer::Authorizer;
 use crate::telemetry::Telemetry;
 
 pub use self::config::plan_of;
@@ -147,6 +148,7 @@ impl Server {
         let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
         let pool = ChunkPool::cached(CHUNK_BYTES, &budgets.pool, &budgets.cache);
         let window_pool = ChunkPool::cached(WINDOW_BYTES, &budgets.pool, &budgets.cache);
+        let (groups, transactions, markers) = coordinators::build(&config, &layout, &budgets, &logs, &topics, &published, &telemetry);
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,
@@ -155,21 +157,16 @@ impl Server {
                 config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
                 config.get(keys::SOCKET_SEND_BUFFER_BYTES),
             ),
+            authorizer: Authorizer::new(&config, &image, &telemetry),
             executor,
             fetch_sessions: FetchSessions::new(
                 config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,
                 layout.counts.session_partitions as usize,
                 &budgets.sessions,
             ),
-            groups: Arc::new(Groups::new(
-                group_config(&config, &layout),
-                group_limits(&config, budgets.groups.limit()),
-                &budgets,
-                Arc::clone(&topics),
-                Arc::clone(&published),
-                Arc::clone(&telemetry),
-                Arc::clone(&logs.shared().producer_ids),
-            )),
+            groups,
+            transactions,
+            markers,
             appender: Appender::new(
                 &config,
                 &budgets,
@@ -186,7 +183,12 @@ impl Server {
             rack: config.get(keys::BROKER_RACK),
             listeners: listeners
                 .iter()
-                .map(|l| AdvertisedListener { name: l.name.clone(), host: l.host.clone(), port: l.port })
+                .map(|l| AdvertisedListener {
+                    name: l.name.clone(),
+                    host: l.host.clone(),
+                    port: l.port,
+                    protocol: l.security_protocol,
+                })
                 .collect(),
             config: ArcSwap::from_pointee(config.clone()),
             layout,
@@ -213,6 +215,7 @@ impl Server {
             failure: Arc::default(),
         });
         broker.follow(&MetadataImage::empty(), &image);
+        broker.transactions.survey(&broker.topics);
         let policy = SnapshotPolicy {
             max_bytes: config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS).max(1) as u64,
             max_interval: match config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS) {
@@ -286,6 +289,7 @@ impl Server {
         }
         let broker = &self.broker;
         // First, so that waiting members are told to look for another coordinator and nothing is written for them.
+        broker.transactions.stop();
         broker.groups.stop();
         broker.registry.close_all();
         let deadline = Instant::now() + STOP_PATIENCE;

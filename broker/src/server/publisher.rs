@@ -17,6 +17,7 @@ use super::config::connection_limits;
 use crate::broker::Broker;
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::{Leadership, Partition, Topic, TopicSettings, is_internal};
 use crate::runtime::now_ms;
 
@@ -80,6 +81,9 @@ impl Broker {
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
         let _turn = self.following.lock();
         let delta = MetadataDelta::between(old, new);
+        if delta.security_changed {
+            self.authorizer.follow(new);
+        }
         if delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
         }
@@ -87,6 +91,8 @@ impl Broker {
             self.drop_topic(deleted.id);
             if *deleted.name == *OFFSETS_TOPIC {
                 self.groups.unload_all();
+            } else if *deleted.name == *TRANSACTION_STATE_TOPIC {
+                self.transactions.unload_all();
             }
         }
         let config = self.config.load_full();
@@ -106,7 +112,6 @@ impl Broker {
                 }
             }
         }
-        self.groups.start_loading();
         for changed in &delta.partitions_changed {
             self.lead_partition(new, changed.topic_id, changed.partition_id);
         }
@@ -116,6 +121,7 @@ impl Broker {
         }
         self.image.store(Arc::new(new.clone()));
         self.image_changes.fetch_add(1, Ordering::Relaxed);
+        self.start_loading();
         if !delta.topics_deleted.is_empty() {
             self.groups.topics_deleted(delta.topics_deleted.iter().map(|topic| topic.name.to_string()));
         }
@@ -185,6 +191,9 @@ impl Broker {
             partition.set_config(Arc::clone(&settings.log_config));
         }
         topic.settings.store(Arc::new(settings));
+        if name == OFFSETS_TOPIC {
+            self.groups.follow_topic_config();
+        }
     }
 
     /// Opens the logs that could not be opened so far: whatever kept them from it may be gone.
@@ -206,8 +215,13 @@ impl Broker {
         }
         if opened > 0 {
             tracing::info!(opened, "opened logs that could not be opened before");
-            self.groups.start_loading();
+            self.start_loading();
         }
+    }
+
+    fn start_loading(&self) {
+        self.groups.start_loading();
+        self.transactions.start_loading();
     }
 
     fn drop_topic(&self, id: weir_protocol::wire::Uuid) {
@@ -259,9 +273,8 @@ impl Broker {
             self.leadership(state.leader, state.leader_epoch),
         ));
         topic.put(position, Some(Arc::clone(&partition)));
-        if *topic.name == *OFFSETS_TOPIC {
-            self.groups.lead(partition);
-        }
+        self.groups.follow(&partition);
+        self.transactions.follow(&partition);
         Ok(())
     }
 
@@ -270,6 +283,8 @@ impl Broker {
         let Some(state) = image.topics().partition(topic_id, index) else { return };
         let Some(partition) = topic.partition(index) else { return };
         partition.set_leadership(self.leadership(state.leader, state.leader_epoch));
+        self.groups.follow(&partition);
+        self.transactions.follow(&partition);
     }
 
     fn leadership(&self, leader: i32, epoch: i32) -> Leadership {

@@ -4,6 +4,7 @@
 //! weir does with it and what it costs in memory. Start-up, `DescribeConfigs`, `weir plan`, `weir doctor` and the docs
 //! read the same rows. A new property is one line there and, where code reads it, one line in `keys.rs`.
 
+mod authorization;
 mod broker_config;
 mod check;
 mod describe;
@@ -13,6 +14,7 @@ mod group_config;
 pub mod keys;
 mod listeners;
 mod markdown;
+mod per_listener;
 mod suggest;
 mod table;
 mod topic_config;
@@ -32,6 +34,7 @@ pub use group_config::GroupConfig;
 pub use keys::Key;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use markdown::to_markdown;
+pub use per_listener::ListenerSetting;
 pub use suggest::nearest;
 pub use table::{Change, Handling, Importance, Property, Scope, lookup, properties};
 pub use topic_config::{

@@ -1,12 +1,14 @@
 //! Produce, streamed: the unit of admission is a batch, not a request.
 //!
-//! The request is parsed as it arrives. Each batch is resolved and checked against its topic's limit before its body is
-//! read, and then handed to `replica::append`. A batch that cannot be appended is skipped, and only its partition gets
+//! The request is parsed as it arrives. Each batch is authorized, resolved and checked against its topic's limit before its
+//! body is read, and then handed to `replica::append`. A batch that cannot be appended is skipped, and only its partition gets
 //! the error. The response is encoded incrementally, under a lease that follows its size.
 
 use std::sync::Arc;
 
 use weir_budget::Budget;
+use weir_coordinator::transaction::Producer;
+use weir_metadata::acl::{Operation, Resource};
 use weir_net::Frame;
 use weir_protocol::messages::k00_produce::PartitionProduceResponse;
 use weir_protocol::messages::{ApiKey, ErrorCode};
@@ -18,10 +20,11 @@ use weir_protocol::wire::{
 use crate::api::context::RequestContext;
 use crate::api::error::ConnectionError;
 use crate::api::response::{Growing, Reply};
+use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::replica::append::{PartitionResponse, PendingBatch};
-use crate::replica::{Partition, Topic};
+use crate::replica::Topic;
 use crate::telemetry::metrics::Traffic;
 
 /// Produce requests are not throttled: they wait for memory instead.
@@ -43,7 +46,12 @@ pub(crate) async fn stream(
     frame.skip_string("client id", false).await?;
     let flexible = ApiKey::Produce.is_flexible(version);
     frame.skip_tags(flexible).await?;
-    let transactional = frame.skip_string("transactional id", flexible).await?;
+    let transactional_id = match frame.string_length("transactional id", flexible).await? {
+        Some(length) => Some(Box::pin(TransactionalId::read(broker, &mut frame, length)).await?),
+        None => None,
+    };
+    let transactional_id = transactional_id.as_ref().map(|id| id.text.as_str());
+    let permitted = transactional_id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(id)));
     let acks = frame.i16("acks").await?;
     let _timeout_ms = frame.i32("timeout").await?;
 
@@ -59,11 +67,15 @@ pub(crate) async fn stream(
         let topic = if version >= 13 {
             let id = Uuid(frame.uuid("topic id").await?);
             responses.write(|w| put_uuid(w, id)).await?;
-            broker.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+            permitted
+                .and_then(|()| broker.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID))
+                .and_then(|topic| may_write(broker, context, Resource::Topic(&topic.name)).map(|()| topic))
         } else {
             let name = frame.string("topic name", flexible).await?.unwrap_or_default();
             responses.put(|w| put_string(w, flexible, &name)).await?;
-            broker.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            permitted
+                .and_then(|()| may_write(broker, context, Resource::Topic(&name)))
+                .and_then(|()| broker.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
         };
         let partition_count = frame.array_length("number of partitions", flexible).await?;
         responses.put(|w| put_array_len(w, flexible, Some(partition_count))).await?;
@@ -78,7 +90,7 @@ pub(crate) async fn stream(
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
-            let target = Target { topic: &topic, index, version, acks, transactional };
+            let target = Target { topic: &topic, index, version, acks, transactional_id };
             let response = match length {
                 None => {
                     PartitionResponse::error(ErrorCode::INVALID_RECORD, "the partition's records are null")
@@ -106,6 +118,11 @@ pub(crate) async fn stream(
     }
 }
 
+/// Asks the current ACLs: a slow sender must not keep old ones in memory.
+fn may_write(broker: &Broker, context: &RequestContext, resource: Resource<'_>) -> Result<(), ErrorCode> {
+    broker.authorizer.access(&context.connection, context.api).check(Operation::Write, resource)
+}
+
 /// Logs and counts that a limit refused a batch.
 fn note_limit(broker: &Broker, context: &RequestContext, response: &PartitionResponse) {
     if let (Some(limit), Some(message)) = (response.limit, &response.message) {
@@ -122,8 +139,7 @@ struct Target<'a> {
     index: i32,
     version: i16,
     acks: i16,
-    /// The request carries a transactional id.
-    transactional: bool,
+    transactional_id: Option<&'a str>,
 }
 
 impl Target<'_> {
@@ -140,9 +156,7 @@ async fn one_batch(
     length: usize,
 ) -> Result<PartitionResponse, ConnectionError> {
     frame.receiver().note_batch(length);
-    let batch = admit(frame, target, length)
-        .await?
-        .map(|(topic, partition, header)| PendingBatch::new(&broker.appender, &topic, partition, header));
+    let batch = admit(broker, frame, target, length).await?;
     match batch {
         Ok(ref batch) => Ok(batch.receive(frame).await?),
         Err(response) => {
@@ -154,11 +168,12 @@ async fn one_batch(
 }
 
 /// What can be decided before the body is read.
-async fn admit(
+async fn admit<'a>(
+    broker: &'a Broker,
     frame: &mut Frame<'_>,
     target: &Target<'_>,
     length: usize,
-) -> Result<Result<(Arc<Topic>, Arc<Partition>, BatchHeader), PartitionResponse>, ConnectionError> {
+) -> Result<Result<PendingBatch<'a>, PartitionResponse>, ConnectionError> {
     let refuse = |code, message: String| Ok(Err(PartitionResponse::error(code, message)));
     let topic = match target.topic {
         Ok(topic) => topic,
@@ -173,9 +188,6 @@ async fn admit(
     }
     if topic.internal {
         return refuse(ErrorCode::INVALID_TOPIC_EXCEPTION, format!("topic {} is internal", topic.name));
-    }
-    if target.transactional {
-        return refuse(ErrorCode::INVALID_REQUEST, "transactions are not supported".to_string());
     }
     let limit = topic.settings.load().config.max_message_bytes;
     if length > limit.max(0) as usize {
@@ -202,7 +214,7 @@ async fn admit(
         );
         return refuse(ErrorCode::INVALID_RECORD, text);
     }
-    if header.is_transactional() {
+    if header.is_transactional() && target.transactional_id.is_none() {
         // Without a transactional id nobody may write it.
         return refuse(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -215,7 +227,15 @@ async fn admit(
             format!("zstd needs version {FIRST_ZSTD} of Produce, not {}", target.version),
         );
     }
-    Ok(Ok((Arc::clone(topic), partition, header)))
+    let mut guard = None;
+    if let Some(id) = target.transactional_id.filter(|_| header.is_transactional()) {
+        let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+        match Box::pin(verify(broker, id, producer, &partition, target.version)).await {
+            Ok(verified) => guard = Some(verified),
+            Err(response) => return Ok(Err(response)),
+        }
+    }
+    Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard)))
 }
 
 /// The responses of a request, in its order.

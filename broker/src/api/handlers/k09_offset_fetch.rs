@@ -1,12 +1,13 @@
 //! OffsetFetch: the committed offsets of groups, of named partitions or of all.
 //!
 //! Method: the reply is encoded straight from the shards, group by group under the shard's lock, once to count and once
-//! to write, so that no copy of the offsets is held. Every offset that a shard shows is in the log, so what a client
-//! asks for with `require_stable` is what it gets anyway.
+//! to write, so that no copy of the offsets is held. With `require_stable`, an offset that an open transaction has
+//! committed is UNSTABLE_OFFSET_COMMIT (KIP-447).
 
 use std::sync::Arc;
 
 use weir_coordinator::{CommittedOffset, OffsetsView};
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::k09_offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use weir_protocol::messages::{ApiKey, ErrorCode};
@@ -19,6 +20,7 @@ use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
 use crate::coordinators::errors::group_code;
+use crate::security::authorizer::Access;
 
 /// From this version on a request names several groups.
 const FIRST_WITH_GROUPS: i16 = 8;
@@ -41,7 +43,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;
     let broker = Arc::clone(&request.broker);
     let image = broker.image();
-    let body = Body { broker: &broker, image: &image, version };
+    let body = Body { broker: &broker, image: &image, access: request.access(), version, requires_stable: asked.require_stable };
+    body.audit(&asked).await;
     let groups = if version < FIRST_WITH_GROUPS { 1 } else { asked.groups.len() };
     Ok(Some(request.reply_of_items(groups, |part, w| body.encode(part, w, &asked)).await?))
 }
@@ -57,12 +60,36 @@ struct AskedTopic<'a> {
 struct Body<'a> {
     broker: &'a Broker,
     image: &'a MetadataImage,
+    access: Access,
     version: i16,
+    requires_stable: bool,
 }
 
 impl Body<'_> {
     fn is_flexible(&self) -> bool {
         ApiKey::OffsetFetch.is_flexible(self.version)
+    }
+
+    /// Audits the denials once; the encoder runs several times.
+    async fn audit(&self, asked: &OffsetFetchRequest) {
+        if self.version < FIRST_WITH_GROUPS {
+            let topics = asked.topics.iter().flatten().map(|topic| Resource::Topic(&topic.name));
+            if self.access.check(Operation::Describe, Resource::Group(&asked.group_id)).is_ok() {
+                self.access.audit(Operation::Describe, topics).await;
+            }
+        }
+        for group in asked.groups.iter().filter(|_| !self.access.is_unrestricted()) {
+            if self.access.check(Operation::Describe, Resource::Group(&group.group_id)).is_ok() {
+                for topic in self.asked_topics(group).into_iter().flatten().filter_map(|topic| topic.name) {
+                    let _ = self.access.check(Operation::Describe, Resource::Topic(topic));
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    fn may_describe(&self, topic: &str) -> bool {
+        self.access.allows(Operation::Describe, Resource::Topic(topic))
     }
 
     fn encode(&self, part: Part, w: &mut dyn Sink, asked: &OffsetFetchRequest) -> Result<(), EncodeError> {
@@ -129,6 +156,9 @@ impl Body<'_> {
             }
             Ok(code)
         };
+        if !self.access.allows(Operation::Describe, Resource::Group(group_id)) {
+            return failed(w, ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        }
         let slot = match self.broker.groups.home(group_id) {
             Ok(slot) => slot,
             Err(code) => return failed(w, code),
@@ -136,9 +166,10 @@ impl Body<'_> {
         self.broker.groups.look(&slot, |shard| match shard.offsets(group_id) {
             Err(error) => failed(w, group_code(&error)),
             Ok(offsets) => {
+                let is_unstable = |topic: &str, index| self.requires_stable && shard.is_offset_pending(group_id, topic, index);
                 match &topics {
-                    Some(topics) => self.some(w, offsets, topics)?,
-                    None => self.all(w, offsets)?,
+                    Some(topics) => self.some(w, offsets, is_unstable, topics)?,
+                    None => self.all(w, offsets, is_unstable)?,
                 }
                 Ok(ErrorCode::NONE)
             }
@@ -171,6 +202,11 @@ impl Body<'_> {
             put_empty_tags(w);
         }
         Ok(())
+    }
+
+    fn offset(&self, w: &mut dyn Sink, index: i32, offset: Option<&CommittedOffset>, is_unstable: bool) -> Result<(), EncodeError> {
+        let code = if is_unstable { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE };
+        self.partition(w, index, offset.filter(|_| !is_unstable), code)
     }
 
     fn end_of_topic(&self, w: &mut dyn Sink) {
@@ -206,34 +242,39 @@ impl Body<'_> {
         &self,
         w: &mut dyn Sink,
         offsets: OffsetsView<'_>,
+        is_unstable: impl Fn(&str, i32) -> bool,
         topics: &[AskedTopic<'_>],
     ) -> Result<(), EncodeError> {
         put_array_len(w, self.is_flexible(), Some(topics.len()))?;
         for topic in topics {
-            let Some(name) = topic.name else { continue };
+            let Some(name) = topic.name.filter(|name| self.may_describe(name)) else { continue };
             self.topic_key(w, name, topic.id)?;
             put_array_len(w, self.is_flexible(), Some(topic.partitions.len()))?;
             for index in topic.partitions {
-                self.partition(w, *index, offsets.get(name, *index), ErrorCode::NONE)?;
+                self.offset(w, *index, offsets.get(name, *index), is_unstable(name, *index))?;
             }
             self.end_of_topic(w);
         }
-        // As in Kafka, topics that are not known come last.
-        let unknown = topics.iter().filter(|topic| topic.name.is_none());
-        unknown.into_iter().try_for_each(|topic| self.refused_topic(w, topic, ErrorCode::UNKNOWN_TOPIC_ID))
+        // As in Kafka, topics that are unknown or denied come last.
+        topics.iter().try_for_each(|topic| match topic.name {
+            None => self.refused_topic(w, topic, ErrorCode::UNKNOWN_TOPIC_ID),
+            Some(name) if self.may_describe(name) => Ok(()),
+            Some(_) => self.refused_topic(w, topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        })
     }
 
-    fn all(&self, w: &mut dyn Sink, offsets: OffsetsView<'_>) -> Result<(), EncodeError> {
+    fn all(&self, w: &mut dyn Sink, offsets: OffsetsView<'_>, is_unstable: impl Fn(&str, i32) -> bool) -> Result<(), EncodeError> {
         let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
         // Where topics go by id, one that has none any more cannot be told.
-        let told = |name: &str| self.version < FIRST_BY_ID || id_of(name).is_some();
+        let told =
+            |name: &str| (self.version < FIRST_BY_ID || id_of(name).is_some()) && self.may_describe(name);
         let count = offsets.by_topic().filter(|(name, _)| told(name)).count();
         put_array_len(w, self.is_flexible(), Some(count))?;
         for (name, partitions) in offsets.by_topic().filter(|(name, _)| told(name)) {
             self.topic_key(w, name, id_of(name).unwrap_or_default())?;
             put_array_len(w, self.is_flexible(), Some(partitions.len()))?;
             for (index, offset) in partitions {
-                self.partition(w, *index, Some(offset), ErrorCode::NONE)?;
+                self.offset(w, *index, Some(offset), is_unstable(name, *index))?;
             }
             self.end_of_topic(w);
         }

@@ -1,6 +1,7 @@
 //! InitProducerId: an id for an idempotent producer, or the next epoch of a transactional id.
 
 use weir_coordinator::transaction::{Producer, TransactionCommand};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k22_init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
@@ -8,16 +9,19 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::api::transactional::{fenced_since, new_producer_id, run};
+use crate::security::authorizer::Access;
 
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(InitProducerIdRequest::decode)?;
     let expected = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-    let result = match &asked.transactional_id {
+    let permitted = authorize(&request.access(), &asked);
+    let result = match (permitted, &asked.transactional_id) {
+        (Err(code), _) => Err(code),
         _ if (expected.id == -1) != (expected.epoch == -1) => Err(ErrorCode::INVALID_REQUEST),
         // A new id of epoch 0, whatever id the producer had before, as in Kafka.
-        None => new_producer_id(&request.broker).await.map(|id| Producer { id, epoch: 0 }),
-        Some(id) => {
+        (_, None) => new_producer_id(&request.broker).await.map(|id| Producer { id, epoch: 0 }),
+        (_, Some(id)) => {
             let expected = Some(expected).filter(|it| it.id != -1);
             run(&request.broker, id, TransactionCommand::Init { timeout_ms: asked.transaction_timeout_ms, expected }).await
         }
@@ -30,4 +34,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         ..InitProducerIdResponse::default()
     };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+fn authorize(access: &Access, asked: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+    match &asked.transactional_id {
+        Some(id) => access.check(Operation::Write, Resource::TransactionalId(id)),
+        None if access.allows_on_some_topic(Operation::Write) => Ok(()),
+        None => access.check(Operation::IdempotentWrite, Resource::Cluster),
+    }
 }

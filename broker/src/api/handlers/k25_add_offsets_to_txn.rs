@@ -3,6 +3,7 @@
 use weir_coordinator::partition_for;
 use weir_coordinator::transaction::{Partitions, Producer};
 use weir_metadata::properties::keys;
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k25_add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use crate::api::error::ConnectionError;
@@ -20,7 +21,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let count = count.unwrap_or_else(|| broker.config.load().get(keys::OFFSETS_TOPIC_NUM_PARTITIONS));
     let partitions = Partitions::one(OFFSETS_TOPIC.into(), partition_for(&asked.group_id, count));
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-    let added = broker.transactions.add(&asked.transactional_id, producer, partitions, false).await;
+    let added = async {
+        request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))?;
+        request.access().check(Operation::Read, Resource::Group(&asked.group_id))?;
+        broker.transactions.add(&asked.transactional_id, producer, partitions, false).await
+    }.await;
     let response = AddOffsetsToTxnResponse { error_code: fenced_since(2, request.version, added), ..Default::default() };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

@@ -1,6 +1,7 @@
 //! EndTxn: commits or aborts a transaction.
 
 use weir_coordinator::transaction::{Producer, TransactionCommand};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::k26_end_txn::{EndTxnRequest, EndTxnResponse};
 
 use crate::api::error::ConnectionError;
@@ -19,7 +20,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         commit: asked.committed,
         bumps_epoch: request.version >= FIRST_WITH_EPOCH_BUMP,
     };
-    let result = run(&request.broker, &asked.transactional_id, command).await;
+    let permitted = request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id));
+    let result = match permitted {
+        Ok(()) => run(&request.broker, &asked.transactional_id, command).await,
+        Err(code) => Err(code),
+    };
     let producer = result.unwrap_or(Producer { id: -1, epoch: -1 });
     let response = EndTxnResponse {
         error_code: fenced_since(2, request.version, result),

@@ -1,6 +1,7 @@
 //! WriteTxnMarkers: from another broker's coordinator, or from an administrator who aborts a transaction.
 
 use weir_coordinator::transaction::{Marker, Producer};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k27_write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest,
@@ -20,6 +21,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let topics = asked.markers.iter().flat_map(|marker| &marker.topics);
     let items = asked.markers.len() + topics.map(|topic| 1 + topic.partition_indexes.len()).sum::<usize>();
     request.lease_more(items * ITEM_BYTES).await?;
+    let permitted = match request.access() {
+        access if access.allows(Operation::Alter, Resource::Cluster) => Ok(()),
+        access => access.check(Operation::ClusterAction, Resource::Cluster),
+    };
     let mut response = WriteTxnMarkersResponse::default();
     for asked in asked.markers {
         let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
@@ -28,9 +33,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         for topic in asked.topics {
             let mut partitions = Vec::new();
             for partition_index in topic.partition_indexes {
-                let written = match producer.id < 0 || producer.epoch < 0 {
-                    true => Err(ErrorCode::INVALID_REQUEST),
-                    false => request.broker.markers.write(&topic.name, partition_index, marker, asked.coordinator_epoch).await,
+                let written = match permitted {
+                    Err(code) => Err(code),
+                    Ok(()) if producer.id < 0 || producer.epoch < 0 => Err(ErrorCode::INVALID_REQUEST),
+                    Ok(()) => request.broker.markers.write(&topic.name, partition_index, marker, asked.coordinator_epoch).await,
                 };
                 let error_code = written.err().unwrap_or(ErrorCode::NONE);
                 partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code, ..Default::default() });

@@ -2,6 +2,7 @@
 
 use weir_coordinator::transaction::Producer;
 use weir_coordinator::{OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k28_txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -56,15 +57,19 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
     count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
 }
 
-/// The response with the errors of unknown partitions, and the other offsets in the same order.
+/// The response with the errors of denied and unknown partitions, and the other offsets in the same order.
 fn resolve(request: &Request, asked: &mut TxnOffsetCommitRequest) -> (TxnOffsetCommitResponse, Vec<OffsetCommitTopic>) {
-    let image = request.broker.image();
+    let (image, access) = (request.broker.image(), request.access());
+    let permitted = access
+        .check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))
+        .and_then(|()| access.check(Operation::Read, Resource::Group(&asked.group_id)));
+    let may_read = |topic: &str| access.check(Operation::Read, Resource::Topic(topic));
     let (mut response, mut accepted) = (TxnOffsetCommitResponse::default(), Vec::new());
     for topic in std::mem::take(&mut asked.topics) {
-        let known = match request.version >= FIRST_BY_ID {
-            true => image.topics().by_id(topic.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
-            false => image.topics().by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-        };
+        let known = permitted.and_then(|()| match request.version >= FIRST_BY_ID {
+            true => image.topics().by_id(topic.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|it| may_read(it.name()).map(|()| it)),
+            false => may_read(&topic.name).and_then(|()| image.topics().by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+        });
         let (mut results, mut partitions) = (Vec::with_capacity(topic.partitions.len()), Vec::new());
         for partition in topic.partitions {
             let partition_index = partition.partition_index;

@@ -2,6 +2,7 @@
 
 use regex::{Regex, RegexBuilder};
 use weir_coordinator::transaction::{TransactionMetadata, TransactionState};
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k66_list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i32, put_i64, put_string};
@@ -28,6 +29,7 @@ fn compile(pattern: &str) -> Option<Regex> {
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let mut asked = request.decode(ListTransactionsRequest::decode)?;
+    let access = request.access();
     let mut pattern = None;
     if let Some(text) = asked.transactional_id_pattern.as_deref().filter(|text| !text.is_empty()) {
         request.lease_more(PATTERN_WORK_BYTES).await?;
@@ -47,6 +49,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             && (asked.producer_id_filters.is_empty() || asked.producer_id_filters.binary_search(&it.producer.id).is_ok())
             && (asked.duration_filter < 0 || now_ms.saturating_sub(it.start_ms) > asked.duration_filter)
             && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
+            && access.allows(Operation::Describe, Resource::TransactionalId(id))
     };
     let body = |w: &mut dyn Sink| {
         let (mut count, mut code, mut written) = (0, ErrorCode::NONE, Ok(()));

@@ -15,7 +15,7 @@ use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 
 use super::{Appender, FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PartitionResponse};
 use crate::replica::jobs::JobError;
-use crate::replica::{Partition, Topic, TopicSettings};
+use crate::replica::{Partition, Topic, TopicSettings, VerificationGuard};
 use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 
 /// A batch that is in the log but not yet acknowledged.
@@ -30,6 +30,8 @@ pub(crate) struct PendingBatch<'a> {
     pub(super) partition: Arc<Partition>,
     pub(super) header: BatchHeader,
     pub(super) received_ms: i64,
+    /// Set for a transactional batch.
+    pub(super) guard: Option<VerificationGuard>,
     settings: Arc<TopicSettings>,
 }
 
@@ -39,8 +41,9 @@ impl<'a> PendingBatch<'a> {
         topic: &Topic,
         partition: Arc<Partition>,
         header: BatchHeader,
+        guard: Option<VerificationGuard>,
     ) -> Self {
-        Self { appender, partition, header, received_ms: now_ms(), settings: topic.settings.load_full() }
+        Self { appender, partition, header, guard, received_ms: now_ms(), settings: topic.settings.load_full() }
     }
 
     /// Consumes the batch from `frame`, header included, whether or not it can be appended.
@@ -168,7 +171,7 @@ impl<'a> PendingBatch<'a> {
     }
 
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
-        let info = self.partition.append(header, body, AppendOrigin::Client, self.received_ms)?;
+        let info = VerificationGuard::protect(self.guard.as_ref(), header, || self.partition.append(header, body, AppendOrigin::Client, self.received_ms))?;
         Ok(Appended { info, size_bytes: header.size_bytes() })
     }
 

@@ -12,6 +12,7 @@ use weir_storage::{AppendOrigin, Spool};
 use super::PendingBatch;
 use super::pending::Appended;
 use crate::net::Holding;
+use crate::replica::VerificationGuard;
 use crate::replica::jobs::JobError;
 use crate::runtime::executor::block_in_place;
 use crate::runtime::{lease_or_retry, now_ms};
@@ -140,7 +141,8 @@ impl PendingBatch<'_> {
         // Closing a large file blocks too.
         let (header, appended) = block_in_place(|| {
             let (header, spool) = recompressed.unwrap_or((self.stamped(&summary, now_ms), spool));
-            (header, self.partition.append_spooled(copying, &header, &spool, AppendOrigin::Client, now_ms))
+            let append = || self.partition.append_spooled(copying, &header, &spool, AppendOrigin::Client, now_ms);
+            (header, VerificationGuard::protect(self.guard.as_ref(), &header, append))
         });
         Ok(Appended { info: appended?, size_bytes: header.size_bytes() })
     }
