@@ -33,7 +33,9 @@ pub fn fuzz_transaction_replay(data: &[u8]) {
     let usage = Arc::new(Usage::default());
     let mut shard = TransactionShard::new(Arc::default(), Arc::clone(&usage));
     let mut rest = data;
-    while let Some((key, (value, after))) = take_prefixed(rest).and_then(|it| Some((it.0, take_prefixed(it.1)?))) {
+    while let Some((key, (value, after))) =
+        take_prefixed(rest).and_then(|it| Some((it.0, take_prefixed(it.1)?)))
+    {
         let _ = shard.replay(key, Some(value).filter(|value| !value.is_empty()));
         rest = after;
     }

@@ -147,7 +147,11 @@ impl<'a> Frame<'a> {
     }
 
     /// Number of bytes of the string that follows, `None` for null.
-    pub async fn string_length(&mut self, what: &'static str, flexible: bool) -> Result<Option<usize>, FrameError> {
+    pub async fn string_length(
+        &mut self,
+        what: &'static str,
+        flexible: bool,
+    ) -> Result<Option<usize>, FrameError> {
         self.length(what, flexible, Width::Short).await
     }
 

@@ -28,7 +28,11 @@ pub(super) struct TransactionalId {
 
 impl TransactionalId {
     /// Reads its `length` bytes. An id that no record could hold reads as empty, which every coordinator refuses.
-    pub(super) async fn read(broker: &Broker, frame: &mut Frame<'_>, length: usize) -> Result<Box<Self>, ConnectionError> {
+    pub(super) async fn read(
+        broker: &Broker,
+        frame: &mut Frame<'_>,
+        length: usize,
+    ) -> Result<Box<Self>, ConnectionError> {
         let kept = if length > i16::MAX as usize { 0 } else { length };
         let mut lease = None;
         if kept > SHORT_ID_BYTES {
@@ -55,7 +59,10 @@ pub(super) async fn verify(
     let bumps_epoch = version >= FIRST_PRODUCE_WITH_EPOCH_BUMP;
     broker.transactions.admit(id, producer, partition, bumps_epoch).await.map_err(|code| match code {
         ErrorCode::TRANSACTION_ABORTABLE if version < FIRST_PRODUCE_WITH_ABORTABLE => {
-            PartitionResponse::error(ErrorCode::INVALID_TXN_STATE, "Partition was not added to the transaction")
+            PartitionResponse::error(
+                ErrorCode::INVALID_TXN_STATE,
+                "Partition was not added to the transaction",
+            )
         }
         ErrorCode::CONCURRENT_TRANSACTIONS if bumps_epoch => PartitionResponse::code(code),
         // Every producer retries this code.
@@ -76,7 +83,11 @@ pub(super) async fn new_producer_id(broker: &Broker) -> Result<i64, ErrorCode> {
 }
 
 /// Runs a command that may need a new producer id.
-pub(super) async fn run(broker: &Broker, id: &str, command: TransactionCommand) -> Result<Producer, ErrorCode> {
+pub(super) async fn run(
+    broker: &Broker,
+    id: &str,
+    command: TransactionCommand,
+) -> Result<Producer, ErrorCode> {
     let mut unused_producer_id = None;
     loop {
         match broker.transactions.run(id, command.clone(), unused_producer_id).await {

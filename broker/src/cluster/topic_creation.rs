@@ -63,8 +63,14 @@ impl TopicCreator<'_> {
         let broker_default =
             CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
         let (partitions, segment_bytes, compression) = match broker_default.name.as_str() {
-            OFFSETS_TOPIC => (keys::OFFSETS_TOPIC_NUM_PARTITIONS, keys::OFFSETS_TOPIC_SEGMENT_BYTES, "producer"),
-            TRANSACTION_STATE_TOPIC => (keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS, keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES, "uncompressed"),
+            OFFSETS_TOPIC => {
+                (keys::OFFSETS_TOPIC_NUM_PARTITIONS, keys::OFFSETS_TOPIC_SEGMENT_BYTES, "producer")
+            }
+            TRANSACTION_STATE_TOPIC => (
+                keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+                keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES,
+                "uncompressed",
+            ),
             _ => return broker_default,
         };
         let setting = |name: &str, value: String| CreatableTopicConfig {

@@ -37,8 +37,11 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     page.gauge("weir_transaction_oldest_seconds", help, oldest_ms as f64 / 1000.0).await?;
     let bytes = broker.transactions.usage().bytes();
     page.gauge("weir_transaction_state_bytes", "Bytes of transaction state", bytes).await?;
-    page.family("weir_transaction_coordinator_partitions", "Partitions of __transaction_state", Kind::Gauge).await?;
-    for (state, count) in ["active", "loading", "failed"].into_iter().zip(broker.transactions.partitions_by_state()) {
+    page.family("weir_transaction_coordinator_partitions", "Partitions of __transaction_state", Kind::Gauge)
+        .await?;
+    for (state, count) in
+        ["active", "loading", "failed"].into_iter().zip(broker.transactions.partitions_by_state())
+    {
         page.value(&[("state", state)], count).await?;
     }
     Ok(())

@@ -207,7 +207,9 @@ impl Partition {
             }
             Ok(())
         };
-        Box::pin(tokio::time::timeout(COMMIT_TIMEOUT, wait)).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
+        Box::pin(tokio::time::timeout(COMMIT_TIMEOUT, wait))
+            .await
+            .unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
     }
 
     /// Syncs an append if `flush.messages` requires it; call it before acknowledging. Concurrent callers share one sync.

@@ -62,9 +62,16 @@ impl VerificationGuard {
             });
         }
         // The log accepts any sequence of an unknown producer, and would then refuse the retry of its first batch.
-        if permit.bumps_epoch && header.base_sequence > 0 && partition.active_producer(producer_id).is_none() {
+        if permit.bumps_epoch && header.base_sequence > 0 && partition.active_producer(producer_id).is_none()
+        {
             let (topic_partition, sequence) = (partition.name().clone(), header.base_sequence);
-            return Err(StorageError::OutOfOrderSequence { topic_partition, producer_id, epoch, sequence, last_sequence: -1 });
+            return Err(StorageError::OutOfOrderSequence {
+                topic_partition,
+                producer_id,
+                epoch,
+                sequence,
+                last_sequence: -1,
+            });
         }
         append()
     }
@@ -90,7 +97,8 @@ impl Partition {
     ) -> Result<AppendInfo, StorageError> {
         let invalid = |reason| StorageError::InvalidBatch { topic_partition: self.name().clone(), reason };
         let bytes = batch.map_err(|error| invalid(error.to_string()))?;
-        let (header, body) = bytes.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
+        let (header, body) =
+            bytes.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
         let header = BatchHeader::parse(header).map_err(|error| invalid(error.to_string()))?;
         VerificationGuard::protect(guard, &header, || {
             self.append(&header, &[IoSlice::new(body)], AppendOrigin::Coordinator, now_ms)
@@ -108,7 +116,9 @@ impl Partition {
             if let Some(known) = self.active_producer(producer.id) {
                 // A late duplicate must not end the next transaction, which has the marker's epoch.
                 let is_next = bumps_epoch && known.current_txn_start_offset >= 0 && producer.epoch < i16::MAX;
-                if producer.epoch < known.producer_epoch || (is_next && producer.epoch == known.producer_epoch) {
+                if producer.epoch < known.producer_epoch
+                    || (is_next && producer.epoch == known.producer_epoch)
+                {
                     return Err(StorageError::InvalidProducerEpoch {
                         topic_partition: self.name().clone(),
                         producer_id: producer.id,
@@ -120,10 +130,12 @@ impl Partition {
             let permits: Vec<_> =
                 self.guards.0.lock().iter().filter(|it| it.producer_id == producer.id).cloned().collect();
             for permit in permits {
-                *permit.is_valid.try_lock().unwrap_or_else(|| block_in_place(|| permit.is_valid.lock())) = false;
+                *permit.is_valid.try_lock().unwrap_or_else(|| block_in_place(|| permit.is_valid.lock())) =
+                    false;
             }
             let kind = if commit { ControlRecordType::Commit } else { ControlRecordType::Abort };
-            let mut batch = BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, -1).transactional();
+            let mut batch =
+                BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, -1).transactional();
             let built = batch.append_control(now_ms, kind, &EndTxnMarker { coordinator_epoch }.value());
             self.append_built(built.and_then(|batch| batch.build()), None, now_ms)
         };

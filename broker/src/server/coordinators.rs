@@ -43,7 +43,11 @@ pub(super) fn build(
         Arc::clone(producers),
     );
     let groups = Arc::new(Groups::new(groups, services.clone()));
-    let markers = LocalMarkers { topics: Arc::clone(topics), groups: Arc::clone(&groups), telemetry: Arc::clone(telemetry) };
+    let markers = LocalMarkers {
+        topics: Arc::clone(topics),
+        groups: Arc::clone(&groups),
+        telemetry: Arc::clone(telemetry),
+    };
     let transactions = TransactionCoordinator::new(
         transaction_config(config),
         &budgets.groups,

@@ -148,7 +148,8 @@ impl Server {
         let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
         let pool = ChunkPool::cached(CHUNK_BYTES, &budgets.pool, &budgets.cache);
         let window_pool = ChunkPool::cached(WINDOW_BYTES, &budgets.pool, &budgets.cache);
-        let (groups, transactions, markers) = coordinators::build(&config, &layout, &budgets, &logs, &topics, &published, &telemetry);
+        let (groups, transactions, markers) =
+            coordinators::build(&config, &layout, &budgets, &logs, &topics, &published, &telemetry);
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,

@@ -55,9 +55,15 @@ pub(crate) enum Then {
     /// Go on removing the offsets of deleted topics.
     Sweep,
     /// Keep these offsets pending until the producer's marker.
-    HoldOffsets { producer_id: i64, ops: Vec<Op> },
+    HoldOffsets {
+        producer_id: i64,
+        ops: Vec<Op>,
+    },
     /// The producer's marker is in the log.
-    EndTransaction { producer_id: i64, commit: bool },
+    EndTransaction {
+        producer_id: i64,
+        commit: bool,
+    },
 }
 
 #[derive(Debug)]

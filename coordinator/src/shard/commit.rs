@@ -115,7 +115,9 @@ impl Turn<'_> {
         if let Err(error) = validate_commit(group, &request, producer_id.is_some()) {
             return self.reply(token, refused(request, &error));
         }
-        if producer_id.is_none() && matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance) {
+        if producer_id.is_none()
+            && matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance)
+        {
             self.touch(group, &request.member_id);
         }
         let expire_timestamp_ms = match request.retention_time_ms {
@@ -185,7 +187,9 @@ impl Turn<'_> {
         }
         let id = match producer_id {
             None => self.append(group, records, ops, Then::Nothing),
-            Some(producer_id) => self.append(group, records, Vec::new(), Then::HoldOffsets { producer_id, ops }),
+            Some(producer_id) => {
+                self.append(group, records, Vec::new(), Then::HoldOffsets { producer_id, ops })
+            }
         };
         self.queue.attach_reply(id, token, Reply::OffsetCommit(replies));
     }

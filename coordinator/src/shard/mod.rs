@@ -302,7 +302,9 @@ impl Shard {
     /// The bytes counted anew from the state itself, which takes time in proportion to it. For tests and checks:
     /// [`Shard::memory_bytes`] must equal it after every call.
     pub fn recount_memory_bytes(&self) -> usize {
-        self.groups.values().map(|group| group.recount().bytes).sum::<usize>() + self.queue.bytes() + self.pending_offsets.bytes()
+        self.groups.values().map(|group| group.recount().bytes).sum::<usize>()
+            + self.queue.bytes()
+            + self.pending_offsets.bytes()
     }
 
     /// Whether every derived count equals what it is derived from. For tests and checks.
@@ -392,7 +394,10 @@ impl Shard {
     }
 
     fn account_queue(&mut self) {
-        let before = std::mem::replace(&mut self.accounted_queue_bytes, self.queue.bytes() + self.pending_offsets.bytes());
+        let before = std::mem::replace(
+            &mut self.accounted_queue_bytes,
+            self.queue.bytes() + self.pending_offsets.bytes(),
+        );
         Usage::shift(&self.usage.bytes, before, self.accounted_queue_bytes);
     }
 
@@ -510,7 +515,8 @@ impl Shard {
             Then::HoldOffsets { .. } | Then::EndTransaction { .. } if error.is_some() => {}
             Then::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
             Then::EndTransaction { producer_id, commit } => {
-                self.counters.offset_commits += self.release_offsets(producer_id, commit, self.usage.wall_ms(now_ms));
+                self.counters.offset_commits +=
+                    self.release_offsets(producer_id, commit, self.usage.wall_ms(now_ms));
             }
             Then::Delete(job) => self.deletion_done(job, error, effects),
             Then::Sweep => self.sweep_done(now_ms, error.is_some(), effects),

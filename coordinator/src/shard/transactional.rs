@@ -108,7 +108,9 @@ impl Shard {
         let admitted = self.check_serving().and_then(|()| {
             self.usage.admit(bytes, self.limits.state_bytes, Growth::ExistingGroup).map_err(|limit| {
                 let limit = Unavailable::StateBytes { limit };
-                effects.notices.push(Notice::LimitReached { group_id: request.group_id.as_str().into(), limit });
+                effects
+                    .notices
+                    .push(Notice::LimitReached { group_id: request.group_id.as_str().into(), limit });
                 GroupError::unavailable(limit)
             })
         });
@@ -148,7 +150,9 @@ impl Shard {
             return Err(ReplayError::NotLoading);
         }
         let Decoded::Offset { group, topic, partition, value } = records::decode(key, value)? else {
-            return Ok(Replayed::Ignored { key_type: key.first_chunk().map_or(-1, |it| i16::from_be_bytes(*it)) });
+            return Ok(Replayed::Ignored {
+                key_type: key.first_chunk().map_or(-1, |it| i16::from_be_bytes(*it)),
+            });
         };
         self.hold_offsets(producer_id, [Op::Offset { group, topic, partition, value }]);
         let admitted = self.usage.admit(0, self.limits.state_bytes, Growth::Replay);
@@ -188,7 +192,9 @@ impl Shard {
     /// Applies or drops the producer's pending offsets, and returns how many it applied.
     pub(super) fn release_offsets(&mut self, producer_id: i64, commit: bool, wall_ms: i64) -> u64 {
         let mut applied = 0;
-        while let Some(entry) = self.pending_offsets.first_from(producer_id).filter(|it| it.0 == producer_id).cloned() {
+        while let Some(entry) =
+            self.pending_offsets.first_from(producer_id).filter(|it| it.0 == producer_id).cloned()
+        {
             self.pending_offsets.by_producer.remove(&entry);
             // Taken out while the offset is applied, which would supersede the later ones too.
             let Some((key, mut all)) = self.pending_offsets.by_key.remove_entry(&entry.1) else { continue };
@@ -224,7 +230,8 @@ mod tests {
     use Step::{Commit, Marker};
 
     fn request(offset: i64) -> OffsetCommit {
-        let partitions = vec![OffsetCommitPartition { partition: 0, offset, leader_epoch: -1, metadata: None }];
+        let partitions =
+            vec![OffsetCommitPartition { partition: 0, offset, leader_epoch: -1, metadata: None }];
         OffsetCommit {
             api_version: 8,
             group_id: "g".into(),
@@ -249,7 +256,8 @@ mod tests {
             };
             let append = &effects.appends[0];
             assert_eq!(live.append_done(0, append.id, Ok(0)).replies.len(), 1);
-            let (key, value) = append.records.first().map_or((&[][..], None), |it| (&it.key, it.value.as_deref()));
+            let (key, value) =
+                append.records.first().map_or((&[][..], None), |it| (&it.key, it.value.as_deref()));
             match *step {
                 Commit(None, _) => drop(replayed.replay(key, value).unwrap()),
                 Commit(Some(id), _) => drop(replayed.replay_in_transaction(id, key, value).unwrap()),
@@ -259,7 +267,10 @@ mod tests {
         drop(replayed.loaded(0));
         let [live, replayed] = [live, replayed].map(|shard| {
             assert!(shard.is_consistent());
-            (shard.offsets("g").unwrap().get("t", 0).map(|it| it.offset), shard.is_offset_pending("g", "t", 0))
+            (
+                shard.offsets("g").unwrap().get("t", 0).map(|it| it.offset),
+                shard.is_offset_pending("g", "t", 0),
+            )
         });
         assert_eq!(live, replayed);
         live
@@ -276,6 +287,9 @@ mod tests {
             let steps = [Commit(Some(7), 2), Commit(Some(8), 3), Marker(first, true), Marker(second, true)];
             assert_eq!(after(&steps), (Some(3), false));
         }
-        assert_eq!(after(&[Commit(Some(7), 2), Commit(Some(8), 3), Marker(8, false), Marker(7, true)]), (Some(2), false));
+        assert_eq!(
+            after(&[Commit(Some(7), 2), Commit(Some(8), 3), Marker(8, false), Marker(7, true)]),
+            (Some(2), false)
+        );
     }
 }

@@ -60,10 +60,14 @@ impl TransactionShard {
     pub fn markers_done(&mut self, now_ms: i64, id: &str, remaining: Arc<Partitions>) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
         let Some(id) = self.unfinished.get(id).cloned() else { return effects };
-        let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.is_delivering) else { return effects };
+        let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.is_delivering) else {
+            return effects;
+        };
         entry.is_delivering = false;
         if let Some(repair) = entry.repairs.pop() {
-            entry.repairs.extend((!remaining.is_empty()).then_some(Markers { partitions: remaining, ..repair }));
+            entry
+                .repairs
+                .extend((!remaining.is_empty()).then_some(Markers { partitions: remaining, ..repair }));
             if entry.repairs.is_empty() {
                 entry.repairs = Vec::new();
             }

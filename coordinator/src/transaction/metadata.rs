@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use weir_protocol::messages::transaction_records::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
+use weir_protocol::messages::transaction_records::{
+    PartitionsSchema, TransactionLogKey, TransactionLogValue,
+};
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, put_i16, put_string};
 
 use super::{Partitions, Producer};
@@ -115,7 +117,11 @@ impl TransactionMetadata {
 
     /// The producer once the prepared transaction is complete.
     pub(super) fn next_producer(&self) -> Producer {
-        if self.next_producer_id >= 0 { Producer { id: self.next_producer_id, epoch: 0 } } else { self.producer }
+        if self.next_producer_id >= 0 {
+            Producer { id: self.next_producer_id, epoch: 0 }
+        } else {
+            self.producer
+        }
     }
 
     fn encode(&self, transaction_version: i16) -> Result<Vec<u8>, EncodeError> {
@@ -166,8 +172,10 @@ fn reader(bytes: &[u8]) -> Reader<'_> {
 
 /// The transactional id of a key; `None` for a record of an unknown type. Input is untrusted.
 pub(super) fn decode_key(key: &[u8]) -> Result<Option<String>, ReplayError> {
-    let malformed =
-        |error: DecodeError| ReplayError::Malformed { what: TransactionLogKey::NAME, reason: error.to_string() };
+    let malformed = |error: DecodeError| ReplayError::Malformed {
+        what: TransactionLogKey::NAME,
+        reason: error.to_string(),
+    };
     let mut reader = reader(key);
     if reader.i16().map_err(malformed)? != TransactionLogKey::KEY {
         return Ok(None);
@@ -194,7 +202,9 @@ pub(super) fn decode_value(value: &[u8]) -> Result<Option<TransactionMetadata>, 
         state,
         timeout_ms: value.transaction_timeout_ms,
         start_ms: value.transaction_start_timestamp_ms,
-        partitions: Arc::new(Partitions::of(topics.into_iter().map(|it| (it.topic.into(), it.partition_ids)))),
+        partitions: Arc::new(Partitions::of(
+            topics.into_iter().map(|it| (it.topic.into(), it.partition_ids)),
+        )),
         update_ms: value.transaction_last_update_timestamp_ms,
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,

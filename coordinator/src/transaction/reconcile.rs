@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use super::TransactionState::{CompleteAbort, CompleteCommit, Ongoing, PrepareAbort, PrepareCommit};
 use super::metadata::EPOCH_BUMP_VERSION;
-use super::{Marker, Markers, Partitions, Producer, TransactionMetadata, TransactionNotice, TransactionShard};
+use super::{
+    Marker, Markers, Partitions, Producer, TransactionMetadata, TransactionNotice, TransactionShard,
+};
 
 /// A transaction that is open in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +83,10 @@ impl TransactionMetadata {
 
 impl TransactionShard {
     /// Call it between the replay and [`Self::loaded`]. `traces` is asked once for each producer id of this shard.
-    pub fn reconcile(&mut self, mut traces: impl FnMut(i64) -> Option<ProducerTraces>) -> Vec<TransactionNotice> {
+    pub fn reconcile(
+        &mut self,
+        mut traces: impl FnMut(i64) -> Option<ProducerTraces>,
+    ) -> Vec<TransactionNotice> {
         let mut changed = Vec::new();
         for (id, entry) in &mut self.entries {
             let Some(metadata) = &mut entry.metadata else { continue };

@@ -144,7 +144,8 @@ impl TransactionShard {
             for entry in self.entries.values_mut() {
                 if let Some(metadata) = &entry.metadata {
                     let age_ms = wall_ms.saturating_sub(metadata.start_ms).max(0);
-                    entry.deadline_ms = now_ms.saturating_add(metadata.timeout_ms.into()).saturating_sub(age_ms);
+                    entry.deadline_ms =
+                        now_ms.saturating_add(metadata.timeout_ms.into()).saturating_sub(age_ms);
                 }
             }
             self.next_timeout_check_ms = now_ms;
@@ -208,7 +209,9 @@ impl TransactionShard {
         match (entry.and_then(|entry| entry.metadata.as_ref()), command) {
             (None, TransactionCommand::Init { timeout_ms, .. }) => transitions::create(timeout_ms, context),
             (None, _) => refuse(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
-            (Some(it), TransactionCommand::Init { timeout_ms, expected }) => it.init(timeout_ms, expected, context),
+            (Some(it), TransactionCommand::Init { timeout_ms, expected }) => {
+                it.init(timeout_ms, expected, context)
+            }
             (Some(it), TransactionCommand::Add { producer, partitions, bumps_epoch }) => {
                 it.add(producer, partitions, bumps_epoch, context)
             }
@@ -233,11 +236,20 @@ impl TransactionShard {
         if !entry.repairs.is_empty() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
-        if metadata.partitions.contains(topic, index) { Ok(()) } else { Err(ErrorCode::TRANSACTION_ABORTABLE) }
+        if metadata.partitions.contains(topic, index) {
+            Ok(())
+        } else {
+            Err(ErrorCode::TRANSACTION_ABORTABLE)
+        }
     }
 
     /// The result of an append, once it is committed or has failed. Unknown ids are ignored.
-    pub fn append_done(&mut self, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> TransactionEffects {
+    pub fn append_done(
+        &mut self,
+        now_ms: i64,
+        id: AppendId,
+        result: Result<i64, AppendError>,
+    ) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
         let position = self.pending.iter().position(|append| append.id == id);
         let Some(append) = position.and_then(|at| self.pending.remove(at)) else { return effects };
@@ -248,7 +260,8 @@ impl TransactionShard {
         for (id, next) in append.changes {
             self.entry(&id).is_appending = false;
             if result.is_ok() {
-                effects.has_markers |= append.reply.is_none() && next.as_ref().is_some_and(|it| it.state.is_prepared());
+                effects.has_markers |=
+                    append.reply.is_none() && next.as_ref().is_some_and(|it| it.state.is_prepared());
                 self.apply(now_ms, &id, next);
             }
             self.settle(&id);
@@ -290,7 +303,8 @@ impl TransactionShard {
         };
         let context = self.context(now_ms);
         if now_ms >= self.next_timeout_check_ms {
-            let late = self.select(|entry, it| it.state == TransactionState::Ongoing && now_ms > entry.deadline_ms);
+            let late =
+                self.select(|entry, it| it.state == TransactionState::Ongoing && now_ms > entry.deadline_ms);
             self.next_timeout_check_ms = next_ms(late.len(), self.config.timeout_check_interval_ms);
             for (id, metadata) in late {
                 self.counters.timed_out += 1;
@@ -311,7 +325,10 @@ impl TransactionShard {
         effects
     }
 
-    fn select(&self, is_due: impl Fn(&Entry, &TransactionMetadata) -> bool) -> Vec<(Arc<str>, TransactionMetadata)> {
+    fn select(
+        &self,
+        is_due: impl Fn(&Entry, &TransactionMetadata) -> bool,
+    ) -> Vec<(Arc<str>, TransactionMetadata)> {
         let due = self.entries.iter().filter(|(_, entry)| !entry.is_busy()).filter_map(|(id, entry)| {
             let metadata = entry.metadata.as_ref().filter(|it| is_due(entry, it))?;
             Some((Arc::clone(id), metadata.clone()))
@@ -419,7 +436,8 @@ impl TransactionShard {
         }
         let is_vacant = entry.metadata.is_none() && !entry.is_appending;
         let repairs: usize = entry.repairs.iter().map(Markers::charge_bytes).sum();
-        let bytes = if is_vacant { 0 } else { entry_bytes(id) + partitions_bytes(entry.metadata.as_ref()) + repairs };
+        let bytes =
+            if is_vacant { 0 } else { entry_bytes(id) + partitions_bytes(entry.metadata.as_ref()) + repairs };
         let before = std::mem::replace(&mut entry.charged_bytes, bytes);
         if is_vacant {
             self.entries.remove(id);

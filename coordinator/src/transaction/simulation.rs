@@ -81,7 +81,8 @@ impl World {
         self.appends.extend(effects.appends);
         for (token, reply) in effects.replies {
             let (number, is_lost) = (self.fresh(), self.below(10) == 0);
-            let client = self.clients.iter_mut().find(|it| it.waiting == Some(token)).expect("one reply each");
+            let client =
+                self.clients.iter_mut().find(|it| it.waiting == Some(token)).expect("one reply each");
             client.waiting = None;
             match reply {
                 _ if is_lost => {}
@@ -90,7 +91,9 @@ impl World {
                     *client = Client { producer: Some(producer), number, ..Client::default() };
                 }
                 TransactionReply::Refused(
-                    ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_ID_MAPPING | ErrorCode::INVALID_TXN_STATE,
+                    ErrorCode::PRODUCER_FENCED
+                    | ErrorCode::INVALID_PRODUCER_ID_MAPPING
+                    | ErrorCode::INVALID_TXN_STATE,
                 ) => *client = Client::default(),
                 _ => {}
             }
@@ -114,7 +117,11 @@ impl World {
                 if self.shard.verify(id, producer, "t", index as i32).is_ok() {
                     return self.write(index, Batch::Data(producer, number));
                 }
-                TransactionCommand::Add { producer, partitions: Partitions::one("t".into(), index as i32), bumps_epoch }
+                TransactionCommand::Add {
+                    producer,
+                    partitions: Partitions::one("t".into(), index as i32),
+                    bumps_epoch,
+                }
             }
             (Some(producer), _) => {
                 let commit = *self.clients[who].ending.get_or_insert(choice == 0);

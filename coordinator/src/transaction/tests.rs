@@ -194,7 +194,10 @@ fn a_lost_marker_is_written_again_and_a_lost_state_fences() {
     it.add(producer);
     it.end(producer, true, true);
     it.deliver();
-    let open = |epoch| ProducerTraces { max_epoch: epoch, open: vec![OpenTransaction { topic: "t".into(), index: 0, epoch }] };
+    let open = |epoch| ProducerTraces {
+        max_epoch: epoch,
+        open: vec![OpenTransaction { topic: "t".into(), index: 0, epoch }],
+    };
     let mut lost_marker = Fixture::load(it.log.clone(), Usage::default(), Some(open(4)));
     assert_eq!(lost_marker.add(next(producer)), Refused(ErrorCode::CONCURRENT_TRANSACTIONS));
     assert!(lost_marker.deliver().commit);

@@ -83,7 +83,11 @@ impl TransactionMetadata {
         if producer.id != self.producer.id {
             // With exhausted epochs, the client has its next id before the transaction is complete.
             let is_early = self.state.is_prepared() && producer == self.next_producer();
-            Err(if is_early { ErrorCode::CONCURRENT_TRANSACTIONS } else { ErrorCode::INVALID_PRODUCER_ID_MAPPING })
+            Err(if is_early {
+                ErrorCode::CONCURRENT_TRANSACTIONS
+            } else {
+                ErrorCode::INVALID_PRODUCER_ID_MAPPING
+            })
         } else if producer.epoch != self.producer.epoch || producer.epoch == i16::MAX {
             Err(ErrorCode::PRODUCER_FENCED)
         } else if self.state.is_prepared() {
@@ -93,7 +97,13 @@ impl TransactionMetadata {
         }
     }
 
-    pub(super) fn add(&self, producer: Producer, more: Partitions, bumps_epoch: bool, context: Context) -> Decision {
+    pub(super) fn add(
+        &self,
+        producer: Producer,
+        more: Partitions,
+        bumps_epoch: bool,
+        context: Context,
+    ) -> Decision {
         self.check_writer(producer).map_err(TransactionReply::Refused)?;
         let is_open = self.state == Ongoing;
         if is_open && more.iter().all(|(topic, index)| self.partitions.contains(topic, index)) {

@@ -23,8 +23,8 @@ use crate::api::response::{Growing, Reply};
 use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
 use crate::net::Holding;
-use crate::replica::append::{PartitionResponse, PendingBatch};
 use crate::replica::Topic;
+use crate::replica::append::{PartitionResponse, PendingBatch};
 use crate::telemetry::metrics::Traffic;
 
 /// Produce requests are not throttled: they wait for memory instead.
@@ -51,7 +51,8 @@ pub(crate) async fn stream(
         None => None,
     };
     let transactional_id = transactional_id.as_ref().map(|id| id.text.as_str());
-    let permitted = transactional_id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(id)));
+    let permitted =
+        transactional_id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(id)));
     let acks = frame.i16("acks").await?;
     let _timeout_ms = frame.i32("timeout").await?;
 

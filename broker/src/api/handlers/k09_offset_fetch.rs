@@ -43,7 +43,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;
     let broker = Arc::clone(&request.broker);
     let image = broker.image();
-    let body = Body { broker: &broker, image: &image, access: request.access(), version, requires_stable: asked.require_stable };
+    let body = Body {
+        broker: &broker,
+        image: &image,
+        access: request.access(),
+        version,
+        requires_stable: asked.require_stable,
+    };
     body.audit(&asked).await;
     let groups = if version < FIRST_WITH_GROUPS { 1 } else { asked.groups.len() };
     Ok(Some(request.reply_of_items(groups, |part, w| body.encode(part, w, &asked)).await?))
@@ -166,7 +172,9 @@ impl Body<'_> {
         self.broker.groups.look(&slot, |shard| match shard.offsets(group_id) {
             Err(error) => failed(w, group_code(&error)),
             Ok(offsets) => {
-                let is_unstable = |topic: &str, index| self.requires_stable && shard.is_offset_pending(group_id, topic, index);
+                let is_unstable = |topic: &str, index| {
+                    self.requires_stable && shard.is_offset_pending(group_id, topic, index)
+                };
                 match &topics {
                     Some(topics) => self.some(w, offsets, is_unstable, topics)?,
                     None => self.all(w, offsets, is_unstable)?,
@@ -204,7 +212,13 @@ impl Body<'_> {
         Ok(())
     }
 
-    fn offset(&self, w: &mut dyn Sink, index: i32, offset: Option<&CommittedOffset>, is_unstable: bool) -> Result<(), EncodeError> {
+    fn offset(
+        &self,
+        w: &mut dyn Sink,
+        index: i32,
+        offset: Option<&CommittedOffset>,
+        is_unstable: bool,
+    ) -> Result<(), EncodeError> {
         let code = if is_unstable { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE };
         self.partition(w, index, offset.filter(|_| !is_unstable), code)
     }
@@ -263,7 +277,12 @@ impl Body<'_> {
         })
     }
 
-    fn all(&self, w: &mut dyn Sink, offsets: OffsetsView<'_>, is_unstable: impl Fn(&str, i32) -> bool) -> Result<(), EncodeError> {
+    fn all(
+        &self,
+        w: &mut dyn Sink,
+        offsets: OffsetsView<'_>,
+        is_unstable: impl Fn(&str, i32) -> bool,
+    ) -> Result<(), EncodeError> {
         let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
         // Where topics go by id, one that has none any more cannot be told.
         let told =

@@ -144,12 +144,19 @@ fn text_of(code: ErrorCode) -> &'static str {
 }
 
 fn at_home(is_here: bool) -> Found {
-    Found { code: if is_here { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE }, message: None }
+    Found {
+        code: if is_here { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE },
+        message: None,
+    }
 }
 
 /// Creates the coordinator's topic if it is not there, and waits for the partitions of the ids, where that keeps no other
 /// request from its memory.
-async fn make_ready<C: runtime::Coordinator>(request: &mut Request, coordinator: &Runtime<C>, ids: &[String]) {
+async fn make_ready<C: runtime::Coordinator>(
+    request: &mut Request,
+    coordinator: &Runtime<C>,
+    ids: &[String],
+) {
     let broker = Arc::clone(&request.broker);
     if broker.image().topics().by_name(C::TOPIC).is_none() {
         broker.topic_creator().create_topics_on_demand(BTreeSet::from([C::TOPIC.to_string()]), ()).await;

@@ -23,7 +23,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         (_, None) => new_producer_id(&request.broker).await.map(|id| Producer { id, epoch: 0 }),
         (_, Some(id)) => {
             let expected = Some(expected).filter(|it| it.id != -1);
-            run(&request.broker, id, TransactionCommand::Init { timeout_ms: asked.transaction_timeout_ms, expected }).await
+            run(
+                &request.broker,
+                id,
+                TransactionCommand::Init { timeout_ms: asked.transaction_timeout_ms, expected },
+            )
+            .await
         }
     };
     let producer = result.unwrap_or(Producer { id: -1, epoch: -1 });

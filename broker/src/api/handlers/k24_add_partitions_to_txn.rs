@@ -4,8 +4,8 @@ use weir_coordinator::transaction::{Partitions, Producer};
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k24_add_partitions_to_txn::{
-    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
-    AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
 };
 
 use crate::api::error::ConnectionError;
@@ -22,7 +22,9 @@ const ITEM_BYTES: usize = 192;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let mut asked = request.decode(AddPartitionsToTxnRequest::decode)?;
     let is_from_client = request.version < FIRST_FROM_BROKERS;
-    if !is_from_client && let Err(error_code) = request.access().check(Operation::ClusterAction, Resource::Cluster) {
+    if !is_from_client
+        && let Err(error_code) = request.access().check(Operation::ClusterAction, Resource::Cluster)
+    {
         let response = AddPartitionsToTxnResponse { error_code, ..Default::default() };
         return Ok(Some(request.reply(|w| response.encode(w, request.version)).await?));
     }
@@ -36,7 +38,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         });
     }
     let topics = asked.transactions.iter().flat_map(|transaction| &transaction.topics);
-    let bytes: usize = topics.map(|topic| 4 * topic.name.len() + ITEM_BYTES * (1 + topic.partitions.len())).sum();
+    let bytes: usize =
+        topics.map(|topic| 4 * topic.name.len() + ITEM_BYTES * (1 + topic.partitions.len())).sum();
     request.lease_more(bytes + ITEM_BYTES * asked.transactions.len()).await?;
     let mut response = AddPartitionsToTxnResponse::default();
     for transaction in asked.transactions {
@@ -58,25 +61,29 @@ async fn add(request: &Request, asked: &AddPartitionsToTxnTransaction) -> Vec<Ad
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
     let image = broker.image();
     let (access, is_from_client) = (request.access(), request.version < FIRST_FROM_BROKERS);
-    let permitted = if is_from_client { access.check(Operation::Write, Resource::TransactionalId(id)) } else { Ok(()) };
+    let permitted =
+        if is_from_client { access.check(Operation::Write, Resource::TransactionalId(id)) } else { Ok(()) };
     if is_from_client && permitted.is_ok() {
         access.audit(Operation::Write, asked.topics.iter().map(|topic| Resource::Topic(&topic.name))).await;
     }
     let check = |topic: &str, index: i32| {
         permitted?;
-        if is_from_client && (is_internal(topic) || !access.allows(Operation::Write, Resource::Topic(topic))) {
+        if is_from_client && (is_internal(topic) || !access.allows(Operation::Write, Resource::Topic(topic)))
+        {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         let known = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
         known.map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     };
-    let is_valid = asked.topics.iter().all(|it| it.partitions.iter().all(|index| check(&it.name, *index).is_ok()));
+    let is_valid =
+        asked.topics.iter().all(|it| it.partitions.iter().all(|index| check(&it.name, *index).is_ok()));
     let outcome = if permitted.is_err() || !is_valid {
         Some(Err(ErrorCode::OPERATION_NOT_ATTEMPTED))
     } else if asked.verify_only {
         None
     } else {
-        let partitions = Partitions::of(asked.topics.iter().map(|it| (it.name.as_str().into(), it.partitions.clone())));
+        let partitions =
+            Partitions::of(asked.topics.iter().map(|it| (it.name.as_str().into(), it.partitions.clone())));
         Some(broker.transactions.add(id, producer, partitions, !is_from_client).await)
     };
     let result = |topic: &str, partition_index: i32| {

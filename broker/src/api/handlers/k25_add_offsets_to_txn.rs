@@ -2,8 +2,8 @@
 
 use weir_coordinator::partition_for;
 use weir_coordinator::transaction::{Partitions, Producer};
-use weir_metadata::properties::keys;
 use weir_metadata::acl::{Operation, Resource};
+use weir_metadata::properties::keys;
 use weir_protocol::messages::k25_add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use crate::api::error::ConnectionError;
@@ -25,7 +25,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))?;
         request.access().check(Operation::Read, Resource::Group(&asked.group_id))?;
         broker.transactions.add(&asked.transactional_id, producer, partitions, false).await
-    }.await;
-    let response = AddOffsetsToTxnResponse { error_code: fenced_since(2, request.version, added), ..Default::default() };
+    }
+    .await;
+    let response =
+        AddOffsetsToTxnResponse { error_code: fenced_since(2, request.version, added), ..Default::default() };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

@@ -20,7 +20,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         commit: asked.committed,
         bumps_epoch: request.version >= FIRST_WITH_EPOCH_BUMP,
     };
-    let permitted = request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id));
+    let permitted =
+        request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id));
     let result = match permitted {
         Ok(()) => run(&request.broker, &asked.transactional_id, command).await,
         Err(code) => Err(code),

@@ -4,8 +4,8 @@ use weir_coordinator::transaction::{Marker, Producer};
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k27_write_txn_markers::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
 use crate::api::error::ConnectionError;
@@ -28,7 +28,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let mut response = WriteTxnMarkersResponse::default();
     for asked in asked.markers {
         let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-        let marker = Marker { producer, commit: asked.transaction_result, bumps_epoch: asked.transaction_version >= 2 };
+        let marker = Marker {
+            producer,
+            commit: asked.transaction_result,
+            bumps_epoch: asked.transaction_version >= 2,
+        };
         let mut topics = Vec::new();
         for topic in asked.topics {
             let mut partitions = Vec::new();
@@ -36,15 +40,29 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
                 let written = match permitted {
                     Err(code) => Err(code),
                     Ok(()) if producer.id < 0 || producer.epoch < 0 => Err(ErrorCode::INVALID_REQUEST),
-                    Ok(()) => request.broker.markers.write(&topic.name, partition_index, marker, asked.coordinator_epoch).await,
+                    Ok(()) => {
+                        request
+                            .broker
+                            .markers
+                            .write(&topic.name, partition_index, marker, asked.coordinator_epoch)
+                            .await
+                    }
                 };
                 let error_code = written.err().unwrap_or(ErrorCode::NONE);
-                partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code, ..Default::default() });
+                partitions.push(WritableTxnMarkerPartitionResult {
+                    partition_index,
+                    error_code,
+                    ..Default::default()
+                });
                 tokio::task::coop::consume_budget().await;
             }
             topics.push(WritableTxnMarkerTopicResult { name: topic.name, partitions, ..Default::default() });
         }
-        response.markers.push(WritableTxnMarkerResult { producer_id: producer.id, topics, ..Default::default() });
+        response.markers.push(WritableTxnMarkerResult {
+            producer_id: producer.id,
+            topics,
+            ..Default::default()
+        });
     }
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }

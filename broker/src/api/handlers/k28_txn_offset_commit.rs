@@ -5,7 +5,8 @@ use weir_coordinator::{OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, R
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k28_txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
 };
 
 use crate::api::error::ConnectionError;
@@ -34,7 +35,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             Ok(GroupReply::OffsetCommit(topics)) => &topics[..],
             _ => &[],
         };
-        let mut codes = committed.iter().flat_map(|topic| &topic.partitions).map(|it| group_result(it.1.as_ref()));
+        let mut codes =
+            committed.iter().flat_map(|topic| &topic.partitions).map(|it| group_result(it.1.as_ref()));
         let otherwise = outcome.as_ref().err().copied().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions.filter(|partition| partition.error_code.is_ok()) {
@@ -52,13 +54,17 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
         let name_bytes = if request.version >= FIRST_BY_ID { NAME_BYTES } else { topic.name.len() };
         count += topic.partitions.len();
         names_bytes += topic.partitions.len() * (asked.group_id.len() + name_bytes);
-        names_bytes += topic.partitions.iter().flat_map(|it| &it.committed_metadata).map(String::len).sum::<usize>();
+        names_bytes +=
+            topic.partitions.iter().flat_map(|it| &it.committed_metadata).map(String::len).sum::<usize>();
     }
     count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
 }
 
 /// The response with the errors of denied and unknown partitions, and the other offsets in the same order.
-fn resolve(request: &Request, asked: &mut TxnOffsetCommitRequest) -> (TxnOffsetCommitResponse, Vec<OffsetCommitTopic>) {
+fn resolve(
+    request: &Request,
+    asked: &mut TxnOffsetCommitRequest,
+) -> (TxnOffsetCommitResponse, Vec<OffsetCommitTopic>) {
     let (image, access) = (request.broker.image(), request.access());
     let permitted = access
         .check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))
@@ -67,15 +73,26 @@ fn resolve(request: &Request, asked: &mut TxnOffsetCommitRequest) -> (TxnOffsetC
     let (mut response, mut accepted) = (TxnOffsetCommitResponse::default(), Vec::new());
     for topic in std::mem::take(&mut asked.topics) {
         let known = permitted.and_then(|()| match request.version >= FIRST_BY_ID {
-            true => image.topics().by_id(topic.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|it| may_read(it.name()).map(|()| it)),
-            false => may_read(&topic.name).and_then(|()| image.topics().by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+            true => image
+                .topics()
+                .by_id(topic.topic_id)
+                .ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+                .and_then(|it| may_read(it.name()).map(|()| it)),
+            false => may_read(&topic.name).and_then(|()| {
+                image.topics().by_name(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            }),
         });
         let (mut results, mut partitions) = (Vec::with_capacity(topic.partitions.len()), Vec::new());
         for partition in topic.partitions {
             let partition_index = partition.partition_index;
-            let found = known.and_then(|it| it.partition(partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            let found = known
+                .and_then(|it| it.partition(partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             let error_code = found.err().unwrap_or(ErrorCode::NONE);
-            results.push(TxnOffsetCommitResponsePartition { partition_index, error_code, ..Default::default() });
+            results.push(TxnOffsetCommitResponsePartition {
+                partition_index,
+                error_code,
+                ..Default::default()
+            });
             partitions.extend(error_code.is_ok().then_some(OffsetCommitPartition {
                 partition: partition_index,
                 offset: partition.committed_offset,
@@ -87,17 +104,27 @@ fn resolve(request: &Request, asked: &mut TxnOffsetCommitRequest) -> (TxnOffsetC
             accepted.push(OffsetCommitTopic { topic: known.name().to_string(), partitions });
         }
         let (name, topic_id) = (topic.name, topic.topic_id);
-        response.topics.push(TxnOffsetCommitResponseTopic { name, topic_id, partitions: results, ..Default::default() });
+        response.topics.push(TxnOffsetCommitResponseTopic {
+            name,
+            topic_id,
+            partitions: results,
+            ..Default::default()
+        });
     }
     (response, accepted)
 }
 
-async fn commit(request: &Request, asked: TxnOffsetCommitRequest, topics: Vec<OffsetCommitTopic>) -> Result<GroupReply, ErrorCode> {
+async fn commit(
+    request: &Request,
+    asked: TxnOffsetCommitRequest,
+    topics: Vec<OffsetCommitTopic>,
+) -> Result<GroupReply, ErrorCode> {
     let broker = &request.broker;
     let slot = broker.groups.home(&asked.group_id)?;
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
     let bumps_epoch = request.version >= FIRST_WITH_EPOCH_BUMP;
-    let admitted = broker.transactions.admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch).await;
+    let admitted =
+        broker.transactions.admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch).await;
     let guard = admitted.map_err(|code| match code {
         // The client would take it to mean the group's coordinator.
         ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -119,7 +146,9 @@ async fn commit(request: &Request, asked: TxnOffsetCommitRequest, topics: Vec<Of
 fn for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::TRANSACTION_ABORTABLE if version < FIRST_WITH_ABORTABLE => ErrorCode::INVALID_TXN_STATE,
-        ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH if version < FIRST_BY_ID => ErrorCode::ILLEGAL_GENERATION,
+        ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH if version < FIRST_BY_ID => {
+            ErrorCode::ILLEGAL_GENERATION
+        }
         code => code,
     }
 }

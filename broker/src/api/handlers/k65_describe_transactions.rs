@@ -6,7 +6,9 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k65_describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponseTransactionState,
 };
-use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i16, put_i32, put_i64, put_string};
+use weir_protocol::wire::{
+    EncodeError, Sink, put_array_len, put_empty_tags, put_i16, put_i32, put_i64, put_string,
+};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
@@ -34,18 +36,33 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
 
 fn describe(request: &Request, access: &Access, w: &mut dyn Sink, id: &str) -> Result<(), EncodeError> {
     let transactions = &request.broker.transactions;
-    let slot = if !access.allows(Operation::Describe, Resource::TransactionalId(id)) { Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) } else if id.is_empty() { Err(ErrorCode::INVALID_REQUEST) } else { transactions.home(id) };
+    let slot = if !access.allows(Operation::Describe, Resource::TransactionalId(id)) {
+        Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    } else if id.is_empty() {
+        Err(ErrorCode::INVALID_REQUEST)
+    } else {
+        transactions.home(id)
+    };
     match slot.and_then(|slot| transactions.look(&slot, |shard| shard.describe(id).cloned())) {
         Ok(metadata) => encode(access, w, id, &metadata),
         Err(error_code) => {
             let transactional_id = id.to_owned();
-            DescribeTransactionsResponseTransactionState { error_code, transactional_id, ..Default::default() }
-                .encode(w, request.version)
+            DescribeTransactionsResponseTransactionState {
+                error_code,
+                transactional_id,
+                ..Default::default()
+            }
+            .encode(w, request.version)
         }
     }
 }
 
-fn encode(access: &Access, w: &mut dyn Sink, id: &str, metadata: &TransactionMetadata) -> Result<(), EncodeError> {
+fn encode(
+    access: &Access,
+    w: &mut dyn Sink,
+    id: &str,
+    metadata: &TransactionMetadata,
+) -> Result<(), EncodeError> {
     w.put_error(ErrorCode::NONE.0);
     put_string(w, true, id)?;
     put_string(w, true, metadata.state.as_str())?;
@@ -53,7 +70,11 @@ fn encode(access: &Access, w: &mut dyn Sink, id: &str, metadata: &TransactionMet
     put_i64(w, metadata.start_ms);
     put_i64(w, metadata.producer.id);
     put_i16(w, metadata.producer.epoch);
-    let topics = metadata.partitions.by_topic().iter().filter(|it| access.allows(Operation::Describe, Resource::Topic(&it.0)));
+    let topics = metadata
+        .partitions
+        .by_topic()
+        .iter()
+        .filter(|it| access.allows(Operation::Describe, Resource::Topic(&it.0)));
     put_array_len(w, true, Some(topics.clone().count()))?;
     for (topic, indexes) in topics {
         put_string(w, true, topic)?;

@@ -20,7 +20,8 @@ const PATTERN_WORK_BYTES: usize = 2 << 20;
 
 /// A pattern that must match the whole id, as in Kafka.
 fn compile(pattern: &str) -> Option<Regex> {
-    let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build().ok();
+    let build =
+        |text: &str| RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build().ok();
     // Alone first: an unbalanced parenthesis would be valid between ours.
     build(Some(pattern).filter(|it| it.len() <= MAX_PATTERN_BYTES)?)?;
     build(&format!("^(?:{pattern})$"))
@@ -35,18 +36,25 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         request.lease_more(PATTERN_WORK_BYTES).await?;
         pattern = compile(text);
         if pattern.is_none() {
-            let response = ListTransactionsResponse { error_code: ErrorCode::INVALID_REGULAR_EXPRESSION, ..Default::default() };
+            let response = ListTransactionsResponse {
+                error_code: ErrorCode::INVALID_REGULAR_EXPRESSION,
+                ..Default::default()
+            };
             return Ok(Some(request.reply(|w| response.encode(w, request.version)).await?));
         }
     }
     asked.producer_id_filters.sort_unstable();
     let is_named = |state: &TransactionState| asked.state_filters.iter().any(|name| name == state.as_str());
-    let states: Vec<_> = TransactionState::ALL.into_iter().filter(|it| asked.state_filters.is_empty() || is_named(it)).collect();
+    let states: Vec<_> = TransactionState::ALL
+        .into_iter()
+        .filter(|it| asked.state_filters.is_empty() || is_named(it))
+        .collect();
     asked.state_filters.retain(|name| states.iter().all(|state| state.as_str() != name));
     let now_ms = now_ms();
     let is_listed = |id: &str, it: &TransactionMetadata| {
         states.contains(&it.state)
-            && (asked.producer_id_filters.is_empty() || asked.producer_id_filters.binary_search(&it.producer.id).is_ok())
+            && (asked.producer_id_filters.is_empty()
+                || asked.producer_id_filters.binary_search(&it.producer.id).is_ok())
             && (asked.duration_filter < 0 || now_ms.saturating_sub(it.start_ms) > asked.duration_filter)
             && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
             && access.allows(Operation::Describe, Resource::TransactionalId(id))

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use weir_budget::Budget;
 use weir_coordinator::{
-    AppendError, AppendId, Command, Effects, GroupConfig, Limits, ReplayError, Replayed, Reply, Shard, Token, Usage,
+    AppendError, AppendId, Command, Effects, GroupConfig, Limits, ReplayError, Replayed, Reply, Shard, Token,
+    Usage,
 };
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, ControlRecordType, HEADER_SIZE_BYTES};
@@ -51,12 +52,20 @@ impl GroupCoordinator {
     ) -> Self {
         let charge = Arc::new(StateCharge::new(budget, "group state", producers));
         let usage = Arc::new(Usage::with_memory(charge.clone()));
-        GroupCoordinator { config: Arc::new(config), limits: Arc::new(limits), usage, charge, topics, telemetry }
+        GroupCoordinator {
+            config: Arc::new(config),
+            limits: Arc::new(limits),
+            usage,
+            charge,
+            topics,
+            telemetry,
+        }
     }
 
     /// Most bytes of keys and values in one batch, by the offsets topic's current `max.message.bytes`.
     fn max_append_bytes(&self) -> usize {
-        let limit = self.topics.by_name(OFFSETS_TOPIC).map(|topic| topic.settings.load().config.max_message_bytes);
+        let limit =
+            self.topics.by_name(OFFSETS_TOPIC).map(|topic| topic.settings.load().config.max_message_bytes);
         let limit = limit.map_or(usize::MAX, |bytes| bytes.max(0) as usize).min(self.config.max_append_bytes);
         limit.saturating_sub((HEADER_SIZE_BYTES + limit / 8).min(MAX_BATCH_OVERHEAD_BYTES))
     }
@@ -80,9 +89,16 @@ impl Coordinator for GroupCoordinator {
         Shard::new(Arc::clone(&self.config), Arc::clone(&self.limits), Arc::clone(&self.usage))
     }
 
-    fn replay(shard: &mut Shard, batch: &BatchHeader, key: &[u8], value: Option<&[u8]>) -> Result<bool, ReplayError> {
+    fn replay(
+        shard: &mut Shard,
+        batch: &BatchHeader,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<bool, ReplayError> {
         if batch.is_control() {
-            if let Ok(kind @ (ControlRecordType::Commit | ControlRecordType::Abort)) = ControlRecordType::parse_key(key) {
+            if let Ok(kind @ (ControlRecordType::Commit | ControlRecordType::Abort)) =
+                ControlRecordType::parse_key(key)
+            {
                 shard.replay_marker(batch.producer_id, kind == ControlRecordType::Commit);
             }
             return Ok(true);
@@ -96,12 +112,19 @@ impl Coordinator for GroupCoordinator {
 
     fn loaded(&self, shard: &mut Shard, partition: &Partition, now_ms: i64) -> Vec<Effects> {
         shard.set_max_append_bytes(self.max_append_bytes());
-        shard.retain_open_transactions(|id| partition.active_producer(id).is_some_and(|it| it.current_txn_start_offset >= 0));
+        shard.retain_open_transactions(|id| {
+            partition.active_producer(id).is_some_and(|it| it.current_txn_start_offset >= 0)
+        });
         // A shutdown may have come between the deletion of a topic and the tombstones of its offsets.
         vec![shard.loaded(now_ms), shard.retain_topics(now_ms, |topic| self.topics.by_name(topic).is_some())]
     }
 
-    fn append_done(shard: &mut Shard, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> Effects {
+    fn append_done(
+        shard: &mut Shard,
+        now_ms: i64,
+        id: AppendId,
+        result: Result<i64, AppendError>,
+    ) -> Effects {
         shard.append_done(now_ms, id, result)
     }
 

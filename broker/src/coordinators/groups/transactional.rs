@@ -18,9 +18,10 @@ impl Groups {
         guard: &VerificationGuard,
         commit: OffsetCommit,
     ) -> Result<Reply, ErrorCode> {
-        let (submitted, refusal) = self.request(slot, BatchKind::Transactional(producer, guard), |shard, now_ms, token| {
-            shard.commit_in_transaction(now_ms, token, producer.id, commit)
-        });
+        let (submitted, refusal) =
+            self.request(slot, BatchKind::Transactional(producer, guard), |shard, now_ms, token| {
+                shard.commit_in_transaction(now_ms, token, producer.id, commit)
+            });
         match refusal {
             Some(code @ (ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::INVALID_TXN_STATE)) => Err(code),
             _ => response(submitted).await,
@@ -28,15 +29,23 @@ impl Groups {
     }
 
     /// Writes a marker to a partition of the offsets topic, and applies or drops the producer's pending offsets.
-    pub(crate) async fn end_transaction(&self, index: i32, marker: Marker, coordinator_epoch: i32) -> Result<(), ErrorCode> {
+    pub(crate) async fn end_transaction(
+        &self,
+        index: i32,
+        marker: Marker,
+        coordinator_epoch: i32,
+    ) -> Result<(), ErrorCode> {
         let slot = self.slot(index).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let (submitted, refusal) = self.request(&slot, BatchKind::Marker { marker, coordinator_epoch }, |shard, _, token| {
-            shard.end_transaction(token, marker.producer.id, marker.commit)
-        });
+        let (submitted, refusal) =
+            self.request(&slot, BatchKind::Marker { marker, coordinator_epoch }, |shard, _, token| {
+                shard.end_transaction(token, marker.producer.id, marker.commit)
+            });
         refusal.map_or(Ok(()), Err)?;
         match response(submitted).await {
             Ok(Reply::OffsetDelete(Ok(_))) => Ok(()),
-            Ok(Reply::OffsetDelete(Err(error))) if !GroupError::is_retriable(&error) => Err(group_code(&error)),
+            Ok(Reply::OffsetDelete(Err(error))) if !GroupError::is_retriable(&error) => {
+                Err(group_code(&error))
+            }
             // The code that Kafka's coordinators retry.
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }

@@ -70,7 +70,8 @@ impl<C: Coordinator> Runtime<C> {
             return;
         }
         let (index, epoch) = (partition.index(), partition.leader_epoch());
-        let is_current = |known: &Arc<Slot<C>>| Arc::ptr_eq(&known.partition, partition) && known.epoch == epoch;
+        let is_current =
+            |known: &Arc<Slot<C>>| Arc::ptr_eq(&known.partition, partition) && known.epoch == epoch;
         let former = if partition.check_leader(epoch).is_err() {
             self.slots.write().remove(&index)
         } else if self.slots.read().get(&index).is_some_and(is_current) {
@@ -97,7 +98,9 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Whether the shard of one of these ids is still to be loaded.
     pub(crate) fn are_loading(&self, ids: &[String]) -> bool {
-        ids.iter().any(|id| self.home(id).is_ok_and(|slot| matches!(slot.lock().load, Load::Wanted | Load::Running)))
+        ids.iter().any(|id| {
+            self.home(id).is_ok_and(|slot| matches!(slot.lock().load, Load::Wanted | Load::Running))
+        })
     }
 
     /// Waits until the shards of these ids are served, those that are to be loaded at all, or until `deadline`.
@@ -118,7 +121,9 @@ impl<C: Coordinator> Runtime<C> {
         loop {
             // A replay must see only committed records, and all that ever will be.
             let (due, early): (Vec<_>, Vec<_>) = (self.all().into_iter().filter(|slot| slot.is_due()))
-                .partition(|slot| slot.partition.is_committed(slot.partition.log_end_offset().get() - 1, slot.epoch));
+                .partition(|slot| {
+                    slot.partition.is_committed(slot.partition.log_end_offset().get() - 1, slot.epoch)
+                });
             let pause = if early.is_empty() { RETRY_AFTER } else { POLL_EVERY };
             drop(early);
             if !due.is_empty() {
@@ -130,10 +135,11 @@ impl<C: Coordinator> Runtime<C> {
 
     async fn load_some(self: &Arc<Self>, slots: Vec<Arc<Slot<C>>>) {
         let holder = Holder::new("coordinator loading", 0);
-        let mut lease = match self.services.receive.lease(USUAL_BATCH_BYTES + READ_OVERHEAD_BYTES, holder).await {
-            Ok(lease) => lease,
-            Err(error) => return tracing::error!("cannot load {}: {error}", C::TOPIC),
-        };
+        let mut lease =
+            match self.services.receive.lease(USUAL_BATCH_BYTES + READ_OVERHEAD_BYTES, holder).await {
+                Ok(lease) => lease,
+                Err(error) => return tracing::error!("cannot load {}: {error}", C::TOPIC),
+            };
         let loading = Arc::clone(self);
         let all = slots.clone();
         let job = tokio::task::spawn_blocking(move || {
@@ -181,7 +187,11 @@ impl<C: Coordinator> Runtime<C> {
                 }
             }
             Err(error) => {
-                tracing::error!(partition = slot.index(), "a partition of {} is not served: {error}", C::TOPIC);
+                tracing::error!(
+                    partition = slot.index(),
+                    "a partition of {} is not served: {error}",
+                    C::TOPIC
+                );
                 self.unload(slot, &mut state, Load::Failed(Instant::now()));
             }
         }
@@ -200,7 +210,12 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     /// Replays the markers, and the records whose key is selected.
-    fn replay(&self, slot: &Slot<C>, lease: &mut Lease, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), LoadError> {
+    fn replay(
+        &self,
+        slot: &Slot<C>,
+        lease: &mut Lease,
+        is_selected: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), LoadError> {
         let partition = &slot.partition;
         let (mut from, mut unknown, mut corrupt) = (partition.log_start_offset().get(), 0_u64, 0_i64);
         loop {
@@ -235,7 +250,9 @@ impl<C: Coordinator> Runtime<C> {
             // The header of a corrupt batch does not tell where the next one begins.
             let next = match error {
                 ReplayError::Storage(StorageError::SegmentGap { next, .. }) => next.max(from + 1),
-                ReplayError::Damaged { .. } | ReplayError::Storage(StorageError::CorruptBatch { .. }) => from + 1,
+                ReplayError::Damaged { .. } | ReplayError::Storage(StorageError::CorruptBatch { .. }) => {
+                    from + 1
+                }
                 _ => return Err(error.into()),
             };
             if !self.services.skips_corrupt_batches {
@@ -244,7 +261,11 @@ impl<C: Coordinator> Runtime<C> {
             corrupt += next - std::mem::replace(&mut from, next);
         }
         if unknown > 0 {
-            tracing::warn!(skipped = unknown, "skipped records of {} that are not known here", partition.name());
+            tracing::warn!(
+                skipped = unknown,
+                "skipped records of {} that are not known here",
+                partition.name()
+            );
         }
         if corrupt > 0 {
             tracing::warn!(offsets = corrupt, "skipped corrupt batches of {}", partition.name());
@@ -266,7 +287,9 @@ impl<C: Coordinator> Slot<C> {
 /// The group or transactional id in a key: the string after the key's type.
 fn id_of(key: &[u8]) -> &[u8] {
     match key {
-        [_, _, high, low, rest @ ..] => rest.get(..usize::from(u16::from_be_bytes([*high, *low]))).unwrap_or(rest),
+        [_, _, high, low, rest @ ..] => {
+            rest.get(..usize::from(u16::from_be_bytes([*high, *low]))).unwrap_or(rest)
+        }
         _ => key,
     }
 }

@@ -224,7 +224,10 @@ impl<C: Coordinator> Runtime<C> {
         let effects = handle(&mut state.shard, self.now_ms(), token);
         let refusal = self.carry_out(slot, &mut state, effects, kind);
         drop(state);
-        (receiver.try_recv().map_err(|_| Waiting { runtime: self, slot, receiver, token: Some(token) }), refusal)
+        (
+            receiver.try_recv().map_err(|_| Waiting { runtime: self, slot, receiver, token: Some(token) }),
+            refusal,
+        )
     }
 
     /// Changes a shard without a request.

@@ -72,7 +72,8 @@ async fn active(runtime: &Runtime<Counting>) -> Arc<Slot<Counting>> {
 #[tokio::test]
 async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_epoch() {
     let root = tempfile::tempdir().unwrap();
-    let logs = LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
+    let logs =
+        LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
     let log = logs.get_or_create(&TopicPartition::new("counts", 0), None, None, Arc::default(), 0).unwrap();
     let leader = |epoch| Leadership { is_leader: true, epoch };
     let partition = Arc::new(Partition::new(Arc::clone(&log), Arc::default(), leader(0)));

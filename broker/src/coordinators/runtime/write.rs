@@ -25,7 +25,10 @@ pub(crate) enum BatchKind<'a> {
     /// As part of the producer's transaction.
     Transactional(Producer, &'a VerificationGuard),
     /// As a marker, in place of the records.
-    Marker { marker: Marker, coordinator_epoch: i32 },
+    Marker {
+        marker: Marker,
+        coordinator_epoch: i32,
+    },
 }
 
 /// An append that the high watermark has not passed.
@@ -63,9 +66,16 @@ impl<C: Coordinator> Runtime<C> {
                             return None;
                         }
                         let AppendInfo { first_offset, last_offset, .. } = appended;
-                        if !state.uncommitted.is_empty() || !slot.partition.is_committed(last_offset, slot.epoch) {
+                        if !state.uncommitted.is_empty()
+                            || !slot.partition.is_committed(last_offset, slot.epoch)
+                        {
                             let deadline_ms = self.now_ms() + COMMIT_TIMEOUT.as_millis() as i64;
-                            state.uncommitted.push_back(Uncommitted { id: append.id, first_offset, last_offset, deadline_ms });
+                            state.uncommitted.push_back(Uncommitted {
+                                id: append.id,
+                                first_offset,
+                                last_offset,
+                                deadline_ms,
+                            });
                             self.wake.notify_one();
                             continue;
                         }
@@ -88,11 +98,16 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Reports the appends that the high watermark has passed.
     pub(super) fn commit(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
-        while let Some(&Uncommitted { id, first_offset, last_offset, deadline_ms }) = state.uncommitted.front() {
+        while let Some(&Uncommitted { id, first_offset, last_offset, deadline_ms }) =
+            state.uncommitted.front()
+        {
             if !slot.partition.is_committed(last_offset, slot.epoch) {
                 if now_ms >= deadline_ms {
                     // It may still be committed, so it cannot be reported as failed.
-                    tracing::warn!("{} was not replicated within {COMMIT_TIMEOUT:?}; reloading it", slot.partition.name());
+                    tracing::warn!(
+                        "{} was not replicated within {COMMIT_TIMEOUT:?}; reloading it",
+                        slot.partition.name()
+                    );
                     self.unload(slot, state, Load::Wanted);
                 }
                 return;
@@ -119,7 +134,8 @@ impl<C: Coordinator> Runtime<C> {
         // the record, in the builder and in the batch.
         let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));
         let large_bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
-        let lease = (large_bytes > 0).then(|| self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0)));
+        let lease = (large_bytes > 0)
+            .then(|| self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0)));
         if let Some(Err(_)) = lease {
             return Err((AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE));
         }
@@ -130,12 +146,16 @@ impl<C: Coordinator> Runtime<C> {
                 let batch = batch.producer(producer.id, producer.epoch, 0).transactional();
                 partition.append_built(build(batch, records, now_ms), Some(guard), now_ms)
             }
-            BatchKind::Marker { marker, coordinator_epoch } => partition.append_marker(marker, coordinator_epoch, now_ms),
+            BatchKind::Marker { marker, coordinator_epoch } => {
+                partition.append_marker(marker, coordinator_epoch, now_ms)
+            }
         };
         appended.map_err(|error| {
             self.services.telemetry.storage_failed("append", partition.name(), &error);
             let kind = match error {
-                StorageError::BatchTooLarge { .. } | StorageError::InvalidBatch { .. } => AppendError::TooLarge,
+                StorageError::BatchTooLarge { .. } | StorageError::InvalidBatch { .. } => {
+                    AppendError::TooLarge
+                }
                 StorageError::Closed { .. } | StorageError::UnknownLog { .. } => AppendError::NotLeader,
                 _ => AppendError::NotAvailable,
             };
@@ -144,7 +164,11 @@ impl<C: Coordinator> Runtime<C> {
     }
 }
 
-fn build(mut batch: BatchBuilder, records: Vec<CoordinatorRecord>, now_ms: i64) -> Result<Vec<u8>, BatchError> {
+fn build(
+    mut batch: BatchBuilder,
+    records: Vec<CoordinatorRecord>,
+    now_ms: i64,
+) -> Result<Vec<u8>, BatchError> {
     // Each record is freed as soon as it is in the batch.
     for record in records {
         batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[])?;

@@ -30,7 +30,8 @@ impl Transactions {
     /// Makes one attempt at the id's markers, if it has any. Returns whether some were all written.
     pub(super) async fn deliver(&self, slot: &Slot<TransactionCoordinator>, id: &str) -> bool {
         let Some(markers) = self.with_shard(slot, |shard| shard.take_markers(id)) else { return false };
-        let mut delivery = Delivery { transactions: self, slot, id, remaining: Arc::clone(&markers.partitions) };
+        let mut delivery =
+            Delivery { transactions: self, slot, id, remaining: Arc::clone(&markers.partitions) };
         delivery.remaining = Arc::new(self.coordinator.channel.send(&markers, slot.epoch()).await);
         !markers.partitions.is_empty() && delivery.remaining.is_empty()
     }

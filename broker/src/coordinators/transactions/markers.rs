@@ -15,7 +15,11 @@ use crate::telemetry::Telemetry;
 /// Delivers markers, wherever their partitions are led.
 pub(crate) trait MarkerChannel: Send + Sync {
     /// Makes one attempt, and returns the partitions that still need the marker.
-    fn send<'a>(&'a self, markers: &'a Markers, coordinator_epoch: i32) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>>;
+    fn send<'a>(
+        &'a self,
+        markers: &'a Markers,
+        coordinator_epoch: i32,
+    ) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>>;
 }
 
 /// Writes markers to the partitions that this broker leads.
@@ -28,7 +32,13 @@ pub(crate) struct LocalMarkers {
 
 impl LocalMarkers {
     /// Returns once the marker is committed. The errors are those of WriteTxnMarkers.
-    pub(crate) async fn write(&self, topic: &str, index: i32, marker: Marker, coordinator_epoch: i32) -> Result<(), ErrorCode> {
+    pub(crate) async fn write(
+        &self,
+        topic: &str,
+        index: i32,
+        marker: Marker,
+        coordinator_epoch: i32,
+    ) -> Result<(), ErrorCode> {
         let partition = self.topics.led_partition(topic, index, -1)?;
         if topic == OFFSETS_TOPIC {
             return self.groups.end_transaction(index, marker, coordinator_epoch).await;
@@ -46,7 +56,11 @@ impl LocalMarkers {
 }
 
 impl MarkerChannel for LocalMarkers {
-    fn send<'a>(&'a self, markers: &'a Markers, coordinator_epoch: i32) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>> {
+    fn send<'a>(
+        &'a self,
+        markers: &'a Markers,
+        coordinator_epoch: i32,
+    ) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>> {
         Box::pin(async move {
             let mut remaining = Vec::new();
             for (topic, indexes) in markers.partitions.by_topic() {
@@ -54,7 +68,8 @@ impl MarkerChannel for LocalMarkers {
                 for index in indexes {
                     match self.write(topic, *index, markers.marker, coordinator_epoch).await {
                         // The topic is deleted, or a later epoch shows that the transaction has ended there.
-                        Ok(()) | Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::INVALID_PRODUCER_EPOCH) => {}
+                        Ok(())
+                        | Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::INVALID_PRODUCER_EPOCH) => {}
                         Err(_) => failed.push(*index),
                     }
                 }

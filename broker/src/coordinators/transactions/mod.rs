@@ -90,7 +90,12 @@ impl Coordinator for TransactionCoordinator {
         TransactionShard::new(Arc::clone(&self.config), Arc::clone(&self.usage))
     }
 
-    fn replay(shard: &mut TransactionShard, batch: &BatchHeader, key: &[u8], value: Option<&[u8]>) -> Result<bool, ReplayError> {
+    fn replay(
+        shard: &mut TransactionShard,
+        batch: &BatchHeader,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<bool, ReplayError> {
         if batch.is_control() { Ok(true) } else { shard.replay(key, value) }
     }
 
@@ -105,7 +110,12 @@ impl Coordinator for TransactionCoordinator {
         vec![effects]
     }
 
-    fn append_done(shard: &mut TransactionShard, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> TransactionEffects {
+    fn append_done(
+        shard: &mut TransactionShard,
+        now_ms: i64,
+        id: AppendId,
+        result: Result<i64, AppendError>,
+    ) -> TransactionEffects {
         shard.append_done(now_ms, id, result)
     }
 
@@ -144,7 +154,12 @@ impl Coordinator for TransactionCoordinator {
 impl Transactions {
     /// Runs a command. If it ends a transaction, the markers are written before it returns, so that the producer's next
     /// transaction need not wait.
-    pub(crate) async fn run(&self, id: &str, command: TransactionCommand, unused_producer_id: Option<i64>) -> TransactionReply {
+    pub(crate) async fn run(
+        &self,
+        id: &str,
+        command: TransactionCommand,
+        unused_producer_id: Option<i64>,
+    ) -> TransactionReply {
         let slot = match self.home(id) {
             Ok(slot) => slot,
             Err(_) if id.is_empty() => return TransactionReply::Refused(ErrorCode::INVALID_REQUEST),
@@ -163,7 +178,13 @@ impl Transactions {
     }
 
     /// Adds partitions to the producer's transaction.
-    pub(crate) async fn add(&self, id: &str, producer: Producer, partitions: Partitions, bumps_epoch: bool) -> Result<(), ErrorCode> {
+    pub(crate) async fn add(
+        &self,
+        id: &str,
+        producer: Producer,
+        partitions: Partitions,
+        bumps_epoch: bool,
+    ) -> Result<(), ErrorCode> {
         match self.run(id, TransactionCommand::Add { producer, partitions, bumps_epoch }, None).await {
             TransactionReply::Refused(code) => Err(code),
             _ => Ok(()),
@@ -171,7 +192,13 @@ impl Transactions {
     }
 
     /// Checks that a partition is in the producer's transaction.
-    pub(crate) fn verify(&self, id: &str, producer: Producer, topic: &str, index: i32) -> Result<(), ErrorCode> {
+    pub(crate) fn verify(
+        &self,
+        id: &str,
+        producer: Producer,
+        topic: &str,
+        index: i32,
+    ) -> Result<(), ErrorCode> {
         self.look(&*self.home(id)?, |shard| shard.verify(id, producer, topic, index))
     }
 

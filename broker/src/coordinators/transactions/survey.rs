@@ -54,13 +54,19 @@ impl Transactions {
                         let traces = survey.producers.entry(producer.producer_id).or_default();
                         let (index, epoch) = (partition.index(), producer.producer_epoch);
                         traces.max_epoch = traces.max_epoch.max(epoch);
-                        traces.open.extend(is_open.then(|| OpenTransaction { topic: Arc::clone(&topic.name), index, epoch }));
+                        traces.open.extend(is_open.then(|| OpenTransaction {
+                            topic: Arc::clone(&topic.name),
+                            index,
+                            epoch,
+                        }));
                     }
                 }
             }
         }
         if unchecked > 0 {
-            tracing::warn!("{unchecked} open transactions are not checked against their state; raise memory.budget.bytes");
+            tracing::warn!(
+                "{unchecked} open transactions are not checked against their state; raise memory.budget.bytes"
+            );
         }
         survey.lease = (!survey.producers.is_empty()).then_some(lease);
     }
@@ -68,7 +74,9 @@ impl Transactions {
     /// Once all shards are loaded, aborts the open transactions that none has claimed.
     pub(super) async fn abort_orphans(&self) {
         let survey = &self.coordinator.survey;
-        if survey.lock().lease.is_none() || self.partitions_by_state()[0] != self.partition_count().unwrap_or(0) as u64 {
+        if survey.lock().lease.is_none()
+            || self.partitions_by_state()[0] != self.partition_count().unwrap_or(0) as u64
+        {
             return;
         }
         let mut left = std::mem::take(&mut *survey.lock());
@@ -79,7 +87,13 @@ impl Transactions {
                     traces.open.push(open);
                 } else if let Some(suppressed) = self.services.telemetry.group_log.allow() {
                     let (topic, partition) = (&*open.topic, open.index);
-                    tracing::warn!(topic, partition, producer_id, suppressed, "aborted a transaction that no coordinator knows");
+                    tracing::warn!(
+                        topic,
+                        partition,
+                        producer_id,
+                        suppressed,
+                        "aborted a transaction that no coordinator knows"
+                    );
                 }
             }
         }

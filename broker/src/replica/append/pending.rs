@@ -43,7 +43,14 @@ impl<'a> PendingBatch<'a> {
         header: BatchHeader,
         guard: Option<VerificationGuard>,
     ) -> Self {
-        Self { appender, partition, header, guard, received_ms: now_ms(), settings: topic.settings.load_full() }
+        Self {
+            appender,
+            partition,
+            header,
+            guard,
+            received_ms: now_ms(),
+            settings: topic.settings.load_full(),
+        }
     }
 
     /// Consumes the batch from `frame`, header included, whether or not it can be appended.
@@ -171,7 +178,9 @@ impl<'a> PendingBatch<'a> {
     }
 
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
-        let info = VerificationGuard::protect(self.guard.as_ref(), header, || self.partition.append(header, body, AppendOrigin::Client, self.received_ms))?;
+        let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
+            self.partition.append(header, body, AppendOrigin::Client, self.received_ms)
+        })?;
         Ok(Appended { info, size_bytes: header.size_bytes() })
     }
 

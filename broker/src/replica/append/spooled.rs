@@ -141,7 +141,8 @@ impl PendingBatch<'_> {
         // Closing a large file blocks too.
         let (header, appended) = block_in_place(|| {
             let (header, spool) = recompressed.unwrap_or((self.stamped(&summary, now_ms), spool));
-            let append = || self.partition.append_spooled(copying, &header, &spool, AppendOrigin::Client, now_ms);
+            let append =
+                || self.partition.append_spooled(copying, &header, &spool, AppendOrigin::Client, now_ms);
             (header, VerificationGuard::protect(self.guard.as_ref(), &header, append))
         });
         Ok(Appended { info: appended?, size_bytes: header.size_bytes() })
