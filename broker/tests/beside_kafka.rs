@@ -46,6 +46,8 @@ mod ports;
 mod produce;
 #[path = "beside_kafka/topics.rs"]
 mod topics;
+#[path = "beside_kafka/transactions.rs"]
+mod transactions;
 #[path = "beside_kafka/value.rs"]
 mod value;
 
@@ -84,6 +86,7 @@ const FAMILIES: &[Family] = &[
     ("fetch", fetch::compare),
     ("offsets", offsets::compare),
     ("groups", groups::compare),
+    ("transactions", transactions::compare),
     ("features", cluster::compare_features),
 ];
 

@@ -14,3 +14,8 @@ fn replay_survives_damaged_records() {
 fn subscriptions_survive_damage() {
     run("subscription", fuzz_subscription);
 }
+
+#[test]
+fn transaction_replay_survives_damaged_records() {
+    run("transaction_replay", weir_coordinator::fuzz::fuzz_transaction_replay);
+}

@@ -56,7 +56,7 @@ fn timestamps_are_found_inside_compressed_batches_in_every_version() {
         assert_eq!(list(&mut client, "t", -1, version), (ErrorCode::NONE, 500, -1));
         assert_eq!(list(&mut client, "t", -2, version), (ErrorCode::NONE, 0, -1));
         let special = |first: i16, found| {
-            if version >= first { found } else { (ErrorCode::UNSUPPORTED_VERSION, -1, -1) }
+            if version >= first { found } else { (ErrorCode::NOT_COORDINATOR, -1, -1) }
         };
         assert_eq!(list(&mut client, "t", -3, version), special(7, (ErrorCode::NONE, 499, base + 4990)));
         assert_eq!(list(&mut client, "t", -4, version), special(8, (ErrorCode::NONE, 0, -1)));
@@ -163,7 +163,7 @@ fn producer_ids_are_never_given_twice_not_even_after_a_restart() {
 }
 
 #[test]
-fn a_transactional_producer_is_told_at_once_that_transactions_are_not_served() {
+fn init_producer_id_needs_a_coordinator_and_a_well_formed_request() {
     let running = Running::start(KEEP);
     let mut client = running.client();
     let ask = |id: &str| InitProducerIdRequest {

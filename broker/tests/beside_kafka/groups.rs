@@ -199,17 +199,14 @@ pub(crate) fn compare(pair: &mut Pair) {
 }
 
 fn find_coordinator(pair: &mut Pair, version: i16) {
+    crate::transactions::wait_for_coordinator(pair);
     let types: &[i8] = if version >= 1 { &[0, 1, 2, 3, -1] } else { &[0] };
     for key_type in types {
         for keys in [&["group"][..], &[""], &["a", "b", "a"], &[]] {
             if version < 4 && keys.len() != 1 {
                 continue;
             }
-            match key_type {
-                // Only this type is a difference that is meant.
-                1 => pair.scene(format!("find {keys:?} for a transaction")),
-                _ => pair.scene(format!("{keys:?} of type {key_type}")),
-            }
+            pair.scene(format!("{keys:?} of type {key_type}"));
             let mut request = FindCoordinatorRequest { key_type: *key_type, ..Default::default() };
             match version {
                 4.. => request.coordinator_keys = keys.iter().map(|key| (*key).to_string()).collect(),

@@ -73,6 +73,10 @@ pub(crate) static MASKED: &[Place] = &[
     place(ApiKey::FindCoordinator, "coordinators[].port"),
     place(ApiKey::FindCoordinator, "port"),
     place(ApiKey::InitProducerId, "producer_id"),
+    place(ApiKey::EndTxn, "producer_id"),
+    place(ApiKey::DescribeTransactions, "transaction_states[].producer_id"),
+    place(ApiKey::DescribeTransactions, "transaction_states[].transaction_start_time_ms"),
+    place(ApiKey::ListTransactions, "transaction_states[].producer_id"),
     place(ApiKey::Metadata, "brokers[].port"),
     place(ApiKey::Metadata, "cluster_id"),
     place(ApiKey::Produce, "responses[].partition_responses[].log_append_time_ms"),
@@ -87,6 +91,11 @@ pub(crate) static MASKED: &[Place] = &[
 
 /// Lists whose order means nothing: Kafka's comes from its hash tables.
 pub(crate) static UNORDERED: &[Place] = &[
+    place(ApiKey::AddPartitionsToTxn, "results_by_topic_v3_and_below[].results_by_partition"),
+    place(ApiKey::AddPartitionsToTxn, "results_by_transaction[].topic_results[].results_by_partition"),
+    place(ApiKey::DescribeTransactions, "transaction_states[].topics[].partitions"),
+    place(ApiKey::ListTransactions, "transaction_states"),
+    place(ApiKey::WriteTxnMarkers, "markers[].topics[].partitions"),
     place(ApiKey::CreatePartitions, "results"),
     place(ApiKey::CreateTopics, "topics"),
     place(ApiKey::DeleteTopics, "responses"),
@@ -374,10 +383,10 @@ pub(crate) static INTENDED: &[Intended] = &[
         "one invalid name does not spoil the others; Kafka fails with UNKNOWN_SERVER_ERROR",
     ),
     intended(
-        (ApiKey::FindCoordinator, "find "),
-        "",
-        ("", ""),
-        "transactions are not served yet, so nobody coordinates them",
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
+        ("absent", "{name: \"skip.corrupt.coordinator.batches"),
+        "a property of weir's own",
     ),
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
@@ -580,7 +589,7 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ApiVersions, ""),
         "api_keys",
-        ("77 elements", "4"),
+        ("77 elements", "5"),
         "not all APIs are served yet, and some in versions that only 3.9 has",
     ),
     intended(

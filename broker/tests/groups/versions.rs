@@ -51,15 +51,13 @@ fn coordinators_are_found_in_every_version() {
             }
         }
     }
-    // Transactions are not served: told at once and in words, not with an error that clients retry.
     let request = FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec!["tx".to_string()],
         ..FindCoordinatorRequest::default()
     };
     let found = client.call(&request, 4).coordinators.remove(0);
-    assert_eq!((found.error_code, found.node_id, found.port), (ErrorCode::INVALID_REQUEST, -1, -1));
-    assert!(found.error_message.unwrap().contains("transactions"));
+    assert_eq!((found.error_code, found.node_id, found.port), (ErrorCode::NONE, 7, i32::from(server.port())));
     for key_type in [2, 3, -1] {
         let request = FindCoordinatorRequest { key_type, ..request.clone() };
         assert_eq!(client.call(&request, 6).coordinators[0].error_code, ErrorCode::INVALID_REQUEST);

@@ -44,6 +44,13 @@ macro_rules! calls {
 }
 
 calls! {
+    AddOffsetsToTxnRequest => AddOffsetsToTxnResponse;
+    AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
+    DescribeTransactionsRequest => DescribeTransactionsResponse;
+    EndTxnRequest => EndTxnResponse;
+    ListTransactionsRequest => ListTransactionsResponse;
+    TxnOffsetCommitRequest => TxnOffsetCommitResponse;
+    WriteTxnMarkersRequest => WriteTxnMarkersResponse;
     AlterConfigsRequest => AlterConfigsResponse;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
     ApiVersionsRequest => ApiVersionsResponse;

@@ -23,6 +23,7 @@ public final class WordCount {
         config.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
         config.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 10000);
         config.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 1000);
+        config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, System.getProperty("processing.guarantee", StreamsConfig.AT_LEAST_ONCE));
         Map<String, Long> wanted = new HashMap<>();
         for (String pair : args[5].split(",")) wanted.put(pair.split("=")[0], Long.parseLong(pair.split("=")[1]));
 
