@@ -11,8 +11,10 @@ mod frame;
 mod principal;
 mod progress;
 mod receive;
+pub mod sasl;
 mod sniff;
 mod sockopt;
+pub mod tls;
 mod transport;
 
 pub use buffers::SocketBuffers;

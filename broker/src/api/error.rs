@@ -17,7 +17,7 @@ pub(crate) enum ConnectionError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Not Kafka's protocol.
-    #[error("the peer speaks {0}, not the Kafka protocol")]
+    #[error("the peer speaks {0}, not the Kafka protocol; check its port and its security.protocol")]
     Foreign(&'static str),
     /// The size prefix is out of range.
     #[error("a frame of {size} bytes is outside of 1..={limit} (socket.request.max.bytes)")]
@@ -30,6 +30,12 @@ pub(crate) enum ConnectionError {
     /// The API or its version is not supported. The text names the API, the client and the supported versions.
     #[error("unsupported request {0}")]
     Unsupported(String),
+    /// The SASL login failed, which is logged already.
+    #[error("the login was refused")]
+    Refused,
+    /// A request came after the end of the SASL session.
+    #[error("its SASL session has expired, and it did not re-authenticate")]
+    SessionExpired,
     /// A streamed request is malformed.
     #[error("{0}")]
     Frame(FrameError),

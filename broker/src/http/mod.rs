@@ -13,8 +13,10 @@ mod memory_page;
 mod metrics_page;
 mod own_metrics;
 pub(crate) mod process;
+mod sasl_metrics;
 mod text;
 mod transaction_metrics;
+mod tls_metrics;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

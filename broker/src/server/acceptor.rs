@@ -28,6 +28,8 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     note_rate(&broker, peer);
                     tokio::time::sleep(pause).await;
                 }
+                let is_login = broker.sasl.listener(index).is_some();
+                broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
                 accept(&broker, stream, peer, index);
             }
             Err(error) => {
@@ -56,7 +58,13 @@ fn accept(broker: &Arc<Broker>, stream: TcpStream, peer: SocketAddr, index: usiz
             let what = format_args!("refused {peer}: {refused}");
             match refused {
                 Refused::PerAddress(_) => broker.telemetry.limit_reached(refused.property(), &what),
-                _ => broker.telemetry.state_refused(refused.property(), &what),
+                _ => {
+                    broker.telemetry.state_refused(refused.property(), &what);
+                    // So that the client's next attempt finds a place.
+                    if let Some(tls) = &broker.tls {
+                        tls.acceptor.evict_stalled();
+                    }
+                }
             }
             return;
         }

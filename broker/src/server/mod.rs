@@ -6,6 +6,7 @@
 
 mod acceptor;
 mod background;
+mod bootstrap;
 mod config;
 mod coordinators;
 mod descriptors;
@@ -13,10 +14,12 @@ mod directories;
 mod error;
 mod listeners;
 mod machine;
+mod offline;
 mod pressure;
 mod publisher;
 mod recovery;
 mod registration;
+mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,11 +57,13 @@ use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
 use crate::security::authorizer::Authorizer;
+use crate::security::sasl::Sasl;
 use crate::telemetry::Telemetry;
 
 pub use self::config::plan_of;
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
+pub use self::offline::alter_scram_credentials_offline;
 
 /// Longest wait for connections to end at a stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -111,8 +116,10 @@ impl Server {
         ]);
         let config =
             config.with_ceilings(Ceilings { connections: layout.counts.connections, ..Ceilings::default() });
+        let sasl = Sasl::new(&config, &budgets).await.map_err(ServerError::Sasl)?;
         let (paths, metadata_dir) = config::directories(&config);
         directories::refuse_doubtful_first_start(&paths, &config)?;
+        tls::check_first_start(&paths, &config)?;
         let logs = LogManager::lock_with_budgets(
             &Disk::new(),
             &paths,
@@ -130,6 +137,7 @@ impl Server {
         let mut metadata_log = open_metadata_log(&logs, &config, &identity, was_clean)?;
         let charge = MetadataCharge::new(&budgets.partitions, &budgets.metadata);
         check_fits(&layout, metadata_log.image(), &charge)?;
+        let (tls, config) = tls::load(config, metadata_log.image(), &layout, &budgets)?;
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
@@ -176,6 +184,7 @@ impl Server {
                 Arc::clone(logs.shared()),
                 descriptors.spools,
             ),
+            sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
@@ -196,6 +205,7 @@ impl Server {
             budgets,
             pool,
             window_pool,
+            tls,
             topics,
             controller: controller_handle,
             broker_epoch,
@@ -231,6 +241,13 @@ impl Server {
             .map_err(|error| ServerError::System { what: "cannot start the controller's thread", error })?;
         let http_address = http_socket.as_ref().and_then(|socket| socket.local_addr().ok());
         let mut tasks = background::start(&broker);
+        broker.sasl.review(&broker.config.load(), !image.security().credentials().is_empty());
+        tasks.extend(
+            broker.sasl.refreshers().map(|task| broker.failure.watch("the refresh of OAuth keys", task)),
+        );
+        if let Some(tls) = broker.tls.clone() {
+            tasks.push(broker.failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
+        }
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         if let Some(socket) = http_socket {
             tracing::info!(address = %display_address(&socket), "serving /, /metrics, /memory and /health");

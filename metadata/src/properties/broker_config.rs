@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use super::change_check::ChangeCheck;
 use super::check;
 use super::file::PropertySet;
 use super::keys::{self, Key};
@@ -69,9 +71,16 @@ pub struct Loaded {
 }
 
 /// The properties of a broker: dynamic over dynamic default over static over default.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BrokerConfig {
     inner: Arc<Inner>,
+}
+
+/// Leaves the values out, for they include passwords.
+impl fmt::Debug for BrokerConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BrokerConfig").field("written", &self.inner.written).finish_non_exhaustive()
+    }
 }
 
 /// What the memory plan of a running server has room for: no later change of a config may ask for more.
@@ -90,9 +99,10 @@ impl Default for Ceilings {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Inner {
     ceilings: Ceilings,
+    change_check: Option<ChangeCheck>,
     written: PropertySet,
     dynamic: ConfigMap,
     dynamic_default: ConfigMap,
@@ -107,12 +117,12 @@ struct Inner {
 const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "remote log storage is not served yet"),
     ("rlmm.config.", "remote log storage is not served yet"),
-    ("config.providers.", "values are taken as written; config providers are not served"),
+    ("config.providers.", "configures a config provider"),
     ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),
     ("confluent.", "belongs to Confluent's server and has no effect"),
     ("strimzi.", "belongs to Strimzi's plug-ins, which are not loaded"),
-    ("oauth.", "SASL listeners are not served yet"),
+    ("oauth.", "belongs to Strimzi's OAuth plug-in, which is not loaded"),
     ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 
@@ -199,6 +209,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: Ceilings::default(),
+                change_check: None,
                 written: written.clone(),
                 dynamic: ConfigMap::new(),
                 dynamic_default: ConfigMap::new(),
@@ -247,6 +258,7 @@ impl BrokerConfig {
         let config = Self {
             inner: Arc::new(Inner {
                 ceilings: self.inner.ceilings,
+                change_check: self.inner.change_check.clone(),
                 written: self.inner.written.clone(),
                 dynamic: dynamic.clone(),
                 dynamic_default: dynamic_default.clone(),
@@ -282,6 +294,21 @@ impl BrokerConfig {
     /// The same properties on a server whose memory plan has room for this much.
     pub fn with_ceilings(&self, ceilings: Ceilings) -> Self {
         Self { inner: Arc::new(Inner { ceilings, ..(*self.inner).clone() }) }
+    }
+
+    /// The same properties, but a change of this broker's dynamic configs must also pass `check`, which takes the current and
+    /// the proposed configuration.
+    pub fn with_change_check(
+        &self,
+        check: impl Fn(&Self, &Self) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        let change_check = Some(ChangeCheck(AssertUnwindSafe(Arc::new(check))));
+        Self { inner: Arc::new(Inner { change_check, ..(*self.inner).clone() }) }
+    }
+
+    pub(super) fn check_change(&self, dynamic: &ConfigMap) -> Result<(), MetadataError> {
+        let Some(ChangeCheck(check)) = &self.inner.change_check else { return Ok(()) };
+        check.0(self, &self.with_dynamic(self.dynamic_default(), dynamic).0).map_err(MetadataError::Conflict)
     }
 
     /// What the memory plan has room for.
@@ -497,7 +524,7 @@ mod tests {
         assert!(text("num.partition").unwrap().contains("did you mean num.partitions?"));
         assert!(text("retention.ms").unwrap().contains("the broker property is log.retention.ms"));
         assert!(text("rsm.config.bucket").unwrap().contains("remote log storage"));
-        assert!(text("listener.name.plaintext.ssl.keystore.type").unwrap().contains("TLS"));
+        assert_eq!(text("listener.name.plaintext.ssl.keystore.type"), None);
         assert!(text("listener.name.plaintext.max.connections").unwrap().contains("all listeners"));
     }
 

@@ -150,6 +150,10 @@ pub fn validate_broker_configs(
         configs.keys().map(String::as_str).filter(matches).collect::<Vec<_>>()
     };
     refuse(those(Property::is_read_only), "Cannot update these configs dynamically")?;
+    refuse(
+        super::authentication::ineffective_changes(broker, configs),
+        "Cannot update these configs dynamically; change the properties file and restart",
+    )?;
     // Those of SASL may stand without a prefix, those of TLS may not.
     let security = |name: &&str| name.starts_with("ssl.");
     refuse(
@@ -165,8 +169,9 @@ pub fn validate_broker_configs(
         let mut own = those(|row| row.change == Change::PerBroker);
         own.extend(configs.keys().map(String::as_str).filter(|name| name.starts_with("listener.name.")));
         refuse(own, "Cannot update these configs at default cluster level, broker id must be specified")?;
+        return Ok(());
     }
-    Ok(())
+    broker.check_change(configs)
 }
 
 /// Configs of groups for which the broker has a least or a largest value, in the order in which Kafka looks at them.
