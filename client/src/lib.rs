@@ -16,8 +16,8 @@ mod storage;
 
 pub use admin::{
     Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
-    ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,
-    PartitionDescription, TopicDescription,
+    ConfigSynonym, Configs, Feature, GroupDescription, GroupListing, MemberDescription, NewPartitions,
+    NewTopic, PartitionDescription, TopicDescription,
 };
 pub use config::ClientConfig;
 pub use consumer::{

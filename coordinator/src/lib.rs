@@ -1,7 +1,7 @@
 //! Group coordination as a pure state machine that only replays records.
 //!
 //! [`Shard`] is the coordinator of the groups in one partition of `__consumer_offsets` ([`partition_for`] tells which).
-//! It speaks Kafka's classic group protocol: (state, command, now) in, (records, replies) out. No I/O, no clock, no
+//! It speaks both group protocols, classic and KIP-848: (state, command, now) in, (records, replies) out. No I/O, no clock, no
 //! randomness of its own: `broker` owns 50 shards by default, each behind its own lock, appends their batches, keeps the
 //! connections behind the [`Token`]s and turns [`GroupError`]s into Kafka's error codes.
 
@@ -10,6 +10,7 @@ pub mod fuzz;
 mod charge;
 mod command;
 mod config;
+mod consumer_group;
 mod error;
 mod group;
 mod member;
@@ -26,6 +27,11 @@ pub use command::{
     SyncGroupReply, Token,
 };
 pub use config::{GroupConfig, GroupMemory, Growth, Limits, Usage};
+pub use consumer_group::{
+    Assignment, Assignor, ConsumerEnvironment, ConsumerError, ConsumerGroupState, ConsumerGroupView,
+    ConsumerHeartbeat, ConsumerHeartbeatReply, ConsumerMemberView, ConsumerSettings, ResolvedRegex,
+    TopicCatalog, TopicPattern,
+};
 pub use error::{AppendError, GroupError, ReplayError, Unavailable};
 pub use group::GroupState;
 pub use member::WAITING_REQUEST_BYTES;

@@ -57,11 +57,11 @@ pub enum Decoded {
 }
 
 /// Bytes that decoding a record of `size_bytes` may allocate: the structs of a list may be larger than their bytes.
-fn decode_budget(size_bytes: usize) -> usize {
+pub(crate) fn decode_budget(size_bytes: usize) -> usize {
     size_bytes.saturating_mul(32).saturating_add(64 << 10)
 }
 
-fn malformed(what: &'static str) -> impl Fn(DecodeError) -> ReplayError {
+pub(crate) fn malformed(what: &'static str) -> impl Fn(DecodeError) -> ReplayError {
     move |error| ReplayError::Malformed { what, reason: error.to_string() }
 }
 
@@ -84,7 +84,11 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Decoded, ReplayError> 
     }
 }
 
-fn value_version(reader: &mut Reader<'_>, what: &'static str, newest: i16) -> Result<i16, ReplayError> {
+pub(crate) fn value_version(
+    reader: &mut Reader<'_>,
+    what: &'static str,
+    newest: i16,
+) -> Result<i16, ReplayError> {
     let version = reader.i16().map_err(malformed(what))?;
     if version > newest {
         return Err(ReplayError::UnknownValueVersion { what, version, newest });

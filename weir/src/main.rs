@@ -66,6 +66,8 @@ enum Command {
     Group(commands::group::Arguments),
     /// Describe and change the configs of topics and brokers
     Config(commands::config::Arguments),
+    /// Describe, upgrade and downgrade feature levels, such as group.version
+    Features(commands::features::Arguments),
     /// Send the lines of standard input to a topic
     Produce(Box<commands::produce::Arguments>),
     /// Print a topic's records, within a hard memory limit
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Features(arguments) => commands::features::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Log(arguments) => commands::log::run(&arguments).map(|()| ExitCode::SUCCESS),
     };

@@ -71,15 +71,15 @@ macro_rules! api {
     };
 }
 
-/// Kafka 4.4's version ranges, and the lower versions of 3.9 where they mean the same.
+/// Kafka 4.4's version ranges, and the lower versions of 3.9 that need no old message format.
 static APIS: &[Api] = &[
     // Advertised from 0, as Kafka does for librdkafka; record batches of magic 2 need version 3.
     Api { advertised_min: 0, ..Api::new(ApiKey::Produce, 3, 13, Handler::Produce) },
     api!(Fetch, 4..=18, k01_fetch).delayed(),
-    api!(ListOffsets, 1..=11, k02_list_offsets),
+    api!(ListOffsets, 0..=11, k02_list_offsets),
     api!(Metadata, 0..=13, k03_metadata),
-    api!(OffsetCommit, 2..=10, k08_offset_commit),
-    api!(OffsetFetch, 1..=10, k09_offset_fetch),
+    api!(OffsetCommit, 0..=10, k08_offset_commit),
+    api!(OffsetFetch, 0..=10, k09_offset_fetch),
     api!(FindCoordinator, 0..=6, k10_find_coordinator),
     api!(JoinGroup, 0..=9, k11_join_group).delayed().opaque(),
     api!(Heartbeat, 0..=4, k12_heartbeat),
@@ -113,6 +113,8 @@ static APIS: &[Api] = &[
     api!(DescribeCluster, 0..=2, k60_describe_cluster),
     api!(DescribeProducers, 0..=0, k61_describe_producers),
     api!(UnregisterBroker, 0..=0, k64_unregister_broker),
+    api!(ConsumerGroupHeartbeat, 0..=1, k68_consumer_group_heartbeat),
+    api!(ConsumerGroupDescribe, 0..=1, k69_consumer_group_describe),
     api!(ListConfigResources, 0..=1, k74_list_config_resources),
     api!(DescribeTopicPartitions, 0..=0, k75_describe_topic_partitions),
 ];

@@ -1,6 +1,6 @@
 //! Maps group coordinator errors to Kafka's error codes.
 
-use weir_coordinator::GroupError;
+use weir_coordinator::{ConsumerError, GroupError};
 use weir_protocol::messages::ErrorCode;
 
 /// The code that a client understands for what the group coordinator refused.
@@ -25,6 +25,15 @@ pub(crate) fn group_code(error: &GroupError) -> ErrorCode {
         GroupError::GroupIdNotFound { .. } => ErrorCode::GROUP_ID_NOT_FOUND,
         GroupError::GroupSubscribedToTopic => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
         GroupError::UnknownServerError => ErrorCode::UNKNOWN_SERVER_ERROR,
+    }
+}
+
+/// [`group_code`] for consumer groups.
+pub(crate) fn consumer_code(error: &ConsumerError) -> ErrorCode {
+    match error {
+        ConsumerError::Group(error) => group_code(error),
+        ConsumerError::Protocol { code, .. } => *code,
+        _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_coordinator::GroupState;
+use weir_coordinator::{ConsumerGroupState, GroupState};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::keys;
 use weir_storage::FlushTimes;
@@ -292,7 +292,11 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     ];
     let mut counts = [0_u64; 5];
     let mut totals = [0_u64; 4];
+    let mut consumer_counts = [0_usize; ConsumerGroupState::ALL.len()];
+    let mut consumer_rebalances = 0;
     broker.groups.for_each_shard(|shard| {
+        shard.consumer_groups().for_each(|group| consumer_counts[group.state() as usize] += 1);
+        consumer_rebalances += shard.consumer_rebalances();
         let stats = shard.stats();
         for (count, (state, _)) in counts.iter_mut().zip(&states) {
             *count += stats.groups.get(state).copied().unwrap_or(0) as u64;
@@ -313,7 +317,15 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
         page.value(&[("state", state.as_str())], count).await?;
     }
     page.family(&format!("{COORDINATOR}group_count"), "Groups by protocol", Kind::Gauge).await?;
-    page.value(&[("protocol", "classic")], usage.groups()).await?;
+    page.value(&[("protocol", "classic")], counts.iter().sum::<u64>()).await?;
+    page.value(&[("protocol", "consumer")], consumer_counts.iter().sum::<usize>()).await?;
+    page.family(&format!("{COORDINATOR}consumer_group_count"), "Consumer groups by state", Kind::Gauge)
+        .await?;
+    for state in ConsumerGroupState::ALL {
+        page.value(&[("state", state.as_str())], consumer_counts[*state as usize]).await?;
+    }
+    let name = format!("{COORDINATOR}consumer_group_rebalance_count");
+    page.gauge(&name, "Target assignments of consumer groups", consumer_rebalances).await?;
     page.family(&format!("{COORDINATOR}num_partitions"), "Partitions of the offsets topic", Kind::Gauge)
         .await?;
     let partitions = broker.groups.partitions_by_state();

@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use weir_metadata::controller::bootstrap_records;
+use weir_metadata::controller::new_cluster_records;
 use weir_metadata::image::{MetadataImage, Partition, directory_id};
-use weir_metadata::metadata_version;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::wire::Uuid;
 use weir_storage::log_dir::META_PROPERTIES;
@@ -126,7 +125,7 @@ pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Ident
         // The one with the metadata log first: a crash in between leaves nothing that looks as if it were lost.
         let others = logs.dirs().iter().filter(|dir| !Arc::ptr_eq(dir, metadata_dir));
         for dir in std::iter::once(metadata_dir).chain(others) {
-            format(dir, &cluster_id, node_id)?;
+            format(dir, &cluster_id, config)?;
         }
         return Ok(Identity { cluster_id, is_new: true });
     };
@@ -190,14 +189,14 @@ fn refuse_lost_metadata(logs: &LogManager, metadata_dir: &Arc<LogDir>) -> Result
     Ok(())
 }
 
-fn format(dir: &LogDir, cluster_id: &str, node_id: i32) -> Result<(), ServerError> {
+fn format(dir: &LogDir, cluster_id: &str, config: &BrokerConfig) -> Result<(), ServerError> {
     dir.write_meta_properties(&MetaProperties {
         cluster_id: cluster_id.to_owned(),
-        node_id,
+        node_id: config.node_id(),
         directory_id: Some(random_uuid()),
         other: BTreeMap::new(),
     })?;
-    let bootstrap = bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]);
+    let bootstrap = new_cluster_records(config);
     quorum::write_bootstrap(dir.disk(), dir.path(), &bootstrap, now_ms())
         .map_err(|error| ServerError::System { what: "cannot write bootstrap.checkpoint", error })
 }
@@ -220,8 +219,9 @@ pub(crate) fn settle(
     logs: &LogManager,
     image: &MetadataImage,
     identity: &Identity,
-    node_id: i32,
+    config: &BrokerConfig,
 ) -> Result<Settled, ServerError> {
+    let node_id = config.node_id();
     let mut moved = look(logs, image, node_id);
     let known: HashSet<Uuid> = usable(logs).collect();
     let registered = image.cluster().broker(node_id).map(|broker| broker.log_dirs.as_slice());
@@ -262,7 +262,7 @@ pub(crate) fn settle(
             match dir
                 .bring_in()
                 .map_err(ServerError::from)
-                .and_then(|()| format(dir, &identity.cluster_id, node_id))
+                .and_then(|()| format(dir, &identity.cluster_id, config))
             {
                 Ok(()) => tracing::info!(dir = %dir.path().display(), "formatted a new log directory"),
                 // As with one that is there and cannot be used: the others serve.

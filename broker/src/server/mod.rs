@@ -44,7 +44,7 @@ use crate::broker::{AdvertisedListener, Broker};
 use crate::cluster::charge::MetadataCharge;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::{self, SnapshotPolicy};
-use crate::coordinators::groups::Groups;
+use crate::coordinators::groups::{Consumers, Groups};
 use crate::http;
 use crate::net::registry::Registry;
 use crate::replica::Topics;
@@ -132,7 +132,7 @@ impl Server {
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
-        let settled = directories::settle(&logs, metadata_log.image(), &identity, config.node_id())?;
+        let settled = directories::settle(&logs, metadata_log.image(), &identity, &config)?;
         let broker_epoch = register(&mut metadata_log, &config, &settled, &listeners, was_clean)?;
         let image = metadata_log.image().clone();
         load_logs(&logs, &config, &image, metadata_log.take_removed_topics())?;
@@ -166,7 +166,7 @@ impl Server {
                 group_limits(&config, budgets.groups.limit()),
                 &budgets,
                 Arc::clone(&topics),
-                Arc::clone(&published),
+                Consumers::new(&config, Arc::clone(&published)),
                 Arc::clone(&telemetry),
                 Arc::clone(&logs.shared().producer_ids),
             )),

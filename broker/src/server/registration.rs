@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use weir_metadata::controller::{
-    BrokerRegistration, activation_records, bootstrap_records, unsupported_features,
+    BrokerRegistration, activation_records, new_cluster_records, unsupported_features,
 };
 use weir_metadata::image::MetadataImage;
-use weir_metadata::metadata_version;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_storage::{LogConfig, LogManager};
 
@@ -97,7 +96,7 @@ pub(super) fn lead(
         port,
     });
     log.lead(node_id, voter.as_ref(), now_ms())?;
-    let records = activation_records(log.replay(), &bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]));
+    let records = activation_records(log.replay(), &new_cluster_records(config));
     log.append(&records, now_ms())?;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod brokers;
 mod configs;
+mod features;
 mod groups;
 mod offsets;
 mod topics;
@@ -10,6 +11,7 @@ use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, 
 
 pub use self::brokers::{Broker, ClusterDescription};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, Configs};
+pub use self::features::Feature;
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};
 use crate::cluster::{Cluster, address_of, retry};

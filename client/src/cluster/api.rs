@@ -64,6 +64,7 @@ apis! {
     // Admin.
     CreateTopicsRequest CreateTopicsResponse 2..=7;
     DeleteTopicsRequest DeleteTopicsResponse 1..=5;
+    UpdateFeaturesRequest UpdateFeaturesResponse 1..=2;
     CreatePartitionsRequest CreatePartitionsResponse 0..=3;
     DeleteRecordsRequest DeleteRecordsResponse 0..=2;
     DescribeConfigsRequest DescribeConfigsResponse 1..=4;

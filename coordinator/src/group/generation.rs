@@ -87,6 +87,7 @@ impl Group {
         self.cancel_join_timer();
         self.clear_all_pending_sync();
         self.sync_in_flight = None;
+        self.consumer = None;
         self.generation = generation;
         self.protocol_type = protocol_type;
         self.protocol_name = protocol_name;
@@ -105,6 +106,11 @@ impl Group {
 
     /// Which of the topics asked for live members consume. Unreadable subscriptions count as a subscription to everything.
     pub(crate) fn subscribed_topics(&self, is_asked_for: impl Fn(&str) -> bool) -> SubscribedTopics<'_> {
+        if let Some(consumer) = &self.consumer {
+            return SubscribedTopics::These(
+                consumer.subscribed_names().filter(|name| is_asked_for(name)).collect(),
+            );
+        }
         if !self.uses_consumer_protocol() || self.members.is_empty() {
             return SubscribedTopics::none();
         }

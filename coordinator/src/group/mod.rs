@@ -15,6 +15,8 @@ pub(crate) use self::timers::{Due, JoinTimer};
 
 use crate::charge;
 use crate::command::Token;
+use crate::consumer_group::ConsumerGroup;
+use crate::consumer_group::outbox::Outbox;
 use crate::error::GroupError;
 use crate::member::{Member, Protocol, assignment_charge_bytes};
 use crate::offsets::GroupOffsets;
@@ -72,6 +74,10 @@ pub(crate) struct Group {
     pub(crate) sync_in_flight: Option<i32>,
     /// The new id of a static member is being appended.
     pub(crate) replacement_in_flight: bool,
+    /// Set while this is a consumer group (KIP-848); the classic state above is then that of an empty group.
+    pub(crate) consumer: Option<Box<ConsumerGroup>>,
+    /// Records of the consumer group, or of a conversion, that are not in the log yet.
+    pub(crate) outbox: Option<Box<Outbox>>,
     pub(crate) offsets: GroupOffsets,
     /// A record of this group is (or is about to be) in the log, so that only a tombstone ends it.
     pub(crate) has_records: bool,
@@ -107,6 +113,8 @@ impl Group {
             sync_deadline_ms: None,
             sync_in_flight: None,
             replacement_in_flight: false,
+            consumer: None,
+            outbox: None,
             offsets: GroupOffsets::default(),
             has_records: false,
             appends_in_flight: 0,
@@ -129,6 +137,8 @@ impl Group {
         Group::charge_bytes_of(&self.id)
             + name(&self.protocol_type)
             + name(&self.protocol_name)
+            + self.consumer.as_ref().map_or(0, |consumer| consumer.charge_bytes())
+            + self.outbox.as_ref().map_or(0, |outbox| outbox.charge_bytes())
             + if self.members.is_empty() { 0 } else { MEMBERS_CHARGE_BYTES }
             + if self.pending_members.is_empty() { 0 } else { PENDING_MAP_CHARGE_BYTES }
     }
@@ -136,7 +146,7 @@ impl Group {
     pub(crate) fn footprint(&self) -> Footprint {
         Footprint {
             bytes: self.own_charge_bytes() + self.member_bytes + self.pending_bytes + self.offsets.bytes(),
-            members: self.members.len(),
+            members: self.members.len() + self.consumer_count(),
             pending_members: self.pending_members.len(),
             offsets: self.offsets.count(),
         }
@@ -148,7 +158,7 @@ impl Group {
         let pending: usize = self.pending_members.keys().map(|id| pending_charge_bytes(id)).sum();
         Footprint {
             bytes: self.own_charge_bytes() + members + pending + self.offsets.recount_bytes(),
-            members: self.members.len(),
+            members: self.members.len() + self.consumer_count(),
             pending_members: self.pending_members.len(),
             offsets: self.offsets.iter().count(),
         }
@@ -172,6 +182,7 @@ impl Group {
             })
             && self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader))
             && (self.state != GroupState::Empty || self.members.is_empty())
+            && self.consumer.as_ref().is_none_or(|consumer| consumer.is_consistent())
             && self.recount() == self.footprint()
     }
 
@@ -219,6 +230,7 @@ impl Group {
         self.previous_state = GroupState::Dead;
         self.state_since_ms = Some(now_ms);
         self.generation = 0;
+        self.consumer = None;
         self.protocol_type = None;
         self.protocol_name = None;
         self.leader = None;
@@ -282,6 +294,11 @@ impl Group {
 
     pub(crate) fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    /// Members of the consumer group, if this is one.
+    pub(crate) fn consumer_count(&self) -> usize {
+        self.consumer.as_ref().map_or(0, |consumer| consumer.member_count())
     }
 
     pub(crate) fn awaiting_join_count(&self) -> usize {

@@ -54,6 +54,8 @@ pub(crate) enum Then {
     Delete(DeleteJob),
     /// Go on removing the offsets of deleted topics.
     Sweep,
+    /// Go on writing the records in this group's outbox.
+    Outbox(Arc<str>),
 }
 
 #[derive(Debug)]
@@ -132,7 +134,7 @@ impl AppendQueue {
             }
             Then::Replaced(replaced) => replaced.old.charge_bytes(),
             Then::Delete(job) => job.results.iter().map(|(id, _)| 128 + id.len()).sum(),
-            Then::Nothing | Then::Sweep => 0,
+            Then::Nothing | Then::Outbox(_) | Then::Sweep => 0,
         };
         let bytes =
             size_of::<PendingAppend>() + assignments + ops.iter().map(Op::charge_bytes).sum::<usize>();

@@ -111,7 +111,8 @@ fn validate_commit(group: &Group, request: &OffsetCommit) -> Result<(), GroupErr
 
 impl Turn<'_> {
     fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit) {
-        if let Err(error) = validate_commit(group, &request) {
+        let validated = self.validate_consumer_commit(group, &request);
+        if let Err(error) = validated.unwrap_or_else(|| validate_commit(group, &request)) {
             return self.reply(token, refused(request, &error));
         }
         if matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance) {

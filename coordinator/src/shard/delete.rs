@@ -7,7 +7,8 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use crate::command::{CoordinatorRecord, DeleteGroups, Effects, Notice, Reply, Token};
-use crate::error::{AppendError, GroupError};
+use crate::consumer_group::records::group_tombstones;
+use crate::error::{AppendError, GroupError, Unavailable};
 use crate::group::{Group, GroupState};
 use crate::offsets::CommittedOffset;
 use crate::records;
@@ -61,9 +62,19 @@ impl Tombstones {
         )
     }
 
-    fn push_group(&mut self, group: &Arc<str>) -> bool {
-        let Ok(record) = records::group_tombstone(group) else { return true };
-        self.push(record, Op::DeleteGroup { group: Arc::clone(group) })
+    fn push_group(&mut self, group: &Group) -> bool {
+        let op = Op::DeleteGroup { group: Arc::clone(&group.id) };
+        if group.consumer.is_none() {
+            return records::group_tombstone(&group.id).map_or(true, |record| self.push(record, op));
+        }
+        let [first, rest @ ..] = group_tombstones(&group.id);
+        let rest_bytes: usize = rest.iter().map(CoordinatorRecord::size_bytes).sum();
+        self.room_bytes = self.room_bytes.saturating_sub(rest_bytes);
+        let fits = self.push(first, op);
+        if fits {
+            self.records.extend(rest);
+        }
+        fits
     }
 }
 
@@ -99,6 +110,10 @@ impl Shard {
                 None => Err(GroupError::GroupIdNotFound { group_id: group_id.clone() }),
                 Some(group) => match group.state() {
                     GroupState::Dead => Err(GroupError::GroupIdNotFound { group_id: group_id.clone() }),
+                    _ if group.consumer_count() > 0 => Err(GroupError::NonEmptyGroup),
+                    GroupState::Empty if group.outbox.is_some() => {
+                        Err(GroupError::unavailable(Unavailable::LogNotWritable))
+                    }
                     GroupState::Empty => {
                         group.begin_delete();
                         remaining.push_back(Arc::clone(&group.id));
@@ -126,7 +141,7 @@ impl Shard {
                     break 'groups;
                 }
             }
-            if !tombstones.push_group(&group_id) {
+            if !tombstones.push_group(group) {
                 break;
             }
             // An offset that was on its way to the log before comes to light when this append is done: then again.
@@ -195,7 +210,7 @@ impl Shard {
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
                 continue;
             }
-            let mut holds_nothing = true;
+            let mut holds_nothing = group.consumer_count() == 0 && group.outbox.is_none();
             let subscribed = group.subscribed_topics(|topic| group.offsets.has_topic(topic));
             let is_blind = group.is_in(GroupState::Stable) && !subscribed.is_known();
             for (topic, partition, offset) in group.offsets.iter() {
@@ -218,7 +233,7 @@ impl Shard {
                 }
             }
             if holds_nothing && group.is_in(GroupState::Empty) {
-                if tombstones.push_group(&group.id) {
+                if tombstones.push_group(group) {
                     group.begin_delete();
                     finishing.push(Arc::clone(&group.id));
                     groups += 1;

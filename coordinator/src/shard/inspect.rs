@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::command::JoinedMember;
+use crate::consumer_group::ConsumerGroupState;
 use crate::error::GroupError;
 use crate::group::{Group, GroupState};
 use crate::offsets::CommittedOffset;
@@ -65,6 +66,7 @@ pub struct GroupView<'a> {
     group_id: &'a str,
     group: Option<&'a Group>,
     api_version: i16,
+    is_consumer_group: bool,
 }
 
 /// A member of a [`GroupView`]; the fields are those of [`DescribedMember`].
@@ -84,6 +86,11 @@ impl<'a> GroupView<'a> {
     pub fn error(&self) -> Option<GroupError> {
         let is_told = self.group.is_none() && self.api_version >= DESCRIBE_NOT_FOUND_VERSION;
         is_told.then(|| GroupError::GroupIdNotFound { group_id: self.group_id.to_owned() })
+    }
+
+    /// Whether it is not found because it is a consumer group (KIP-848).
+    pub fn is_consumer_group(&self) -> bool {
+        self.is_consumer_group
     }
 
     /// Group id.
@@ -169,7 +176,7 @@ impl<'a> OffsetsView<'a> {
 /// Counts for metrics, each since the shard was made, or at this moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShardStats {
-    /// Groups by state.
+    /// Classic groups by state.
     pub groups: BTreeMap<GroupState, usize>,
     /// Members in all groups.
     pub members: usize,
@@ -187,25 +194,34 @@ pub struct ShardStats {
     pub completed_rebalances: u64,
 }
 
-/// The type of every group here.
+/// The type of a classic group.
 const GROUP_TYPE: &str = "classic";
 
 /// Which groups are listed. However long the lists are that it is made of, it is small, and made once for all groups.
 #[derive(Clone, Debug)]
 pub struct GroupFilter {
     states: Vec<GroupState>,
+    consumer_states: Vec<ConsumerGroupState>,
 }
 
 impl GroupFilter {
     /// By the names of states and types; an empty list passes all. Letters' case does not matter.
     #[must_use]
-    pub fn new(states: &[String], types: &[String]) -> Self {
+    pub fn new(names: &[String], types: &[String]) -> Self {
         let passes = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
         let has_type = passes(types, GROUP_TYPE);
-        let states = GroupState::ALL.into_iter().filter(|state| has_type && passes(states, state.as_str()));
-        GroupFilter { states: states.collect() }
+        let states = GroupState::ALL.into_iter().filter(|state| has_type && passes(names, state.as_str()));
+        let has_consumers = passes(types, "consumer");
+        let consumer_states =
+            ConsumerGroupState::ALL.iter().copied().filter(|it| has_consumers && passes(names, it.as_str()));
+        GroupFilter { states: states.collect(), consumer_states: consumer_states.collect() }
+    }
+
+    /// Whether consumer groups in this state are listed.
+    pub fn passes_consumer_group(&self, state: ConsumerGroupState) -> bool {
+        self.consumer_states.contains(&state)
     }
 }
 
@@ -216,7 +232,7 @@ impl Shard {
         Ok(OffsetsView { group: self.groups.get(group_id).map(|group| &**group) })
     }
 
-    /// The groups whose state and type pass the filters; an empty filter passes all. Letters' case does not matter.
+    /// The classic groups whose state and type pass the filters; an empty filter passes all. Letters' case does not matter.
     pub fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, GroupError> {
         let mut groups = Vec::new();
         self.visit_groups(&GroupFilter::new(states, types), |group| groups.push(group))?;
@@ -230,7 +246,10 @@ impl Shard {
         mut visit: impl FnMut(ListedGroup),
     ) -> Result<(), GroupError> {
         self.check_serving()?;
-        let groups = self.groups.values().filter(|group| filter.states.contains(&group.state()));
+        let groups = self
+            .groups
+            .values()
+            .filter(|group| group.consumer.is_none() && filter.states.contains(&group.state()));
         groups.for_each(|group| {
             visit(ListedGroup {
                 group_id: Arc::clone(&group.id),
@@ -268,7 +287,14 @@ impl Shard {
         api_version: i16,
     ) -> Result<GroupView<'a>, GroupError> {
         self.check_serving()?;
-        Ok(GroupView { group_id, group: self.groups.get(group_id).map(|group| &**group), api_version })
+        let group = self.groups.get(group_id).map(|group| &**group);
+        let is_consumer_group = group.is_some_and(|group| group.consumer.is_some());
+        Ok(GroupView {
+            group_id,
+            group: group.filter(|_| !is_consumer_group),
+            api_version,
+            is_consumer_group,
+        })
     }
 
     /// As [`Shard::view_group`], to be kept.
@@ -297,8 +323,10 @@ impl Shard {
         let mut groups = BTreeMap::new();
         let (mut members, mut offsets) = (0, 0);
         for group in self.groups.values() {
-            *groups.entry(group.state()).or_default() += 1;
-            members += group.member_count();
+            if group.consumer.is_none() {
+                *groups.entry(group.state()).or_default() += 1;
+            }
+            members += group.member_count() + group.consumer_count();
             offsets += group.offsets.count();
         }
         ShardStats {

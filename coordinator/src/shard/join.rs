@@ -15,7 +15,7 @@ use crate::shard::append::{Replaced, Then};
 use crate::shard::turn::Turn;
 
 /// From this version on a dynamic member must join with an id (KIP-394).
-const KNOWN_MEMBER_ID_VERSION: i16 = 4;
+pub(super) const KNOWN_MEMBER_ID_VERSION: i16 = 4;
 /// From this version on a static leader that rejoins can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// Most of a client or instance id that a member id begins with, so that it still fits in a record.

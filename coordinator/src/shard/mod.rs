@@ -15,11 +15,11 @@
 //! order: the order of appends in the log must be the order in which the shard issued them. Their results may come later
 //! and in any order.
 //!
-//! Not here yet: offsets committed in a transaction, which stay pending until their marker, and the groups of KIP-848.
-//! Their records are told apart ([`Replayed::Ignored`], and what [`Shard::replay`] says of transactional batches).
+//! Not here yet: offsets committed in a transaction, which stay pending until their marker.
 
 mod append;
 mod commit;
+mod consumer;
 mod delete;
 mod inspect;
 mod join;
@@ -44,6 +44,7 @@ use crate::command::{
     AppendId, Command, Effects, JoinGroupReply, Notice, OffsetTopicReply, Reply, SyncGroupReply, Token,
 };
 use crate::config::{GroupConfig, Growth, Limits, Usage};
+use crate::consumer_group::ConsumerEnvironment;
 use crate::error::{AppendError, GroupError, ReplayError};
 use crate::group::{Footprint, Group};
 use crate::member::{Member, Protocol};
@@ -63,6 +64,7 @@ pub(crate) struct Counters {
     pub(crate) offset_expirations: u64,
     pub(crate) offset_deletions: u64,
     pub(crate) completed_rebalances: u64,
+    pub(crate) consumer_rebalances: u64,
 }
 
 /// What became of a replayed record.
@@ -83,6 +85,7 @@ pub struct Shard {
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
     usage: Arc<Usage>,
+    consumers: Option<Arc<dyn ConsumerEnvironment>>,
     phase: Phase,
     /// Boxed, so that free places of the table are small.
     groups: HashMap<Arc<str>, Box<Group>>,
@@ -108,6 +111,7 @@ impl Shard {
             config,
             limits,
             usage,
+            consumers: None,
             phase: Phase::Loading,
             groups: HashMap::new(),
             wakes: BTreeSet::new(),
@@ -135,7 +139,11 @@ impl Shard {
             return Err(ReplayError::NotLoading);
         }
         match records::decode(key, value)? {
-            Decoded::Other(key_type) => return Ok(Replayed::Ignored { key_type }),
+            Decoded::Other(key_type) => {
+                if !self.replay_consumer_record(key, value)? {
+                    return Ok(Replayed::Ignored { key_type });
+                }
+            }
             Decoded::Offset { group, topic, partition, value } => {
                 self.apply(Op::Offset { group, topic, partition, value }, 0);
             }
@@ -160,6 +168,7 @@ impl Shard {
         for id in ids {
             let (groups, mut turn) = self.turn(now_ms, &mut effects);
             if let Some(group) = groups.get_mut(&id) {
+                turn.consumer_group_loaded(group);
                 for member in group.member_ids() {
                     turn.touch(group, &member);
                 }
@@ -188,6 +197,7 @@ impl Shard {
             effects.replies.push((token, refusal(command, error)));
             return effects;
         }
+        let Some(command) = self.route_classic(now_ms, token, command, &mut effects) else { return effects };
         match command {
             Command::JoinGroup(request) => self.join_group(now_ms, token, request, &mut effects),
             Command::SyncGroup(request) => self.sync_group(now_ms, token, request, &mut effects),
@@ -255,7 +265,8 @@ impl Shard {
     pub fn unload(&mut self) -> Effects {
         let mut effects = Effects::default();
         self.phase = Phase::Unloaded;
-        for group in self.groups.values() {
+        for group in self.groups.values_mut() {
+            effects.replies.extend(consumer::fail_waiting(group, i64::MAX, &GroupError::NotCoordinator));
             for member in group.members() {
                 if let Some(token) = member.awaiting_join {
                     let reply = JoinGroupReply::refused(Arc::clone(&member.id), GroupError::NotCoordinator);
@@ -336,6 +347,7 @@ impl Shard {
             config: &self.config,
             limits: &self.limits,
             usage: &self.usage,
+            consumers: self.consumers.as_deref(),
             queue: &mut self.queue,
             parked: &mut self.parked,
             counters: &mut self.counters,
@@ -500,6 +512,12 @@ impl Shard {
                 if let Some(group) = groups.get_mut(&group) {
                     let error = error.map(AppendError::to_group_error);
                     turn.assignment_written(group, generation, assignments, error);
+                }
+            }
+            Then::Outbox(group) => {
+                let (groups, mut turn) = self.turn(now_ms, effects);
+                if let Some(group) = groups.get_mut(&group) {
+                    turn.outbox_written(group, error.map(AppendError::to_group_error));
                 }
             }
             Then::Replaced(replaced) => {

@@ -214,6 +214,9 @@ impl Turn<'_> {
 
     /// Does what is due in the group.
     pub(crate) fn fire(&mut self, group: &mut Group) {
+        if self.fire_consumer_group(group) {
+            return;
+        }
         for due in group.take_due(self.now_ms) {
             if !group.is_still_due(&due, self.now_ms) {
                 continue;

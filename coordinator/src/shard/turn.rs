@@ -7,6 +7,7 @@ use crate::command::{
     AppendId, CoordinatorRecord, Effects, JoinGroupReply, Missed, Notice, Reply, SyncGroupReply, Token,
 };
 use crate::config::{GroupConfig, Growth, Limits, Usage};
+use crate::consumer_group::ConsumerEnvironment;
 use crate::error::{GroupError, Unavailable};
 use crate::group::Group;
 use crate::member::Member;
@@ -19,6 +20,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) config: &'a GroupConfig,
     pub(crate) limits: &'a Limits,
     pub(crate) usage: &'a Usage,
+    pub(crate) consumers: Option<&'a dyn ConsumerEnvironment>,
     pub(crate) queue: &'a mut AppendQueue,
     /// Which group a parked request waits in.
     pub(crate) parked: &'a mut HashMap<Token, Arc<str>>,

@@ -5,8 +5,10 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::UnknownTags;
 
+use super::SUPPORTED_FEATURES;
 use crate::image::MetadataReplay;
 use crate::metadata_version;
+use crate::properties::{BrokerConfig, keys};
 use crate::record_frame::{MetadataRecord, VersionedRecord};
 
 /// What a formatted log starts from: `metadata.version` at `level`, then the other features above 0.
@@ -20,6 +22,16 @@ pub fn bootstrap_records(level: i16, features: &[(&str, i16)]) -> Vec<VersionedR
     std::iter::once(record(metadata_version::FEATURE_NAME, level))
         .chain(others.map(|(name, feature_level)| record(name, *feature_level)))
         .collect()
+}
+
+/// The bootstrap records of a directory that this server formats: every other feature at its highest level, unless Kafka 3.9
+/// must be able to open it. None of them needs a higher `metadata.version`, so each can be lowered to 0 again.
+pub fn new_cluster_records(config: &BrokerConfig) -> Vec<VersionedRecord> {
+    let is_for_3_9 = config.get(keys::LOG_DIRS_FORMAT_RELEASE) == "3.9";
+    let others =
+        SUPPORTED_FEATURES.iter().filter(|it| !is_for_3_9 && it.name != metadata_version::FEATURE_NAME);
+    let levels: Vec<(&str, i16)> = others.map(|feature| (feature.name, feature.max_level)).collect();
+    bootstrap_records(metadata_version::DEFAULT_LEVEL, &levels)
 }
 
 /// The records that a controller appends first, in one batch. An empty log gets the bootstrap records in a transaction

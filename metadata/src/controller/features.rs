@@ -24,12 +24,18 @@ pub struct SupportedFeature {
     pub max_level: i16,
 }
 
+/// The feature whose level 1 enables the consumer group protocol (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
 /// The features of this server. One is listed here only when what it stands for is served.
-pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[SupportedFeature {
-    name: metadata_version::FEATURE_NAME,
-    min_level: metadata_version::MINIMUM_LEVEL,
-    max_level: metadata_version::MAXIMUM_LEVEL,
-}];
+pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
+    SupportedFeature {
+        name: metadata_version::FEATURE_NAME,
+        min_level: metadata_version::MINIMUM_LEVEL,
+        max_level: metadata_version::MAXIMUM_LEVEL,
+    },
+    SupportedFeature { name: GROUP_VERSION, min_level: 0, max_level: 1 },
+];
 
 fn supported(name: &str) -> Option<&'static SupportedFeature> {
     SUPPORTED_FEATURES.iter().find(|feature| feature.name == name)
@@ -42,8 +48,13 @@ pub fn unsupported_features(image: &MetadataImage) -> Option<String> {
     let level = image.features().metadata_version();
     let named = |level| metadata_version::name(level).map(|name| format!(" ({name})")).unwrap_or_default();
     let range = metadata_version::MINIMUM_LEVEL..=metadata_version::MAXIMUM_LEVEL;
-    let others: Vec<(&str, i16)> =
-        image.features().levels().iter().map(|(name, level)| (name.as_str(), *level)).collect();
+    let others: Vec<(&str, i16)> = image
+        .features()
+        .levels()
+        .iter()
+        .map(|(name, level)| (name.as_str(), *level))
+        .filter(|(name, level)| supported(name).is_none_or(|feature| *level > feature.max_level))
+        .collect();
     let mut reasons = Vec::new();
     if !range.contains(&level) {
         let (limit, tool) = match level < *range.start() {

@@ -175,6 +175,7 @@ fn consistency(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             "group.min.session.timeout.ms={min} is more than group.max.session.timeout.ms={max}"
         )));
     }
+    super::consumer_groups::check(config, errors);
     let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
     if parse_ip_overrides(&overrides).is_none() {
         errors.push(MetadataError::InvalidValue {

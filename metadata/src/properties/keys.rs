@@ -56,6 +56,19 @@ keys! {
     DEFAULT_REPLICATION_FACTOR: i32 = "default.replication.factor";
     DELETE_TOPIC_ENABLE: bool = "delete.topic.enable";
     FETCH_MAX_BYTES: i32 = "fetch.max.bytes";
+    GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.assignment.interval.ms";
+    GROUP_CONSUMER_ASSIGNORS: Vec<String> = "group.consumer.assignors";
+    GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.heartbeat.interval.ms";
+    GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.max.assignment.interval.ms";
+    GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.max.heartbeat.interval.ms";
+    GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS: i32 = "group.consumer.max.session.timeout.ms";
+    GROUP_CONSUMER_MAX_SIZE: i32 = "group.consumer.max.size";
+    GROUP_CONSUMER_MIGRATION_POLICY: String = "group.consumer.migration.policy";
+    GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.min.assignment.interval.ms";
+    GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.min.heartbeat.interval.ms";
+    GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS: i32 = "group.consumer.min.session.timeout.ms";
+    GROUP_CONSUMER_SESSION_TIMEOUT_MS: i32 = "group.consumer.session.timeout.ms";
+    GROUP_COORDINATOR_REBALANCE_PROTOCOLS: Vec<String> = "group.coordinator.rebalance.protocols";
     GROUP_INITIAL_REBALANCE_DELAY_MS: i32 = "group.initial.rebalance.delay.ms";
     GROUP_MAX_SESSION_TIMEOUT_MS: i32 = "group.max.session.timeout.ms";
     GROUP_MAX_SIZE: i32 = "group.max.size";
@@ -64,6 +77,7 @@ keys! {
     LOG_CLEANUP_POLICY: Vec<String> = "log.cleanup.policy";
     LOG_DIR: Vec<String> = "log.dir";
     LOG_DIRS_AUTO_FORMAT: bool = "log.dirs.auto.format";
+    LOG_DIRS_FORMAT_RELEASE: String = "log.dirs.format.release";
     LOG_DIRS: Option<Vec<String>> = "log.dirs";
     LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS: i32 = "log.flush.offset.checkpoint.interval.ms";
     LOG_INITIAL_TASK_DELAY_MS: i64 = "log.initial.task.delay.ms";

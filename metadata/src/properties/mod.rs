@@ -6,6 +6,7 @@
 
 mod broker_config;
 mod check;
+mod consumer_groups;
 mod describe;
 mod dynamic;
 mod file;
@@ -19,6 +20,7 @@ mod topic_config;
 mod value;
 
 pub use broker_config::{BrokerConfig, Ceilings, Loaded, Note, NoteLevel, StartErrors};
+pub use consumer_groups::assignor_name;
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, Describe, describe_broker, describe_broker_defaults,
     describe_group, describe_new_topic, describe_topic,

@@ -9,6 +9,7 @@ pub(crate) mod connection;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;
+pub(crate) mod features;
 pub(crate) mod group;
 pub(crate) mod log;
 pub(crate) mod plan;

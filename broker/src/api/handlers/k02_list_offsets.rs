@@ -56,7 +56,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let entry = size_of::<ListOffsetsPartitionResponse>() + 2 * size_of::<(&str, i32)>();
     let topic = size_of::<ListOffsetsTopicResponse>();
     let names: usize = asked.topics.iter().map(|it| topic + it.name.len()).sum();
-    request.lease_more(partitions.saturating_mul(entry) + names).await?;
+    let lists = if request.version == 0 { segment_lists_bytes(&request, &asked) } else { 0 };
+    request.lease_more(partitions.saturating_mul(entry) + names + lists).await?;
     let repeated = repeated(&asked);
     let mut waits = false;
     let mut topics = Vec::with_capacity(asked.topics.len());
@@ -65,6 +66,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         for partition in &topic.partitions {
             tokio::task::coop::consume_budget().await;
             let name = (topic.name.as_str(), partition.partition_index);
+            if request.version == 0 {
+                partitions
+                    .push(list_segments(&mut request, &mut waits, &asked, &topic.name, partition).await);
+                continue;
+            }
             let found = if repeated.binary_search(&name).is_ok() {
                 Err(ErrorCode::INVALID_REQUEST)
             } else {
@@ -91,6 +97,63 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     }
     let response = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+/// Memory of the offsets in a response of version 0, and of the list that each partition's are taken from.
+fn segment_lists_bytes(request: &Request, asked: &ListOffsetsRequest) -> usize {
+    let (mut returned, mut longest) = (0, 0);
+    for topic in &asked.topics {
+        for wanted in &topic.partitions {
+            let partition =
+                request.broker.topics.led_partition(&topic.name, wanted.partition_index, NO_EPOCH);
+            let offsets = partition.map_or(0, |partition| partition.segment_count() + 1);
+            returned += offsets.min(wanted.max_num_offsets.max(0) as usize).max(4);
+            longest = longest.max(offsets);
+        }
+    }
+    (returned + 4 * longest) * size_of::<i64>()
+}
+
+/// Version 0: the start offsets of segments and the end of the log, newest first. For a timestamp, only those of the segments
+/// that lie wholly before it.
+async fn list_segments(
+    request: &mut Request,
+    waits: &mut bool,
+    asked: &ListOffsetsRequest,
+    topic: &str,
+    wanted: &ListOffsetsPartition,
+) -> ListOffsetsPartitionResponse {
+    let response = |error_code, old_style_offsets| ListOffsetsPartitionResponse {
+        partition_index: wanted.partition_index,
+        error_code,
+        old_style_offsets,
+        ..ListOffsetsPartitionResponse::default()
+    };
+    let partition = match request.broker.topics.led_partition(topic, wanted.partition_index, NO_EPOCH) {
+        Ok(partition) => partition,
+        Err(code) => return response(code, Vec::new()),
+    };
+    let start = partition.log_start_offset().get();
+    let end = if asked.replica_id == CONSUMER {
+        partition.high_watermark().get()
+    } else {
+        partition.log_end_offset().get()
+    };
+    let (newest, skipped) = match wanted.timestamp {
+        LATEST => (end, 0),
+        EARLIEST => (start, 0),
+        timestamp => match look_up(request, waits, &partition, timestamp.max(0)).await {
+            Ok(Some((found, _))) if found.offset < end => (found.offset, 1),
+            Ok(_) => (end, 0),
+            Err(code) => return response(code, Vec::new()),
+        },
+    };
+    let count = usize::try_from(wanted.max_num_offsets).unwrap_or(0);
+    let mut offsets: Vec<i64> =
+        partition.segment_base_offsets().map(|base| base.max(start)).chain([end]).collect();
+    offsets.retain(|offset| *offset <= newest);
+    offsets.dedup();
+    response(ErrorCode::NONE, offsets.iter().rev().skip(skipped).take(count).copied().collect())
 }
 
 /// The partitions that are named more than once, in order.

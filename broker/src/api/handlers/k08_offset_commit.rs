@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use weir_coordinator::{
-    Command, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply,
+    Command, GroupError, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, Reply as GroupReply, Shard,
 };
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
@@ -20,10 +20,13 @@ use weir_protocol::messages::k08_offset_commit::{
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
+use crate::broker::Broker;
 use crate::coordinators::errors::group_result;
 
 /// From this version on topics go by id.
 const FIRST_BY_ID: i16 = 10;
+/// From this version on a member of the consumer protocol may commit.
+const FIRST_WITH_MEMBER_EPOCH: i16 = 9;
 /// Up to this version a request has a retention time.
 const LAST_WITH_RETENTION: i16 = 4;
 /// Memory of one offset on its way into the log, beside its names: as a command, a record, a change, an answer.
@@ -45,9 +48,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
                     if version <= LAST_WITH_RETENTION { asked.retention_time_ms } else { -1 };
                 let command = Command::OffsetCommit(OffsetCommit {
                     api_version: version,
-                    group_id: asked.group_id,
+                    group_id: asked.group_id.clone(),
                     generation_id: asked.generation_id_or_member_epoch,
-                    member_id: asked.member_id,
+                    member_id: asked.member_id.clone(),
                     group_instance_id: asked.group_instance_id,
                     retention_time_ms,
                     topics: command,
@@ -57,9 +60,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         };
         match outcome {
             Ok(GroupReply::OffsetCommit(answers)) => {
+                let mut stale = None;
                 for (topic, answer) in accepted.iter_mut().zip(answers) {
                     for (partition, (_, error)) in topic.partitions.iter_mut().zip(answer.partitions) {
-                        partition.error_code = group_result(error.as_ref());
+                        partition.error_code = match error {
+                            Some(GroupError::IllegalGeneration { .. }) => *stale.get_or_insert_with(|| {
+                                stale_code(&broker, &asked.group_id, &asked.member_id, version)
+                            }),
+                            error => group_result(error.as_ref()),
+                        };
                     }
                 }
             }
@@ -73,6 +82,22 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let response =
         OffsetCommitResponse { topics: merge(refused, accepted), ..OffsetCommitResponse::default() };
     Ok(Some(request.reply(|w| response.encode(w, version)).await?))
+}
+
+/// The error for a wrong generation or member epoch, by the protocol of the member.
+fn stale_code(broker: &Broker, group_id: &str, member_id: &str, version: i16) -> ErrorCode {
+    let has_epoch = |shard: &Shard| {
+        shard
+            .find_consumer_group(group_id)
+            .is_some_and(|group| group.member(member_id).is_none_or(|it| !it.is_classic))
+    };
+    if version >= FIRST_WITH_MEMBER_EPOCH
+        && broker.groups.home(group_id).is_ok_and(|slot| broker.groups.look(&slot, has_epoch))
+    {
+        ErrorCode::STALE_MEMBER_EPOCH
+    } else {
+        ErrorCode::ILLEGAL_GENERATION
+    }
 }
 
 fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {

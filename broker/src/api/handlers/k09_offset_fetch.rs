@@ -18,7 +18,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
-use crate::coordinators::errors::group_code;
+use crate::coordinators::errors::{consumer_code, group_code};
 
 /// From this version on a request names several groups.
 const FIRST_WITH_GROUPS: i16 = 8;
@@ -85,7 +85,7 @@ impl Body<'_> {
                     });
                     each.collect()
                 });
-                let code = self.group(w, &asked.group_id, topics)?;
+                let code = self.group(w, &asked.group_id, (None, -1), topics)?;
                 if version >= FIRST_WITH_GROUP_ERROR {
                     w.put_error(code.0);
                 }
@@ -93,7 +93,8 @@ impl Body<'_> {
             Part::Item(index) => {
                 let Some(group) = asked.groups.get(index) else { return Ok(()) };
                 put_string(w, flexible, &group.group_id)?;
-                let code = self.group(w, &group.group_id, self.asked_topics(group))?;
+                let member = (group.member_id.as_deref(), group.member_epoch);
+                let code = self.group(w, &group.group_id, member, self.asked_topics(group))?;
                 w.put_error(code.0);
                 put_empty_tags(w);
             }
@@ -119,6 +120,7 @@ impl Body<'_> {
         &self,
         w: &mut dyn Sink,
         group_id: &str,
+        (member_id, member_epoch): (Option<&str>, i32),
         topics: Option<Vec<AskedTopic<'_>>>,
     ) -> Result<ErrorCode, EncodeError> {
         let failed = |w: &mut dyn Sink, code| {
@@ -136,6 +138,11 @@ impl Body<'_> {
         self.broker.groups.look(&slot, |shard| match shard.offsets(group_id) {
             Err(error) => failed(w, group_code(&error)),
             Ok(offsets) => {
+                if let Some(Err(error)) =
+                    shard.find_consumer_group(group_id).map(|it| it.validate_fetch(member_id, member_epoch))
+                {
+                    return failed(w, consumer_code(&error));
+                }
                 match &topics {
                     Some(topics) => self.some(w, offsets, topics)?,
                     None => self.all(w, offsets)?,

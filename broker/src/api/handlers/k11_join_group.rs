@@ -84,7 +84,7 @@ fn command(request: &Request, asked: JoinGroupRequest) -> Command {
 }
 
 /// An address as Java prints one without a name: `/127.0.0.1`, `/0:0:0:0:0:0:0:1`.
-fn client_host(address: IpAddr) -> String {
+pub(super) fn client_host(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => format!("/{address}"),
         IpAddr::V6(address) => {

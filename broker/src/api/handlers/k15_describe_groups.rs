@@ -23,7 +23,7 @@ use crate::coordinators::errors::{group_code, group_result};
 const FIRST_WITH_MESSAGE: i16 = 6;
 /// All operations on a group, as Kafka lists them where nothing is forbidden (AclOperation codes as bits): read, delete,
 /// describe, describe and alter configs.
-const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
+pub(super) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 
 /// Answers one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
@@ -80,6 +80,9 @@ fn encode_group(
     w.put_error(group_result(error.as_ref()).0);
     if version >= FIRST_WITH_MESSAGE {
         let text = error.as_ref().map(|error| match error {
+            GroupError::GroupIdNotFound { group_id } if group.is_consumer_group() => {
+                format!("Group {group_id} is not a classic group.")
+            }
             GroupError::GroupIdNotFound { group_id } => format!("Group {group_id} not found."),
             other => other.to_string(),
         });

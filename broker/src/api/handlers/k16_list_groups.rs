@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use weir_coordinator::{GroupError, GroupFilter, ListedGroup};
+use weir_coordinator::{GroupError, GroupFilter};
 use weir_protocol::messages::k16_list_groups::ListGroupsRequest;
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_i32, put_string};
@@ -25,12 +25,21 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let body = |w: &mut dyn Sink| -> Result<(usize, ErrorCode), EncodeError> {
         let (mut count, mut code, mut written) = (0, ErrorCode::NONE, Ok(()));
         broker.groups.for_each_shard(|shard| {
-            let listed = shard.visit_groups(&filter, |group| {
+            let mut list = |fields: [&str; 4]| {
                 count += 1;
                 if written.is_ok() {
-                    written = encode_group(w, version, &group);
+                    written = encode_group(w, version, fields);
                 }
+            };
+            let listed = shard.visit_groups(&filter, |group| {
+                list([&group.group_id, &group.protocol_type, group.state.as_str(), group.group_type]);
             });
+            for group in shard.consumer_groups() {
+                let state = group.state();
+                if filter.passes_consumer_group(state) {
+                    list([group.group_id(), "consumer", state.as_str(), "consumer"]);
+                }
+            }
             match listed {
                 // Its groups are somewhere else, or nowhere for now.
                 Ok(()) | Err(GroupError::NotCoordinator) => {}
@@ -53,15 +62,19 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     Ok(Some(request.reply_of_state(body, front).await?))
 }
 
-fn encode_group(w: &mut dyn Sink, version: i16, group: &ListedGroup) -> Result<(), EncodeError> {
+fn encode_group(
+    w: &mut dyn Sink,
+    version: i16,
+    [group_id, protocol_type, state, group_type]: [&str; 4],
+) -> Result<(), EncodeError> {
     let flexible = ApiKey::ListGroups.is_flexible(version);
-    put_string(w, flexible, &group.group_id)?;
-    put_string(w, flexible, &group.protocol_type)?;
+    put_string(w, flexible, group_id)?;
+    put_string(w, flexible, protocol_type)?;
     if version >= 4 {
-        put_string(w, flexible, group.state.as_str())?;
+        put_string(w, flexible, state)?;
     }
     if version >= 5 {
-        put_string(w, flexible, group.group_type)?;
+        put_string(w, flexible, group_type)?;
     }
     if flexible {
         put_empty_tags(w);

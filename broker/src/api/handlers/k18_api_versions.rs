@@ -17,7 +17,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let asked = request.decode(ApiVersionsRequest::decode)?;
     let response = match refusal(&asked, request.version, &request.broker) {
         Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
-        None => served(&request.broker),
+        None => served(&request.broker, request.version),
     };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
@@ -53,7 +53,7 @@ pub(crate) fn unsupported_version(broker: &Broker, correlation_id: i32) -> Resul
     Reply::small(head, |w| response.encode(w, 0))
 }
 
-fn served(broker: &Broker) -> ApiVersionsResponse {
+fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let levels = image.features().levels().iter().map(|(name, level)| (name.as_str(), *level));
     let finalized =
@@ -62,6 +62,8 @@ fn served(broker: &Broker) -> ApiVersionsResponse {
         api_keys: broker.apis.iter().map(|(api, range)| api_version(*api, range.min, range.max)).collect(),
         supported_features: SUPPORTED_FEATURES
             .iter()
+            // Older clients fail on a lowest level of 0 (KAFKA-17492).
+            .filter(|feature| feature.min_level > 0 || version >= 4)
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_string(),
                 min_version: feature.min_level,

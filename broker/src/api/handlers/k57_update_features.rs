@@ -1,4 +1,4 @@
-//! UpdateFeatures: metadata.version goes up, or down where nothing is lost by it.
+//! UpdateFeatures: a feature's level goes up, or down where nothing is lost by it.
 
 use weir_protocol::messages::k57_update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 

@@ -39,5 +39,7 @@ pub(super) mod k57_update_features;
 pub(super) mod k60_describe_cluster;
 pub(super) mod k61_describe_producers;
 pub(super) mod k64_unregister_broker;
+pub(super) mod k68_consumer_group_heartbeat;
+pub(super) mod k69_consumer_group_describe;
 pub(super) mod k74_list_config_resources;
 pub(super) mod k75_describe_topic_partitions;

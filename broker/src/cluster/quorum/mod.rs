@@ -185,6 +185,12 @@ fn serve(
                 }
                 follow_up(&mut log, publisher);
                 charge.settle(log.image());
+                // Kafka 3.9 fails on the record that enabled a feature it lacks, even if a later one disables it.
+                if log.image().features().levels().len() < before.features().levels().len()
+                    && let Err(error) = log.snapshot(publisher.now_ms())
+                {
+                    tracing::error!("cannot write a metadata snapshot after a feature was disabled: {error}");
+                }
                 done(outcome.map_err(|error| ControllerError::Log(error.to_string())));
             }
             Job::Stop(stopped) => {

@@ -7,6 +7,7 @@
 //! the log; no lock is held across an await, and none but the lease's is taken under a shard's.
 
 mod charge;
+mod consumer;
 mod load;
 mod log;
 
@@ -15,17 +16,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 use weir_budget::Budget;
 use weir_coordinator::{Command, Effects, GroupConfig, Limits, Reply, Shard, Token, Usage, partition_for};
-use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
 use weir_storage::ProducerIdQuota;
 
 use self::charge::GroupCharge;
+pub(crate) use self::consumer::Consumers;
 use self::load::Load;
 use self::log::{Appended, append_batch, note};
 use crate::plan::Budgets;
@@ -91,7 +91,7 @@ pub(crate) struct Groups {
     /// Pays for the batches that are replayed.
     receive: Budget,
     topics: Arc<Topics>,
-    image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) consumers: Arc<Consumers>,
     telemetry: Arc<Telemetry>,
 }
 
@@ -102,7 +102,7 @@ impl Groups {
         limits: Limits,
         budgets: &Budgets,
         topics: Arc<Topics>,
-        image: Arc<ArcSwap<MetadataImage>>,
+        consumers: Consumers,
         telemetry: Arc<Telemetry>,
         producers: Arc<ProducerIdQuota>,
     ) -> Self {
@@ -123,13 +123,13 @@ impl Groups {
             work: budgets.work.clone(),
             receive: budgets.receive.clone(),
             topics,
-            image,
+            consumers: Arc::new(consumers),
             telemetry,
         }
     }
 
     /// The shards' clock: the wall clock's time at the start, and what has passed since.
-    fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         let (began, began_ms) = self.began;
         let now = began_ms.saturating_add(began.elapsed().as_millis() as i64);
         self.usage.set_wall_ahead_ms(now_ms().saturating_sub(now));
@@ -152,6 +152,7 @@ impl Groups {
 
     fn new_shard(&self) -> Shard {
         Shard::new(Arc::clone(&self.config), Arc::clone(&self.limits), Arc::clone(&self.usage))
+            .with_consumer_groups(self.consumers.clone())
     }
 
     fn all(&self) -> Vec<Arc<Slot>> {
@@ -164,7 +165,7 @@ impl Groups {
     /// NOT_COORDINATOR where the offsets topic or the partition is not here; a client then looks for the coordinator.
     pub(crate) fn home(&self, group_id: &str) -> Result<Arc<Slot>, ErrorCode> {
         // The image names the topic only once all of its partitions are here: their number must not seem to change.
-        let image = self.image.load();
+        let image = self.consumers.image.load();
         let topic = image.topics().by_name(OFFSETS_TOPIC).ok_or(ErrorCode::NOT_COORDINATOR)?;
         let count = i32::try_from(topic.partitions().len()).unwrap_or(i32::MAX);
         let partition = partition_for(group_id, count);
@@ -182,11 +183,20 @@ impl Groups {
     /// Runs a command on a shard and returns its response, or a handle to wait for it. Only members wait, and a waiting
     /// request ([`weir_coordinator::WAITING_REQUEST_BYTES`]) is part of a member's charge.
     pub(crate) fn submit<'a>(&'a self, slot: &'a Slot, command: Command) -> Result<Reply, Waiting<'a>> {
+        self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command))
+    }
+
+    /// As [`Groups::submit`], for a request that is not a [`Command`].
+    pub(crate) fn submit_with<'a>(
+        &'a self,
+        slot: &'a Slot,
+        run: impl FnOnce(&mut Shard, i64, Token) -> Effects,
+    ) -> Result<Reply, Waiting<'a>> {
         let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
         let (sender, mut receiver) = oneshot::channel();
         let mut state = slot.lock();
         state.waiting.insert(token, sender);
-        let effects = state.shard.handle(self.now_ms(), token, command);
+        let effects = run(&mut state.shard, self.now_ms(), token);
         self.carry_out(slot, &mut state, effects);
         drop(state);
         receiver.try_recv().map_err(|_| Waiting { groups: self, slot, receiver, token: Some(token) })

@@ -1,0 +1,175 @@
+//! ConsumerGroupHeartbeat (KIP-848): a member joins, reports what it owns, learns its assignment, or leaves.
+//!
+//! A regular expression is matched against the topics here, outside the shard's lock. The assignment is encoded from the
+//! group's own copy; if the response has to wait for memory, it is released meanwhile and read again.
+
+use std::sync::Arc;
+
+use weir_coordinator::{
+    Assignment, ConsumerError, ConsumerHeartbeat, ConsumerHeartbeatReply, Reply as GroupReply, ResolvedRegex,
+    TopicPattern,
+};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::k68_consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+use weir_protocol::wire::{
+    EncodeError, Sink, put_array_len, put_empty_tags, put_i8, put_i32, put_nullable_string, put_uuid,
+};
+
+use crate::api::error::ConnectionError;
+use crate::api::handlers::k11_join_group::client_host;
+use crate::api::request::Request;
+use crate::api::respond::Tried;
+use crate::api::response::Reply;
+use crate::coordinators::errors::consumer_code;
+use crate::runtime::executor::block_in_place;
+
+/// Memory of a topic name besides its bytes, in the lists that a subscription passes through.
+const NAME_BYTES: usize = 96;
+/// Memory of a reported partition, in a growing list and in a set.
+const PARTITION_BYTES: usize = 64;
+
+/// An error code and its message.
+type Refusal = (ErrorCode, Option<String>);
+
+/// Responds to one heartbeat.
+pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
+    let asked = request.decode(ConsumerGroupHeartbeatRequest::decode)?;
+    let reply = match respond(&mut request, asked).await? {
+        Ok(reply) => reply,
+        Err((error_code, error_message)) => {
+            let response = ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
+            request.reply(|w| response.encode(w, request.version)).await?
+        }
+    };
+    Ok(Some(reply))
+}
+
+fn refusal(error: ConsumerError) -> Refusal {
+    (consumer_code(&error), Some(error.to_string()))
+}
+
+async fn respond(
+    request: &mut Request,
+    asked: ConsumerGroupHeartbeatRequest,
+) -> Result<Result<Reply, Refusal>, ConnectionError> {
+    let broker = Arc::clone(&request.broker);
+    let groups = &broker.groups;
+    if let Some(reason) = groups.consumers.disabled() {
+        return Ok(Err((ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()))));
+    }
+    let mut heartbeat = ConsumerHeartbeat::default();
+    heartbeat.api_version = request.version;
+    heartbeat.client_id = request.client_id.clone();
+    heartbeat.client_host = client_host(request.connection.peer.ip());
+    if asked.member_id.is_empty() {
+        heartbeat.fresh_id = uuid::Uuid::new_v4().as_u128();
+    }
+    heartbeat.request = asked;
+    if let Err(error) = heartbeat.validate(groups.consumers.assignors()) {
+        return Ok(Err(refusal(error)));
+    }
+    let slot = match groups.home(&heartbeat.request.group_id) {
+        Ok(slot) => slot,
+        Err(code) => return Ok(Err((code, None))),
+    };
+    let image = broker.image();
+    let regex = groups.look(&slot, |shard| {
+        shard.regex_to_resolve(groups.now_ms(), &heartbeat.request, image.last_offset())
+    });
+    // All at once, for the case that every topic matches: a request must not wait for more of a budget that it holds.
+    let regex_bytes = regex.as_ref().map_or(0, |regex| {
+        TopicPattern::memory_bytes(regex)
+            + image.topics().iter().map(|it| NAME_BYTES + it.name().len()).sum::<usize>()
+    });
+    request.lease_more(work_bytes(&heartbeat) + regex_bytes).await?;
+    if let Some(regex) = regex {
+        let matching = block_in_place(|| {
+            let pattern = TopicPattern::compile(&regex)?;
+            let names = image.topics().iter().map(|topic| topic.name());
+            Ok(names.filter(|name| pattern.matches(name)).map(str::to_owned).collect())
+        });
+        match matching {
+            Ok(names) => {
+                heartbeat.resolved_regex =
+                    Some((regex.to_string(), ResolvedRegex::new(names, image.last_offset())))
+            }
+            Err(error) => return Ok(Err(refusal(error))),
+        }
+    }
+    drop(image);
+
+    let group_id = heartbeat.request.group_id.clone();
+    let mut outcome = None;
+    let submitted = groups.submit_with(&slot, |shard, now_ms, token| {
+        let (result, effects) = shard.consumer_heartbeat(now_ms, token, heartbeat);
+        outcome = Some(result);
+        effects
+    });
+    let written = match submitted {
+        Ok(written) => Ok(written),
+        Err(waiting) => waiting.reply().await,
+    };
+    let mut reply = match (written, outcome) {
+        (Ok(GroupReply::Heartbeat(written)), Some(outcome)) => {
+            match written.map_err(ConsumerError::from).and(outcome) {
+                Ok(reply) => reply,
+                Err(error) => return Ok(Err(refusal(error))),
+            }
+        }
+        (written, _) => return Ok(Err((written.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR), None))),
+    };
+    let needed = match request.try_reply(|w| encode(w, &reply))? {
+        Tried::Reply(reply) => return Ok(Ok(reply)),
+        Tried::Needs(bytes) => bytes,
+    };
+    reply.assignment = None;
+    let lease = request.lease_reply(needed).await?;
+    reply.assignment = groups.look(&slot, |shard| {
+        let member = shard.find_consumer_group(&group_id)?.member(&reply.member_id)?;
+        (member.member_epoch == reply.member_epoch).then(|| member.assignment.clone())
+    });
+    let encoded =
+        if reply.assignment.is_some() { request.reply_under(lease, |w| encode(w, &reply))? } else { None };
+    // The member has changed meanwhile; after an error it sends a full request and is told its assignment.
+    Ok(encoded.ok_or((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)))
+}
+
+fn work_bytes(heartbeat: &ConsumerHeartbeat) -> usize {
+    let asked = &heartbeat.request;
+    let names = asked.subscribed_topic_names.iter().flatten().map(|name| NAME_BYTES + name.len());
+    let partitions =
+        asked.topic_partitions.iter().flatten().map(|topic| PARTITION_BYTES * topic.partitions.len());
+    let optional = [&asked.instance_id, &asked.rack_id, &asked.subscribed_topic_regex].into_iter().flatten();
+    let strings =
+        optional.chain([&asked.group_id, &asked.member_id, &heartbeat.client_id]).map(|text| 3 * text.len());
+    names.chain(partitions).chain(strings).sum()
+}
+
+fn encode(w: &mut dyn Sink, reply: &ConsumerHeartbeatReply) -> Result<(), EncodeError> {
+    put_i32(w, 0);
+    w.put_error(ErrorCode::NONE.0);
+    put_nullable_string(w, true, None)?;
+    put_nullable_string(w, true, Some(&reply.member_id))?;
+    put_i32(w, reply.member_epoch);
+    put_i32(w, reply.heartbeat_interval_ms);
+    put_i8(w, if reply.assignment.is_some() { 1 } else { -1 });
+    if let Some(assignment) = &reply.assignment {
+        encode_assignment(w, assignment)?;
+    }
+    put_empty_tags(w);
+    Ok(())
+}
+
+fn encode_assignment(w: &mut dyn Sink, assignment: &Assignment) -> Result<(), EncodeError> {
+    put_array_len(w, true, Some(assignment.by_topic().count()))?;
+    for (topic_id, partitions) in assignment.by_topic() {
+        put_uuid(w, topic_id);
+        put_array_len(w, true, Some(partitions.len()))?;
+        partitions.iter().for_each(|(_, index)| put_i32(w, *index));
+        put_empty_tags(w);
+    }
+    put_empty_tags(w);
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! Supplies the group coordinator with what consumer groups (KIP-848) depend on: settings, topics and the feature level.
+
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use weir_coordinator::{Assignor, ConsumerEnvironment, ConsumerSettings, TopicCatalog};
+use weir_metadata::controller::GROUP_VERSION;
+use weir_metadata::image::{MetadataImage, resource_type};
+use weir_metadata::properties::{BrokerConfig, assignor_name, keys};
+use weir_protocol::wire::Uuid;
+
+/// A broker's value of a group config, and the bounds on overrides.
+#[derive(Debug)]
+struct Bounded {
+    value: i32,
+    min: i32,
+    max: i32,
+}
+
+/// The `group.consumer.*` properties and the metadata.
+#[derive(Debug)]
+pub(crate) struct Consumers {
+    pub(super) image: Arc<ArcSwap<MetadataImage>>,
+    node_id: String,
+    is_listed: bool,
+    session_timeout_ms: Bounded,
+    heartbeat_interval_ms: Bounded,
+    assignment_interval_ms: Bounded,
+    max_size: usize,
+    assignors: Vec<Assignor>,
+    migration_policy: (bool, bool),
+}
+
+// It only reads immutable images.
+impl RefUnwindSafe for Consumers {}
+
+impl Consumers {
+    pub(crate) fn new(config: &BrokerConfig, image: Arc<ArcSwap<MetadataImage>>) -> Self {
+        let bounded = |value, min, max| Bounded {
+            value: config.get(value),
+            min: config.get(min),
+            max: config.get(max),
+        };
+        let assignor = |name: &String| {
+            [Assignor::Uniform, Assignor::Range].into_iter().find(|it| Some(it.name()) == assignor_name(name))
+        };
+        let policy = config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY).to_ascii_lowercase();
+        let allows = |direction: &str| policy == direction || policy == "bidirectional";
+        Consumers {
+            image,
+            node_id: config.node_id().to_string(),
+            is_listed: config
+                .get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS)
+                .iter()
+                .any(|name| name == "consumer"),
+            session_timeout_ms: bounded(
+                keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+                keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+                keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+            ),
+            heartbeat_interval_ms: bounded(
+                keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+            ),
+            assignment_interval_ms: bounded(
+                keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+            ),
+            max_size: config.get(keys::GROUP_CONSUMER_MAX_SIZE).max(0) as usize,
+            assignors: config.get(keys::GROUP_CONSUMER_ASSIGNORS).iter().filter_map(assignor).collect(),
+            migration_policy: (allows("upgrade"), allows("downgrade")),
+        }
+    }
+
+    /// `group.consumer.assignors`.
+    pub(crate) fn assignors(&self) -> &[Assignor] {
+        &self.assignors
+    }
+
+    /// Why the protocol is disabled, if it is.
+    pub(crate) fn disabled(&self) -> Option<&'static str> {
+        if !self.is_listed {
+            Some(
+                "The consumer group protocol is disabled: add `consumer` to group.coordinator.rebalance.protocols.",
+            )
+        } else if self.image.load().features().level(GROUP_VERSION) < 1 {
+            Some(
+                "The consumer group protocol is disabled: run `weir features --upgrade --feature group.version=1`.",
+            )
+        } else {
+            None
+        }
+    }
+}
+
+impl ConsumerEnvironment for Consumers {
+    fn settings(&self, group_id: &str) -> ConsumerSettings<'_> {
+        let image = self.image.load();
+        let stored = |resource_type, resource: &str, name: &str| -> Option<i32> {
+            image.configs().get(resource_type, resource)?.get(name)?.trim().parse().ok()
+        };
+        let of_group = |name: &str| stored(resource_type::GROUP, group_id, name);
+        let of_broker = |resource| {
+            stored(resource_type::BROKER, resource, keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS.name)
+        };
+        // The bounds may have been narrowed since an override was accepted.
+        let within = |own: Option<i32>, broker: &Bounded| {
+            own.map_or(broker.value, |ms| ms.min(broker.max).max(broker.min))
+        };
+        let assignment_interval_ms = of_group("consumer.assignment.interval.ms")
+            .or_else(|| of_broker(&self.node_id))
+            .or_else(|| of_broker(""));
+        let mut settings = ConsumerSettings::default();
+        settings.session_timeout_ms =
+            within(of_group("consumer.session.timeout.ms"), &self.session_timeout_ms);
+        settings.heartbeat_interval_ms =
+            within(of_group("consumer.heartbeat.interval.ms"), &self.heartbeat_interval_ms);
+        settings.assignment_interval_ms = within(assignment_interval_ms, &self.assignment_interval_ms);
+        settings.max_size = self.max_size;
+        settings.assignors = &self.assignors;
+        (settings.allows_upgrade, settings.allows_downgrade) = self.migration_policy;
+        settings
+    }
+
+    fn topics(&self) -> Box<dyn TopicCatalog> {
+        Box::new(Catalog(self.image.load_full()))
+    }
+}
+
+struct Catalog(Arc<MetadataImage>);
+
+impl TopicCatalog for Catalog {
+    fn version(&self) -> i64 {
+        self.0.last_offset()
+    }
+
+    fn by_name(&self, name: &str) -> Option<(Uuid, i32)> {
+        let topic = self.0.topics().by_name(name)?;
+        Some((topic.id(), i32::try_from(topic.partitions().len()).ok()?))
+    }
+
+    fn name_of(&self, id: Uuid) -> Option<&str> {
+        self.0.topics().by_id(id).map(|topic| topic.name())
+    }
+}

@@ -1,0 +1,136 @@
+//! Server-side assignors: from subscriptions and the previous target assignment to the next one.
+//!
+//! Members with the same subscription form a class, so the work grows with partitions plus members, not with their product.
+
+mod range;
+#[cfg(test)]
+mod tests;
+mod uniform;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use weir_protocol::wire::Uuid;
+
+use super::member::{Member, TopicNames};
+use super::{Assignment, ConsumerGroup, TopicCatalog};
+
+/// A server-side assignor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Assignor {
+    /// Balances the number of partitions and moves as few as it can.
+    Uniform,
+    /// Gives each subscriber a contiguous range of each topic, so that co-partitioned topics stay together.
+    Range,
+}
+
+impl Assignor {
+    /// The name in `group.remote.assignor`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Assignor::Uniform => "uniform",
+            Assignor::Range => "range",
+        }
+    }
+
+    /// The next target of each member, in the group's order.
+    pub(crate) fn assign(self, input: &Input<'_>) -> Vec<Assignment> {
+        let shares = match self {
+            Assignor::Uniform => uniform::assign(input),
+            Assignor::Range => range::assign(input),
+        };
+        let named =
+            |share: Share| share.into_iter().map(|(topic, index)| (input.topics[topic].id, index)).collect();
+        shares.into_iter().map(named).collect()
+    }
+}
+
+/// The partitions of one member: positions in [`Input::topics`] and partition indexes.
+type Share = Vec<(usize, i32)>;
+
+#[derive(Debug)]
+struct Topic {
+    id: Uuid,
+    partitions: i32,
+    /// The classes that subscribe to it, ascending.
+    classes: Vec<usize>,
+}
+
+/// The members of a group in classes of equal subscriptions.
+pub(crate) struct Subscriptions<'a> {
+    /// Each with its class.
+    members: Vec<(&'a Member, usize)>,
+    /// The names that a class lists, and those that its expression matched.
+    classes: Vec<[Option<&'a TopicNames>; 2]>,
+}
+
+impl<'a> Subscriptions<'a> {
+    pub(crate) fn of(group: &'a ConsumerGroup) -> Self {
+        let mut known: HashMap<(&TopicNames, Option<&Arc<str>>), usize> = HashMap::new();
+        let mut classes = Vec::new();
+        let classify = |member: &'a Member| {
+            let (topics, regex) = (&member.metadata.topics, member.metadata.regex.as_ref());
+            let class = known.entry((topics, regex)).or_insert_with(|| {
+                classes
+                    .push([Some(topics), regex.and_then(|regex| group.resolved(regex)).map(|it| &it.topics)]);
+                classes.len() - 1
+            });
+            (member, *class)
+        };
+        let members = group.members().map(classify).collect();
+        Subscriptions { members, classes }
+    }
+
+    /// The most memory that [`Subscriptions::resolve`] takes.
+    pub(crate) fn resolve_bytes(&self) -> usize {
+        let names: usize = self.classes.iter().flatten().flatten().map(|names| names.iter().len()).sum();
+        names * 4 * size_of::<Topic>()
+    }
+
+    /// Looks the topics up; those that do not exist are left out.
+    pub(crate) fn resolve(self, catalog: &dyn TopicCatalog) -> Input<'a> {
+        let mut topics: BTreeMap<Uuid, Topic> = BTreeMap::new();
+        for (class, lists) in self.classes.iter().enumerate() {
+            let names = lists.iter().flatten().flat_map(|names| names.iter());
+            for (id, partitions) in names.filter_map(|name| catalog.by_name(name)) {
+                let topic = topics.entry(id).or_insert_with(|| Topic { id, partitions, classes: Vec::new() });
+                if topic.classes.last() != Some(&class) {
+                    topic.classes.push(class);
+                }
+            }
+        }
+        Input {
+            members: self.members,
+            class_count: self.classes.len(),
+            topics: topics.into_values().collect(),
+        }
+    }
+}
+
+/// What an assignor works on.
+pub(crate) struct Input<'a> {
+    /// Each with its class.
+    members: Vec<(&'a Member, usize)>,
+    class_count: usize,
+    /// Ordered by id.
+    topics: Vec<Topic>,
+}
+
+impl Input<'_> {
+    /// The most memory that an assignor takes, its result included.
+    pub(crate) fn assign_bytes(&self) -> usize {
+        let partitions: usize = self.topics.iter().map(|topic| topic.partitions.max(0) as usize).sum();
+        64 * partitions + 64 * self.topics.len() + 256 * self.members.len() + 256 * self.class_count
+    }
+
+    /// Changes when a subscribed topic is created, is deleted or gains partitions (FNV-1a). Kafka's hash differs, which
+    /// costs one group epoch when the other takes over.
+    pub(crate) fn metadata_hash(&self) -> i64 {
+        let bytes =
+            self.topics.iter().flat_map(|topic| topic.id.0.into_iter().chain(topic.partitions.to_be_bytes()));
+        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        }) as i64
+    }
+}

@@ -1,0 +1,75 @@
+//! What consumer groups need from the broker: their settings and the cluster's topics.
+
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
+
+use weir_protocol::wire::Uuid;
+
+use super::Assignor;
+
+/// Supplies a shard with settings and topics. It is called under the shard's lock and must not block.
+pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
+    /// The settings of one group, its group configs applied.
+    fn settings(&self, group_id: &str) -> ConsumerSettings<'_>;
+
+    /// The topics as of now.
+    fn topics(&self) -> Box<dyn TopicCatalog>;
+}
+
+/// An immutable view of the cluster's topics.
+pub trait TopicCatalog {
+    /// Differs between two views whose topics differ.
+    fn version(&self) -> i64;
+
+    /// Id and partition count of a topic.
+    fn by_name(&self, name: &str) -> Option<(Uuid, i32)>;
+
+    /// The name of a topic.
+    fn name_of(&self, id: Uuid) -> Option<&str>;
+}
+
+/// The `group.consumer.*` properties. The default is Kafka's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsumerSettings<'a> {
+    /// `group.consumer.session.timeout.ms`.
+    pub session_timeout_ms: i32,
+    /// `group.consumer.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: i32,
+    /// `group.consumer.assignment.interval.ms`: the shortest time between two target assignments.
+    pub assignment_interval_ms: i32,
+    /// `group.consumer.max.size`.
+    pub max_size: usize,
+    /// `group.consumer.assignors`; the first is the default.
+    pub assignors: &'a [Assignor],
+    /// `group.consumer.migration.policy` lets a classic group with members become a consumer group.
+    pub allows_upgrade: bool,
+    /// `group.consumer.migration.policy` lets a consumer group of classic members become a classic group.
+    pub allows_downgrade: bool,
+}
+
+impl Default for ConsumerSettings<'_> {
+    fn default() -> Self {
+        ConsumerSettings {
+            session_timeout_ms: 45_000,
+            heartbeat_interval_ms: 5_000,
+            assignment_interval_ms: 1_000,
+            max_size: i32::MAX as usize,
+            assignors: &[Assignor::Uniform, Assignor::Range],
+            allows_upgrade: true,
+            allows_downgrade: true,
+        }
+    }
+}
+
+/// Settings and topics for the duration of one request.
+pub(crate) struct Context<'a> {
+    pub(crate) settings: ConsumerSettings<'a>,
+    pub(crate) topics: Box<dyn TopicCatalog>,
+}
+
+impl<'a> Context<'a> {
+    pub(crate) fn of(environment: &'a dyn ConsumerEnvironment, group_id: &str) -> Self {
+        Context { settings: environment.settings(group_id), topics: environment.topics() }
+    }
+}

@@ -1,0 +1,272 @@
+//! The records of consumer groups in `__consumer_offsets`: state to bytes and back.
+
+use std::sync::Arc;
+
+use weir_protocol::messages::group_records::{
+    ClassicMemberMetadata, ClassicProtocol, ConsumerGroupCurrentMemberAssignmentValue as CurrentValue,
+    ConsumerGroupCurrentMemberAssignmentValueTopicPartitions as CurrentTopic,
+    ConsumerGroupMemberMetadataValue as MetadataValue, ConsumerGroupMetadataValue as EpochValue,
+    ConsumerGroupRegularExpressionValue as RegexValue,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMemberValueTopicPartition as TargetTopic,
+    ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
+};
+use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink, put_i16, put_string};
+
+use super::ResolvedRegex;
+use super::assignment::{Assignment, Owned};
+use super::member::{Classic, Current, MemberState, Metadata, TopicNames};
+use crate::command::CoordinatorRecord;
+use crate::error::ReplayError;
+use crate::member::Protocol;
+use crate::records::{decode_budget, malformed, value_version};
+
+const EPOCH: i16 = 3;
+/// Written by Kafka 4.0 only; it is ignored, and deleted with its group.
+const PARTITION_METADATA: i16 = 4;
+const METADATA: i16 = 5;
+const TARGET_EPOCH: i16 = 6;
+const TARGET: i16 = 7;
+const CURRENT: i16 = 8;
+const REGEX: i16 = 16;
+
+const CHECKED: &str = "strings are checked before they become state";
+
+/// What one record says; `None` is a tombstone.
+#[derive(Debug)]
+pub(crate) enum Change {
+    /// The group's epoch and the hash of its topics.
+    Epoch(Option<(i32, i64)>),
+    TargetEpoch(Option<i32>),
+    Metadata(Arc<str>, Option<Metadata>),
+    Target(Arc<str>, Option<Assignment>),
+    Current(Arc<str>, Option<Current>),
+    Regex(Arc<str>, Option<ResolvedRegex>),
+    Obsolete,
+}
+
+impl Change {
+    /// Whether the record shows that its group exists.
+    pub(crate) fn has_value(&self) -> bool {
+        match self {
+            Change::Epoch(value) => value.is_some(),
+            Change::TargetEpoch(value) => value.is_some(),
+            Change::Metadata(_, value) => value.is_some(),
+            Change::Target(_, value) => value.is_some(),
+            Change::Current(_, value) => value.is_some(),
+            Change::Regex(_, value) => value.is_some(),
+            Change::Obsolete => false,
+        }
+    }
+}
+
+/// Reads a record and the id of its group; `None` if it is of another type. Input is untrusted.
+pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Arc<str>, Change)>, ReplayError> {
+    let mut reader = Reader::new(key, decode_budget(key.len()));
+    let key_type = reader.i16().map_err(malformed("record key"))?;
+    if !matches!(key_type, EPOCH..=CURRENT | REGEX) {
+        return Ok(None);
+    }
+    let mut name = || reader.string(false).map(Arc::<str>::from).map_err(malformed("record key"));
+    let group_id = name()?;
+    let change = match key_type {
+        EPOCH => Change::Epoch(
+            read(value, EpochValue::NAME, EpochValue::decode)?.map(|it| (it.epoch, it.metadata_hash)),
+        ),
+        TARGET_EPOCH => Change::TargetEpoch(
+            read(value, TargetEpochValue::NAME, TargetEpochValue::decode)?.map(|it| it.assignment_epoch),
+        ),
+        METADATA => Change::Metadata(
+            name()?,
+            read(value, MetadataValue::NAME, MetadataValue::decode)?.map(to_metadata),
+        ),
+        TARGET => {
+            Change::Target(name()?, read(value, TargetValue::NAME, TargetValue::decode)?.map(to_target))
+        }
+        CURRENT => {
+            Change::Current(name()?, read(value, CurrentValue::NAME, CurrentValue::decode)?.map(to_current))
+        }
+        REGEX => Change::Regex(
+            name()?,
+            read(value, RegexValue::NAME, RegexValue::decode)?
+                .map(|it| ResolvedRegex::new(it.topics, it.version)),
+        ),
+        _ => Change::Obsolete,
+    };
+    Ok(Some((group_id, change)))
+}
+
+fn read<T>(
+    value: Option<&[u8]>,
+    what: &'static str,
+    decode: fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>,
+) -> Result<Option<T>, ReplayError> {
+    let Some(value) = value else { return Ok(None) };
+    let mut reader = Reader::new(value, decode_budget(value.len()));
+    let version = value_version(&mut reader, what, 0)?;
+    decode(&mut reader, version).map(Some).map_err(malformed(what))
+}
+
+fn to_metadata(value: MetadataValue) -> Metadata {
+    let classic = value.classic_member_metadata.filter(|classic| !classic.supported_protocols.is_empty());
+    let protocol =
+        |it: &ClassicProtocol| Protocol { name: it.name.as_str().into(), metadata: it.metadata[..].into() };
+    Metadata {
+        instance_id: value.instance_id.map(Arc::from),
+        rack_id: value.rack_id.map(Arc::from),
+        client_id: value.client_id.into(),
+        client_host: value.client_host.into(),
+        topics: TopicNames::new(value.subscribed_topic_names),
+        regex: value.subscribed_topic_regex.filter(|regex| !regex.is_empty()).map(Arc::from),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        assignor: value.server_assignor.map(Arc::from),
+        classic: classic.map(|classic| Classic {
+            session_timeout_ms: classic.session_timeout_ms,
+            protocols: classic.supported_protocols.iter().map(protocol).collect(),
+        }),
+    }
+}
+
+fn to_target(value: TargetValue) -> Assignment {
+    let topics = value.topic_partitions.iter();
+    topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect()
+}
+
+fn to_current(value: CurrentValue) -> Current {
+    // Records from before KIP-1251 have no epochs.
+    let fallback = value.member_epoch.max(0);
+    let owned = |topics: &[CurrentTopic]| -> Owned {
+        let partitions = topics.iter().flat_map(|topic| {
+            let epochs = topic.assignment_epochs.iter().flatten().copied().chain(std::iter::repeat(fallback));
+            topic.partitions.iter().map(|index| (topic.topic_id, *index)).zip(epochs)
+        });
+        partitions.collect()
+    };
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: match value.state {
+            0 => MemberState::Stable,
+            1 => MemberState::UnrevokedPartitions,
+            // An unknown state too: the member is reconciled anew.
+            _ => MemberState::UnreleasedPartitions,
+        },
+        assigned: owned(&value.assigned_partitions),
+        revoking: owned(&value.partitions_pending_revocation),
+    }
+}
+
+fn tombstone(key_type: i16, names: &[&str]) -> CoordinatorRecord {
+    let mut key = Vec::with_capacity(2 + names.iter().map(|name| 2 + name.len()).sum::<usize>());
+    put_i16(&mut key, key_type);
+    names.iter().try_for_each(|name| put_string(&mut key, false, name)).expect(CHECKED);
+    CoordinatorRecord { key, value: None }
+}
+
+fn record(
+    key_type: i16,
+    names: &[&str],
+    encode: impl FnOnce(&mut dyn Sink) -> Result<(), EncodeError>,
+) -> CoordinatorRecord {
+    let mut value = Vec::new();
+    put_i16(&mut value, 0);
+    encode(&mut value).expect(CHECKED);
+    value.shrink_to_fit();
+    CoordinatorRecord { value: Some(value), ..tombstone(key_type, names) }
+}
+
+pub(super) fn epoch(group_id: &str, epoch: i32, metadata_hash: i64) -> CoordinatorRecord {
+    record(EPOCH, &[group_id], |w| EpochValue { epoch, metadata_hash, ..Default::default() }.encode(w, 0))
+}
+
+pub(super) fn target_epoch(group_id: &str, assignment_epoch: i32, wall_ms: i64) -> CoordinatorRecord {
+    let value = TargetEpochValue { assignment_epoch, assignment_timestamp: wall_ms, ..Default::default() };
+    record(TARGET_EPOCH, &[group_id], |w| value.encode(w, 0))
+}
+
+pub(super) fn metadata(group_id: &str, member_id: &str, metadata: &Metadata) -> CoordinatorRecord {
+    let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
+    let protocol = |it: &Protocol| ClassicProtocol {
+        name: it.name.to_string(),
+        metadata: it.metadata.to_vec(),
+        ..Default::default()
+    };
+    let value = MetadataValue {
+        instance_id: text(&metadata.instance_id),
+        rack_id: text(&metadata.rack_id),
+        client_id: metadata.client_id.to_string(),
+        client_host: metadata.client_host.to_string(),
+        subscribed_topic_names: metadata.topics.iter().map(str::to_owned).collect(),
+        subscribed_topic_regex: Some(text(&metadata.regex).unwrap_or_default()),
+        rebalance_timeout_ms: metadata.rebalance_timeout_ms,
+        server_assignor: text(&metadata.assignor),
+        classic_member_metadata: metadata.classic.as_ref().map(|classic| ClassicMemberMetadata {
+            session_timeout_ms: classic.session_timeout_ms,
+            supported_protocols: classic.protocols.iter().map(protocol).collect(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    record(METADATA, &[group_id, member_id], |w| value.encode(w, 0))
+}
+
+pub(super) fn target(group_id: &str, member_id: &str, target: &Assignment) -> CoordinatorRecord {
+    let topics = target.by_topic().map(|(topic_id, partitions)| TargetTopic {
+        topic_id,
+        partitions: partitions.iter().map(|(_, index)| *index).collect(),
+        ..Default::default()
+    });
+    let value = TargetValue { topic_partitions: topics.collect(), ..Default::default() };
+    record(TARGET, &[group_id, member_id], |w| value.encode(w, 0))
+}
+
+pub(super) fn current(group_id: &str, member_id: &str, current: &Current) -> CoordinatorRecord {
+    let topics = |owned: &Owned| {
+        let each = owned.partitions.by_topic().map(|(topic_id, partitions)| CurrentTopic {
+            topic_id,
+            partitions: partitions.iter().map(|(_, index)| *index).collect(),
+            assignment_epochs: partitions.iter().map(|partition| owned.epoch_of(partition)).collect(),
+            ..Default::default()
+        });
+        each.collect()
+    };
+    let value = CurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: current.state as i8,
+        assigned_partitions: topics(&current.assigned),
+        partitions_pending_revocation: topics(&current.revoking),
+        ..Default::default()
+    };
+    record(CURRENT, &[group_id, member_id], |w| value.encode(w, 0))
+}
+
+/// An upper bound of the size of a current assignment's value, whichever of these partitions it is revoking.
+pub(crate) fn assignment_bytes(assignment: &Assignment) -> usize {
+    32 + 64 * assignment.by_topic().count() + 8 * assignment.len()
+}
+
+pub(super) fn regex(
+    group_id: &str,
+    regex: &str,
+    resolved: &ResolvedRegex,
+    wall_ms: i64,
+) -> CoordinatorRecord {
+    let topics = resolved.topics.iter().map(str::to_owned).collect();
+    let value = RegexValue { topics, version: resolved.version, timestamp: wall_ms, ..Default::default() };
+    record(REGEX, &[group_id, regex], |w| value.encode(w, 0))
+}
+
+pub(super) fn regex_tombstone(group_id: &str, regex: &str) -> CoordinatorRecord {
+    tombstone(REGEX, &[group_id, regex])
+}
+
+/// In the order that Kafka's replay demands.
+pub(super) fn member_tombstones(group_id: &str, member_id: &str) -> [CoordinatorRecord; 3] {
+    [CURRENT, TARGET, METADATA].map(|key_type| tombstone(key_type, &[group_id, member_id]))
+}
+
+/// What deletes a group without members and expressions, in the order that Kafka's replay demands.
+pub(crate) fn group_tombstones(group_id: &str) -> [CoordinatorRecord; 3] {
+    [TARGET_EPOCH, PARTITION_METADATA, EPOCH].map(|key_type| tombstone(key_type, &[group_id]))
+}

@@ -1,0 +1,57 @@
+//! Rebuilds a consumer group from its records.
+//!
+//! Compaction leaves them in any order and with gaps, so each is taken for what it says of its own key: a member may appear
+//! with any of its records, and two members may seem to own a partition until the log has been read to its end.
+
+use std::sync::Arc;
+
+use super::ConsumerGroup;
+use super::member::{Member, MemberState};
+use super::records::Change;
+use crate::command::Missed;
+
+impl ConsumerGroup {
+    /// Applies any record but the tombstone of the group.
+    pub(crate) fn replay(&mut self, change: Change) {
+        match change {
+            Change::Epoch(Some((epoch, hash))) => (self.epoch, self.metadata_hash) = (epoch, hash),
+            Change::TargetEpoch(Some(epoch)) => self.assignment_epoch = epoch,
+            Change::Metadata(id, Some(metadata)) => {
+                self.edit_member(&id, |member| member.metadata = metadata)
+            }
+            Change::Metadata(id, None) => drop(self.take_member(&id)),
+            Change::Target(id, target) => {
+                self.replay_part(&id, |member| member.target = target.unwrap_or_default())
+            }
+            Change::Current(id, current) => {
+                self.replay_part(&id, |member| member.current = current.unwrap_or_default());
+            }
+            Change::Regex(regex, resolved) => self.replace_regex(regex, resolved),
+            Change::Epoch(None) | Change::TargetEpoch(None) | Change::Obsolete => {}
+        }
+    }
+
+    fn replay_part(&mut self, id: &Arc<str>, edit: impl FnOnce(&mut Member)) {
+        self.edit_member(id, edit);
+        if self.member(id).is_some_and(Member::is_blank) {
+            self.take_member(id);
+        }
+    }
+
+    /// The log has been read: builds the indexes and starts the timers.
+    pub(crate) fn loaded(&mut self, now_ms: i64, session_timeout_ms: i32) {
+        let members = || self.members.values();
+        self.owned = members().flat_map(|member| member.current.partitions().copied()).collect();
+        self.static_members =
+            members().filter_map(|it| Some((it.metadata.instance_id.clone()?, Arc::clone(&it.id)))).collect();
+        let is_revoking =
+            |it: &Member| it.current.state == MemberState::UnrevokedPartitions && it.current.epoch > 0;
+        let states: Vec<(Arc<str>, bool)> =
+            members().map(|it| (Arc::clone(&it.id), is_revoking(it))).collect();
+        for (id, is_revoking) in states {
+            self.touch(&id, now_ms, session_timeout_ms);
+            self.expect(&id, now_ms, is_revoking.then_some(Missed::Rejoin));
+        }
+        self.drop_unused_regexes();
+    }
+}

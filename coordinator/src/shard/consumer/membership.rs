@@ -1,0 +1,130 @@
+//! Adds, updates, replaces and removes the members of a consumer group, whichever protocol they speak.
+
+use std::sync::Arc;
+
+use weir_protocol::wire::Uuid;
+
+use super::target::Scratch;
+use crate::consumer_group::heartbeat::JOIN_EPOCH;
+use crate::consumer_group::member::{Member, Metadata};
+use crate::consumer_group::outbox::record_charge_bytes;
+use crate::consumer_group::{ConsumerGroup, Context, MAPS_CHARGE_BYTES};
+use crate::error::{GroupError, Unavailable};
+use crate::group::Group;
+use crate::shard::turn::Turn;
+
+/// A member id of the coordinator's making, in Kafka's form.
+pub(super) fn new_member_id(random: u128) -> Arc<str> {
+    Uuid(random.to_be_bytes()).to_string().into()
+}
+
+/// A member as it is about to be.
+pub(super) struct Update {
+    pub(super) id: Arc<str>,
+    pub(super) metadata: Metadata,
+    /// The former incarnation of a static member, whose partitions it inherits. The id may be the same.
+    pub(super) replaces: Option<Arc<str>>,
+}
+
+impl<'a> Turn<'a> {
+    /// Checks the limits on members and bytes; the result holds the memory until the group is settled.
+    pub(super) fn admit_consumer(
+        &mut self,
+        consumer: &ConsumerGroup,
+        update: &Update,
+        context: &Context<'_>,
+    ) -> Result<Option<Scratch<'a>>, GroupError> {
+        let before = consumer.member(update.replaces.as_ref().unwrap_or(&update.id));
+        if update.replaces.is_none() && before.is_some_and(|member| member.metadata == update.metadata) {
+            return Ok(None);
+        }
+        if before.is_none() {
+            let limit = context.settings.max_size;
+            if consumer.member_count() >= limit {
+                return Err(GroupError::GroupMaxSizeReached { limit });
+            }
+            let limit = self.limits.members;
+            if self.usage.members() >= limit {
+                return Err(self.limit(&consumer.id, Unavailable::Members { limit }));
+            }
+        }
+        let record_bytes = consumer.id.len() + update.id.len() + update.metadata.record_bytes();
+        self.check_record_size(record_bytes)?;
+        let bytes = |id: &str, metadata: &Metadata| {
+            Member::base_charge_bytes(&consumer.id, id) + metadata.charge_bytes()
+        };
+        let (size_bytes, limit_bytes) = (bytes(&update.id, &update.metadata), self.limits.member_bytes);
+        if size_bytes > limit_bytes {
+            return Err(GroupError::MessageTooLarge { size_bytes, limit_bytes });
+        }
+        let growth = match before {
+            Some(member) => size_bytes.saturating_sub(bytes(&member.id, &member.metadata)),
+            None => size_bytes + MAPS_CHARGE_BYTES,
+        };
+        self.scratch(&consumer.id, growth + 2 * record_charge_bytes(record_bytes)).map(Some)
+    }
+
+    /// Applies an admitted update and starts the member's session anew. Returns whether its subscription changed.
+    pub(super) fn update_consumer(
+        &mut self,
+        consumer: &mut ConsumerGroup,
+        update: Update,
+        context: &Context<'_>,
+    ) -> bool {
+        let Update { id, metadata, replaces } = update;
+        let before = consumer.member(replaces.as_ref().unwrap_or(&id)).map(|member| &member.metadata);
+        let is_new = before.is_none();
+        let is_resubscribed = before.is_none_or(|before| !before.has_same_subscription(&metadata));
+        // A static member may come back under the id of another member, which then is gone.
+        let displaces =
+            replaces.as_ref().is_some_and(|old_id| *old_id != id) && consumer.member(&id).is_some();
+        let changes_assignor = before.is_some_and(|before| before.assignor != metadata.assignor);
+        if is_resubscribed || displaces || changes_assignor {
+            let what = if is_new { "joined" } else { "changed its subscription" };
+            self.bump_epoch(consumer, format!("member {id} {what}"));
+        }
+        let old = replaces.and_then(|old_id| consumer.remove_member(&old_id));
+        if old.is_some() || is_new {
+            consumer.remove_member(&id);
+            let old = old.unwrap_or_default();
+            consumer.add_member(Member {
+                id: Arc::clone(&id),
+                metadata,
+                current: old.current.inherited(JOIN_EPOCH),
+                target: old.target,
+                session_deadline_ms: i64::MAX,
+                rebalance_deadline: None,
+            });
+        } else {
+            consumer.set_metadata(&id, metadata);
+        }
+        if (is_resubscribed && !is_new) || displaces {
+            consumer.drop_unused_regexes();
+        }
+        consumer.touch(&id, self.now_ms, context.settings.session_timeout_ms);
+        is_resubscribed
+    }
+
+    /// Removes distinct members. If only classic ones remain, the group may become a classic group.
+    pub(super) fn remove_consumers(
+        &mut self,
+        group: &mut Group,
+        ids: &[Arc<str>],
+        context: &Context<'_>,
+        why: &str,
+    ) {
+        let (Some(consumer), Some(first)) = (&mut group.consumer, ids.first()) else { return };
+        let reason = match ids.len() {
+            1 => format!("member {first} {why}"),
+            count => format!("{count} members {why}"),
+        };
+        // Classic members are in the generation that has this number.
+        let generation = consumer.assignment_epoch();
+        self.bump_epoch(consumer, reason);
+        for id in ids {
+            consumer.remove_member(id);
+        }
+        consumer.drop_unused_regexes();
+        self.maybe_downgrade(group, generation, context);
+    }
+}

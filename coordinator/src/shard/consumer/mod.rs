@@ -1,0 +1,215 @@
+//! Consumer groups (KIP-848) in a shard: loading, timers, reading, and the way of their records to the log.
+
+mod classic;
+mod heartbeat;
+mod membership;
+mod migration;
+mod target;
+
+use std::sync::Arc;
+
+use super::Shard;
+use super::append::{Then, with_error};
+use super::turn::Turn;
+use crate::command::{CoordinatorRecord, JoinGroupReply, OffsetCommit, Reply, SyncGroupReply, Token};
+use crate::consumer_group::records::{self, Change};
+use crate::consumer_group::{
+    ConsumerEnvironment, ConsumerError, ConsumerGroup, ConsumerGroupView, Context, FIRST_EPOCH,
+};
+use crate::error::{GroupError, ReplayError, Unavailable};
+use crate::group::{Group, GroupState};
+
+/// How soon a failed append is repeated.
+const RETRY_AFTER_MS: i32 = 1_000;
+
+impl Shard {
+    /// Makes a new shard serve consumer groups. Without this their records are [`crate::Replayed::Ignored`].
+    #[must_use]
+    pub fn with_consumer_groups(mut self, environment: Arc<dyn ConsumerEnvironment>) -> Shard {
+        self.consumers = Some(environment);
+        self
+    }
+
+    /// One consumer group.
+    ///
+    /// # Errors
+    /// The shard is not serving, or GROUP_ID_NOT_FOUND, also for a classic group.
+    pub fn consumer_group(&self, group_id: &str) -> Result<ConsumerGroupView<'_>, ConsumerError> {
+        self.check_serving()?;
+        self.find_consumer_group(group_id).ok_or_else(|| match self.groups.contains_key(group_id) {
+            true => ConsumerError::not_a_consumer_group(group_id),
+            false => ConsumerError::not_found(format!("Group {group_id} not found.")),
+        })
+    }
+
+    /// The group, if it is a consumer group and the shard is serving.
+    pub fn find_consumer_group(&self, group_id: &str) -> Option<ConsumerGroupView<'_>> {
+        let group = self.groups.get(group_id)?.consumer.as_deref().filter(|_| self.is_active())?;
+        Some(ConsumerGroupView { group })
+    }
+
+    /// All consumer groups; none unless the shard is serving.
+    pub fn consumer_groups(&self) -> impl Iterator<Item = ConsumerGroupView<'_>> {
+        let groups = self.groups.values().filter(|_| self.is_active());
+        groups.filter_map(|group| group.consumer.as_deref()).map(|group| ConsumerGroupView { group })
+    }
+
+    /// Target assignments computed so far.
+    pub fn consumer_rebalances(&self) -> u64 {
+        self.counters.consumer_rebalances
+    }
+
+    /// Replays a record that is neither an offset nor a classic group; false if it is of an unknown type.
+    pub(super) fn replay_consumer_record(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<bool, ReplayError> {
+        let decoded = if self.consumers.is_some() { records::decode(key, value)? } else { None };
+        let Some((group_id, change)) = decoded else { return Ok(false) };
+        if change.has_value() {
+            let new = || Box::new(Group::new(Arc::clone(&group_id), 0));
+            let group = self.groups.entry(Arc::clone(&group_id)).or_insert_with(new);
+            if group.consumer.is_none() {
+                group.become_simple(0);
+                group.consumer = Some(Box::new(ConsumerGroup::new(Arc::clone(&group.id), FIRST_EPOCH)));
+                group.has_records = true;
+            }
+        }
+        if let Some(group) = self.groups.get_mut(&group_id)
+            && let Some(consumer) = &mut group.consumer
+        {
+            if let Change::Epoch(None) = change {
+                group.consumer = None;
+                group.has_records = !group.offsets.is_empty();
+            } else {
+                consumer.replay(change);
+            }
+        }
+        self.settle(&group_id);
+        Ok(true)
+    }
+}
+
+/// Refuses a change while the group is being deleted or earlier records cannot be written.
+fn check_writable(group: &Group) -> Result<(), GroupError> {
+    if group.is_in(GroupState::Dead) {
+        return Err(GroupError::unavailable(Unavailable::GroupIsBeingDeleted));
+    }
+    if group.outbox.as_ref().is_some_and(|outbox| outbox.is_failing()) {
+        return Err(GroupError::unavailable(Unavailable::LogNotWritable));
+    }
+    Ok(())
+}
+
+/// Queues the records that the group's consumer state has journaled, then `more`.
+fn queue_records(group: &mut Group, more: Option<CoordinatorRecord>) {
+    let mut records = group.consumer.as_mut().map(|consumer| consumer.take_journal()).unwrap_or_default();
+    records.extend(more);
+    if !records.is_empty() {
+        group.outbox.get_or_insert_default().extend(records);
+    }
+}
+
+fn failed(reply: Reply, error: &GroupError) -> Reply {
+    match reply {
+        Reply::JoinGroup(reply) => Reply::JoinGroup(JoinGroupReply::refused(reply.member_id, error.clone())),
+        Reply::SyncGroup(_) => Reply::SyncGroup(SyncGroupReply::refused(error.clone())),
+        other => with_error(other, error),
+    }
+}
+
+/// The responses that wait in the group's outbox, each turned into `error`.
+pub(super) fn fail_waiting(group: &mut Group, retry_ms: i64, error: &GroupError) -> Vec<(Token, Reply)> {
+    let waiting = group.outbox.iter_mut().flat_map(|outbox| outbox.failed(retry_ms));
+    waiting.map(|(token, reply)| (token, failed(reply, error))).collect()
+}
+
+impl<'a> Turn<'a> {
+    fn context(&self, group_id: &str) -> Option<Context<'a>> {
+        self.consumers.map(|environment| Context::of(environment, group_id))
+    }
+
+    /// Takes the group's changes to the log and registers its timers. To be called after every change.
+    fn publish(&mut self, group: &mut Group) {
+        queue_records(group, None);
+        if let Some(wake_ms) = group.consumer.as_ref().map(|consumer| consumer.wake_ms) {
+            group.note_deadline(wake_ms);
+        }
+        let Some(outbox) = &mut group.outbox else { return };
+        if let Some(records) = outbox.next_batch(self.now_ms, self.config.max_append_bytes) {
+            self.append(group, records, Vec::new(), Then::Outbox(Arc::clone(&group.id)));
+        } else if let Some(retry_ms) = outbox.retry_ms() {
+            group.note_deadline(retry_ms);
+        }
+    }
+
+    /// Publishes, and responds once the log has everything that the response may depend on.
+    fn respond(&mut self, group: &mut Group, token: Token, reply: Reply) {
+        self.publish(group);
+        match &mut group.outbox {
+            Some(outbox) => outbox.hold(token, reply),
+            None => self.reply(token, reply),
+        }
+    }
+
+    /// A batch of the group's outbox is in the log, or could not be written.
+    pub(super) fn outbox_written(&mut self, group: &mut Group, error: Option<GroupError>) {
+        if let Some(error) = error {
+            let retry_ms = self.after(RETRY_AFTER_MS);
+            self.effects.replies.extend(fail_waiting(group, retry_ms, &error));
+        } else if let Some(outbox) = &mut group.outbox {
+            self.effects.replies.extend(outbox.written());
+            group.outbox.take_if(|outbox| outbox.is_empty());
+        }
+        self.publish(group);
+        if group.consumer.is_none() && group.outbox.is_none() {
+            // The timers of a classic group have waited for this.
+            group.note_deadline(self.now_ms);
+        }
+    }
+
+    /// The shard has been loaded: every member gets a fresh session.
+    pub(super) fn consumer_group_loaded(&mut self, group: &mut Group) {
+        if let Some(consumer) = &mut group.consumer
+            && let Some(environment) = self.consumers
+        {
+            consumer.loaded(self.now_ms, environment.settings(&group.id).session_timeout_ms);
+            self.publish(group);
+        }
+    }
+
+    /// Does what is due in a consumer group, or in a classic one whose conversion is not in the log yet. False for any other.
+    pub(super) fn fire_consumer_group(&mut self, group: &mut Group) -> bool {
+        if group.consumer.is_none() && group.outbox.is_none() {
+            return false;
+        }
+        group.wake_ms = i64::MAX;
+        let expired = group.consumer.as_mut().map(|it| it.take_expired(self.now_ms)).unwrap_or_default();
+        if !expired.is_empty()
+            && let Some(context) = self.context(&group.id)
+        {
+            expired.iter().for_each(|(id, missed)| self.expired(group, id, *missed));
+            let ids: Vec<Arc<str>> = expired.into_iter().map(|(id, _)| id).collect();
+            self.remove_consumers(group, &ids, &context, "timed out");
+        }
+        self.publish(group);
+        true
+    }
+
+    /// Whether a member of a consumer group may commit; `None` for a classic group. A stale member epoch is
+    /// [`GroupError::IllegalGeneration`].
+    pub(crate) fn validate_consumer_commit(
+        &self,
+        group: &Group,
+        request: &OffsetCommit,
+    ) -> Option<Result<(), GroupError>> {
+        let consumer = group.consumer.as_ref().filter(|_| !group.is_in(GroupState::Dead))?;
+        let topics = self.consumers?.topics();
+        let partitions = request
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic.as_str(), it.partition)));
+        Some(consumer.validate_commit(&request.member_id, request.generation_id, partitions, &*topics))
+    }
+}
