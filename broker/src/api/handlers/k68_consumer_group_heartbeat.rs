@@ -1,7 +1,8 @@
 //! ConsumerGroupHeartbeat (KIP-848): a member joins, reports what it owns, learns its assignment, or leaves.
 //!
-//! A regular expression is matched against the topics here, outside the shard's lock. The assignment is encoded from the
-//! group's own copy; if the response has to wait for memory, it is released meanwhile and read again.
+//! A regular expression is matched against the topics that the member may describe here, outside the shard's lock. The
+//! assignment is encoded from the group's own copy; if the response has to wait for memory, it is released meanwhile and
+//! read again.
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use weir_coordinator::{
     Assignment, ConsumerError, ConsumerHeartbeat, ConsumerHeartbeatReply, Reply as GroupReply, ResolvedRegex,
     TopicPattern,
 };
+use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k68_consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -56,8 +58,16 @@ async fn respond(
 ) -> Result<Result<Reply, Refusal>, ConnectionError> {
     let broker = Arc::clone(&request.broker);
     let groups = &broker.groups;
+    let access = request.access();
     if let Some(reason) = groups.consumers.disabled() {
         return Ok(Err((ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()))));
+    }
+    let mut names = asked.subscribed_topic_names.iter().flatten();
+    let permitted = access
+        .check(Operation::Read, Resource::Group(&asked.group_id))
+        .and_then(|()| names.try_for_each(|name| access.check(Operation::Describe, Resource::Topic(name))));
+    if let Err(code) = permitted {
+        return Ok(Err((code, None)));
     }
     let mut heartbeat = ConsumerHeartbeat::default();
     heartbeat.api_version = request.version;
@@ -88,7 +98,10 @@ async fn respond(
         let matching = block_in_place(|| {
             let pattern = TopicPattern::compile(&regex)?;
             let names = image.topics().iter().map(|topic| topic.name());
-            Ok(names.filter(|name| pattern.matches(name)).map(str::to_owned).collect())
+            let is_subscribed = |name: &&str| {
+                pattern.matches(name) && access.allows(Operation::Describe, Resource::Topic(name))
+            };
+            Ok(names.filter(is_subscribed).map(str::to_owned).collect())
         });
         match matching {
             Ok(names) => {

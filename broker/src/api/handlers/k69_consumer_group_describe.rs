@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use weir_coordinator::{Assignment, Assignor, ConsumerGroupView, ConsumerMemberView};
+use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k69_consumer_group_describe::{
@@ -16,11 +17,10 @@ use weir_protocol::wire::{
 };
 
 use crate::api::error::ConnectionError;
-use crate::api::handlers::k03_metadata::OPERATIONS_NOT_ASKED;
-use crate::api::handlers::k15_describe_groups::GROUP_OPERATIONS;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::coordinators::errors::consumer_code;
+use crate::security::authorizer::Access;
 
 /// From this version on a member has a type (KIP-1099).
 const FIRST_WITH_MEMBER_TYPE: i16 = 1;
@@ -31,6 +31,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let broker = Arc::clone(&request.broker);
     let groups = &broker.groups;
     let version = request.version;
+    let access = request.access();
+    access.audit(Operation::Describe, asked.group_ids.iter().map(|group_id| Resource::Group(group_id))).await;
     let describe = |w: &mut dyn Sink, group_id: &String| -> Result<(), EncodeError> {
         let refuse = |w: &mut dyn Sink, error_code, error_message| {
             DescribedGroup { error_code, error_message, group_id: group_id.clone(), ..Default::default() }
@@ -39,14 +41,21 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         if let Some(reason) = groups.consumers.disabled() {
             return refuse(w, ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()));
         }
+        if !access.allows(Operation::Describe, Resource::Group(group_id)) {
+            return refuse(w, ErrorCode::GROUP_AUTHORIZATION_FAILED, None);
+        }
         let slot = match groups.home_of_named(group_id) {
             Ok(slot) => slot,
             Err(code) => return refuse(w, code, None),
         };
-        let operations =
-            if asked.include_authorized_operations { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED };
+        let operations = access.operations(Resource::Group(group_id), asked.include_authorized_operations);
         let body = Body { image: &broker.image(), assignors: groups.consumers.assignors(), version };
         groups.look(&slot, |shard| match shard.consumer_group(group_id) {
+            Ok(group) if !access.is_unrestricted() && body.has_hidden_topic(group, &access) => {
+                let message =
+                    "The group has described topic(s) that the client is not authorized to describe.";
+                refuse(w, ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message.to_owned()))
+            }
             Ok(group) => body.group(w, group, operations),
             Err(error) => refuse(w, consumer_code(&error), Some(error.to_string())),
         })
@@ -74,6 +83,13 @@ struct Body<'a> {
 }
 
 impl Body<'_> {
+    fn has_hidden_topic(&self, group: ConsumerGroupView<'_>, access: &Access) -> bool {
+        let assigned =
+            group.members().flat_map(|member| member.assignment.by_topic().chain(member.target.by_topic()));
+        let mut topics = assigned.filter_map(|(id, _)| self.image.topics().by_id(id));
+        topics.any(|topic| !access.allows(Operation::Describe, Resource::Topic(topic.name())))
+    }
+
     fn group(
         &self,
         w: &mut dyn Sink,
