@@ -22,6 +22,8 @@ mod batch;
 mod cluster;
 #[path = "beside_kafka/configs.rs"]
 mod configs;
+#[path = "beside_kafka/consumer_groups.rs"]
+mod consumer_groups;
 #[path = "beside_kafka/fetch.rs"]
 mod fetch;
 #[path = "beside_kafka/group_offsets.rs"]
@@ -74,7 +76,7 @@ group.min.session.timeout.ms=100
 /// A part of the comparison by its name.
 type Family = (&'static str, fn(&mut Pair));
 
-/// Those that list everything come while there is little, and the last one raises the level of the metadata.
+/// Those that list everything come while there is little, and the last ones raise feature levels.
 const FAMILIES: &[Family] = &[
     ("cluster", cluster::compare),
     ("configs", configs::compare),
@@ -85,6 +87,7 @@ const FAMILIES: &[Family] = &[
     ("offsets", offsets::compare),
     ("groups", groups::compare),
     ("features", cluster::compare_features),
+    ("consumer groups", consumer_groups::compare),
 ];
 
 fn compare(release: Release, libs_variable: &str) {
@@ -97,7 +100,8 @@ fn compare(release: Release, libs_variable: &str) {
         |name: &str| chosen.as_deref().is_none_or(|chosen| chosen.split(',').any(|it| it == name));
     // weir's log begins at the level that both releases read.
     let kafka = Kafka::start(&libs, "3.9", PROPERTIES);
-    let properties = format!("{PROPERTIES}\ncontroller.quorum.voters=7@127.0.0.1:9093");
+    let properties =
+        format!("{PROPERTIES}\ncontroller.quorum.voters=7@127.0.0.1:9093\nlog.dirs.format.release=3.9");
     let mut pair = Pair::new(release, kafka, Running::start_plain(&properties));
     for (name, family) in FAMILIES.iter().filter(|(name, _)| is_chosen(name)) {
         let began = std::time::Instant::now();

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use weir_protocol::wire::Uuid;
+
 use crate::config::{GroupConfig, Limits, Usage};
+use crate::consumer_group::{ConsumerEnvironment, ConsumerSettings, TopicCatalog, TopicPattern};
 use crate::shard::Shard;
 use crate::subscription::visit_subscription_topics;
 
@@ -10,7 +13,8 @@ use crate::subscription::visit_subscription_topics;
 pub fn fuzz_replay(data: &[u8]) {
     let limits = Limits { state_bytes: 4 << 20, ..Limits::default() };
     let mut shard =
-        Shard::new(Arc::new(GroupConfig::default()), Arc::new(limits), Arc::new(Usage::default()));
+        Shard::new(Arc::new(GroupConfig::default()), Arc::new(limits), Arc::new(Usage::default()))
+            .with_consumer_groups(Arc::new(NoTopics));
     let mut rest = data;
     while let Some((key, after)) = take_prefixed(rest) {
         let (value, after) = match take_prefixed(after) {
@@ -25,6 +29,40 @@ pub fn fuzz_replay(data: &[u8]) {
     drop(shard.loaded(1_000));
     drop(shard.tick(10_000_000_000));
     assert!(shard.is_consistent());
+}
+
+#[derive(Debug)]
+struct NoTopics;
+
+impl ConsumerEnvironment for NoTopics {
+    fn settings(&self, _: &str) -> ConsumerSettings<'_> {
+        ConsumerSettings::default()
+    }
+
+    fn topics(&self) -> Box<dyn TopicCatalog> {
+        Box::new(NoTopics)
+    }
+}
+
+impl TopicCatalog for NoTopics {
+    fn version(&self) -> i64 {
+        0
+    }
+
+    fn by_name(&self, _: &str) -> Option<(Uuid, i32)> {
+        None
+    }
+
+    fn name_of(&self, _: Uuid) -> Option<&str> {
+        None
+    }
+}
+
+/// The regular expression of a subscription.
+pub fn fuzz_topic_pattern(data: &[u8]) {
+    if let Ok(pattern) = TopicPattern::compile(&String::from_utf8_lossy(data)) {
+        pattern.matches("orders-eu.2024_a");
+    }
 }
 
 fn take_prefixed(data: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -3,11 +3,16 @@
 mod damage;
 
 use damage::run;
-use weir_coordinator::fuzz::{fuzz_replay, fuzz_subscription};
+use weir_coordinator::fuzz::{fuzz_replay, fuzz_subscription, fuzz_topic_pattern};
 
 #[test]
 fn replay_survives_damaged_records() {
     run("replay", fuzz_replay);
+}
+
+#[test]
+fn regular_expressions_survive_damage() {
+    run("topic_pattern", fuzz_topic_pattern);
 }
 
 #[test]

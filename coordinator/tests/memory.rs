@@ -8,9 +8,11 @@ use std::sync::Arc;
 use harness::subscription;
 use weir_budget::{CountingAllocator, allocated_bytes, peak_allocated_bytes, reset_peaks};
 use weir_coordinator::{
-    Command, DeleteGroups, Effects, JoinGroup, Limits, OffsetCommit, OffsetCommitPartition,
-    OffsetCommitTopic, OffsetDelete, Shard, Token, WAITING_REQUEST_BYTES,
+    Command, ConsumerEnvironment, ConsumerHeartbeat, ConsumerSettings, DeleteGroups, Effects, JoinGroup,
+    Limits, OffsetCommit, OffsetCommitPartition, OffsetCommitTopic, OffsetDelete, Shard, Token, TopicCatalog,
+    TopicPattern, WAITING_REQUEST_BYTES,
 };
+use weir_protocol::wire::Uuid;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
@@ -200,4 +202,73 @@ fn charges_cover_what_is_allocated_and_are_not_wildly_above_it() {
     assert_eq!(subscribed.shard.stats().members, 1);
     eprintln!("{deleted} bytes to delete an offset, {expired} to look for expired ones");
     assert!(deleted < 16_384 && expired < 16_384, "{deleted}, {expired}");
+    consumer_groups();
+    regular_expressions();
+}
+
+/// Every topic `tN` has N partitions.
+#[derive(Debug)]
+struct Numbered(Vec<String>);
+
+impl ConsumerEnvironment for &'static Numbered {
+    fn settings(&self, _: &str) -> ConsumerSettings<'_> {
+        let mut settings = ConsumerSettings::default();
+        settings.assignment_interval_ms = 0;
+        settings
+    }
+
+    fn topics(&self) -> Box<dyn TopicCatalog> {
+        Box::new(*self)
+    }
+}
+
+impl TopicCatalog for &'static Numbered {
+    fn version(&self) -> i64 {
+        0
+    }
+
+    fn by_name(&self, name: &str) -> Option<(Uuid, i32)> {
+        name[1..].parse().ok().map(|count: u16| (Uuid::from_halves(0, count.into()), count.into()))
+    }
+
+    fn name_of(&self, id: Uuid) -> Option<&str> {
+        self.0.get(u128::from_be_bytes(id.0) as usize).map(String::as_str)
+    }
+}
+
+fn consumer_groups() {
+    let topics = &*Box::leak(Box::new(Numbered((0..200).map(|count| format!("t{count}")).collect())));
+    for (groups, members, topic_count) in [(300, 1, 2), (1, 200, 5), (1, 3, 200)] {
+        let mut sink = Sink::new();
+        sink.shard =
+            Shard::new(Arc::default(), Arc::default(), Arc::default()).with_consumer_groups(Arc::new(topics));
+        drop(sink.shard.loaded(0));
+        // Twice, so that every member owns its target.
+        for number in (0..groups * members).cycle().take(2 * groups * members) {
+            let mut heartbeat = ConsumerHeartbeat::default();
+            let request = &mut heartbeat.request;
+            (request.group_id, request.member_id) = (format!("g{}", number % groups), format!("m{number}"));
+            (request.rebalance_timeout_ms, request.topic_partitions) = (1, Some(Vec::new()));
+            request.subscribed_topic_names = Some(topics.0[..topic_count].to_vec());
+            let (outcome, effects) = sink.shard.consumer_heartbeat(0, Token(0), heartbeat);
+            outcome.unwrap();
+            sink.absorb(effects);
+        }
+        let (real, said) = ((allocated_bytes() - sink.at_start) as usize, sink.shard.memory_bytes());
+        eprintln!("{groups} consumer groups of {members} members: {real} bytes allocated, {said} charged");
+        assert!(real <= said && said <= 3 * real, "{real} bytes are allocated, {said} are charged");
+    }
+}
+
+fn regular_expressions() {
+    let long = ["a", ".", "(a)", "a|", "[a-c]", "a*", "(?i)k", "\\W", "^"].map(|piece| piece.repeat(3_000));
+    let short = ["a", ".*a.{200}", "[a-z]{1,249}", "((a{100}){100}){100}", "(.?){300}", "[a-j][a-j][a-j].*"];
+    for regex in long.iter().map(String::as_str).chain(short) {
+        let name = "ab".repeat(124);
+        let peak =
+            Sink::new().passing_bytes(|_| drop(TopicPattern::compile(regex).map(|it| it.matches(&name))));
+        let limit = TopicPattern::memory_bytes(regex);
+        eprintln!("{regex:.20}: {peak} of {limit} bytes");
+        assert!(peak as usize <= limit, "{regex:.20}: {peak} bytes are allocated, {limit} are leased");
+    }
 }

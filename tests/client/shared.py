@@ -28,6 +28,11 @@ PROPERTIES = {
     **brokers.NO_RETENTION,
     "offsets.topic.num.partitions": 2,
     "group.min.session.timeout.ms": 500,
+    "group.consumer.min.session.timeout.ms": 1000,
+    "group.consumer.session.timeout.ms": 10000,
+    "group.consumer.min.heartbeat.interval.ms": 100,
+    "group.consumer.heartbeat.interval.ms": 200,
+    "group.consumer.assignment.interval.ms": 0,
     "message.max.bytes": 100 << 20,
     "socket.request.max.bytes": 128 << 20,
 }
@@ -35,11 +40,6 @@ KAFKA_PROPERTIES = {
     **PROPERTIES,
     "transaction.state.log.num.partitions": 2,
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
-    "group.consumer.min.session.timeout.ms": 1000,
-    "group.consumer.session.timeout.ms": 10000,
-    "group.consumer.min.heartbeat.interval.ms": 100,
-    "group.consumer.heartbeat.interval.ms": 200,
-    "group.consumer.assignment.interval.ms": 0,
     "log.cleaner.dedupe.buffer.size": 4 << 20,
     "log.index.size.max.bytes": 1 << 20,
 }

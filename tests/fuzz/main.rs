@@ -22,6 +22,7 @@ entries! {
     weir_client::fuzz::fuzz_properties,
     weir_coordinator::fuzz::fuzz_replay,
     weir_coordinator::fuzz::fuzz_subscription,
+    weir_coordinator::fuzz::fuzz_topic_pattern,
     weir_doctor::fuzz::fuzz_vm_flags,
     weir_doctor::fuzz::fuzz_vm_command_line,
     weir_doctor::fuzz::fuzz_vm_version,

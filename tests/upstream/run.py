@@ -72,7 +72,7 @@ def franz_go(tests, bootstrap, logs):
     return results
 
 
-def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",)):
+def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protocol="classic"):
     home, conf = UPSTREAM / "librdkafka", logs / f"librdkafka-{scenario}.conf"
     # The multiplier is for a machine that is busy; a test that passes does not wait for it.
     conf.write_text(f"bootstrap.servers={bootstrap}\ntest.timeout.multiplier=3\ntest.topic.random=true\n")
@@ -83,14 +83,14 @@ def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",)):
     script.chmod(0o755)
     # With CI set the suite forgives a slow machine, and skips what no slow machine could pass; so everywhere alike.
     env = {"RDKAFKA_TEST_CONF": str(conf), "TEST_LEVEL": "1", "TEST_KAFKA_VERSION": "4.1.0", "LD_LIBRARY_PATH": f"{home / 'src'}:{home / 'src-cpp'}",
-           "KAFKA_PATH": str(script.parents[1]), "BROKERS": bootstrap, "CI": "true"}
+           "KAFKA_PATH": str(script.parents[1]), "BROKERS": bootstrap, "CI": "true", "TEST_CONSUMER_GROUP_PROTOCOL": protocol}
 
     def outcome(job):
         # A process for each, so that one that crashes or hangs takes none along. Tests are chosen by number, their parts
         # by a piece of the part's name.
         number, part = job
         out, ended = run(["./test-runner", "-p1", *mode, "-L", "-s", scenario],
-                         logs / f"librdkafka-{scenario}-{number}{part}{'' if mode else '-whole'}.log", 300,
+                         logs / f"librdkafka-{scenario}-{number}{part}{'' if mode else '-whole'}-{protocol}.log", 300,
                          {**env, "TESTS": number, **({"SUBTESTS": part} if part else {})}, home / "tests")
         plain = re.sub(r"\x1b\[[0-9;]*m", "", out)
         why = " / ".join(re.findall(r"^### Test .*|^Test assertion failed: .*", plain, re.M)[:4])
@@ -118,6 +118,10 @@ def librdkafka_whole(tests, bootstrap, logs):
     return librdkafka(tests, bootstrap, logs, mode=())
 
 
+def librdkafka_consumer(tests, bootstrap, logs):
+    return librdkafka(tests, bootstrap, logs, protocol="consumer")
+
+
 def librdkafka_without_auto_creation(tests, bootstrap, logs):
     return librdkafka(tests, bootstrap, logs, "noautocreate", ())
 
@@ -138,12 +142,14 @@ def kafka_python(tests, bootstrap, logs):
     return results
 
 
+QUICK_HEARTBEATS = {"group.consumer.min.heartbeat.interval.ms": "500", "group.consumer.heartbeat.interval.ms": "500"}
 # For each suite: the name of the list, what runs it, properties of its broker.
 SUITES = {
-    "franz-go": [("franz-go", franz_go, {})],
+    "franz-go": [("franz-go", franz_go, QUICK_HEARTBEATS)],
     # Some of its tests count on members that come together meeting in the first generation.
     "librdkafka": [("librdkafka", librdkafka, {"group.initial.rebalance.delay.ms": "1000"}),
                    ("librdkafka-whole", librdkafka_whole, {"group.initial.rebalance.delay.ms": "1000"}),
+                   ("librdkafka-consumer", librdkafka_consumer, QUICK_HEARTBEATS),
                    ("librdkafka-noautocreate", librdkafka_without_auto_creation, {"auto.create.topics.enable": "false"})],
     # Its tests place partitions on broker 0 and ask for sessions of 3 s.
     "kafka-python": [("kafka-python", kafka_python, {"node.id": "0", "group.min.session.timeout.ms": "1000"})],

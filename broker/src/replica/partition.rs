@@ -268,10 +268,6 @@ impl Partition {
         self.log.is_out_of_service()
     }
 
-    pub(crate) fn segment_count(&self) -> usize {
-        self.log.segment_count()
-    }
-
     /// In ascending order.
     pub(crate) fn segment_base_offsets(&self) -> impl Iterator<Item = i64> {
         self.log.segments().into_iter().map(|(base_offset, _)| base_offset)

@@ -90,6 +90,15 @@ pub(crate) fn compare(pair: &mut Pair) {
     }
 }
 
+/// The versions that only Kafka 3.9 has.
+pub(crate) fn compare_oldest(pair: &mut Pair) {
+    let all = topics(pair.on(0), &[("committed", 3, &[]), ("committed-too", 1, &[])]);
+    commit(pair, 1, &all);
+    pair.scene("offsets in ZooKeeper");
+    ask_commit(pair.on(0), 0, &alone("oldest"), &[(&all[0], &[(0, 5, -1, Some("note"))])]);
+    ask_fetch(pair, 0, &[("oldest", Some(&[(&all[0], &[0])]))], (None, -1), false);
+}
+
 fn commit(pair: &mut Pair, version: i16, all: &[Topic]) {
     let (topic, other) = (&all[0], &all[1]);
     let group = format!("commit-v{version}");

@@ -165,15 +165,15 @@ fn leave_request(version: i16, group: &str, members: &[(&str, Option<&str>)]) ->
 }
 
 pub(crate) fn compare(pair: &mut Pair) {
-    if pair.release == Release::Kafka3_9 {
-        return;
-    }
     let find = FindCoordinatorRequest { key: "group".to_string(), ..Default::default() };
     pair.settle(0, &Both::same(find), |answer| answer.error_code.is_ok());
     // A coordinator is found before it has read its partition.
     for group in ["a", "b", "c", "d", "e"] {
         let list = DescribeGroupsRequest { groups: vec![group.to_string()], ..Default::default() };
         pair.settle(0, &Both::same(list), |answer| answer.groups[0].error_code.is_ok());
+    }
+    if pair.release == Release::Kafka3_9 {
+        return group_offsets::compare_oldest(pair);
     }
     for version in pair.served(ApiKey::FindCoordinator) {
         find_coordinator(pair, version);

@@ -87,6 +87,7 @@ pub(crate) static MASKED: &[Place] = &[
 
 /// Lists whose order means nothing: Kafka's comes from its hash tables.
 pub(crate) static UNORDERED: &[Place] = &[
+    place(ApiKey::ConsumerGroupDescribe, "groups[].members"),
     place(ApiKey::CreatePartitions, "results"),
     place(ApiKey::CreateTopics, "topics"),
     place(ApiKey::DeleteTopics, "responses"),

@@ -36,7 +36,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     pair.produce("offsets-compact", 0, batch(Codec::None, &at(&[10, 20])));
     pair.delete_records("offsets-cut", 0, 4);
     for version in pair.served(ApiKey::ListOffsets) {
-        list(pair, version);
+        if version == 0 { list_segments(pair) } else { list(pair, version) }
     }
     for version in pair.served(ApiKey::OffsetForLeaderEpoch) {
         for_leader_epoch(pair, version);
@@ -72,6 +72,18 @@ fn ask_list(pair: &mut Pair, version: i16, scene: &str, isolation_level: i8, ask
         ..Default::default()
     };
     pair.ask(version, &request);
+}
+
+/// Version 0. Kafka compares a timestamp with the times of the files, so only the ends and the distant future are asked for.
+fn list_segments(pair: &mut Pair) {
+    for name in ["offsets-a", "offsets-empty", "offsets-cut", "no-such-topic"] {
+        for (timestamp, max_num_offsets) in [(-1, 1), (-1, 9), (-2, 1), (-2, 9), (i64::MAX, 9), (-1, 0)] {
+            pair.scene(format!("{max_num_offsets} of {name} at {timestamp}"));
+            let partitions = vec![ListOffsetsPartition { timestamp, max_num_offsets, ..Default::default() }];
+            let topics = vec![ListOffsetsTopic { name: name.to_string(), partitions, ..Default::default() }];
+            pair.ask(0, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+        }
+    }
 }
 
 fn list(pair: &mut Pair, version: i16) {

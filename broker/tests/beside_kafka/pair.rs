@@ -533,6 +533,7 @@ fn changes_nothing(api: ApiKey) -> bool {
             | OffsetFetch
             | FindCoordinator
             | DescribeGroups
+            | ConsumerGroupDescribe
             | ListGroups
             | ApiVersions
             | OffsetForLeaderEpoch

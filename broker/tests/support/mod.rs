@@ -47,6 +47,8 @@ calls! {
     AlterConfigsRequest => AlterConfigsResponse;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
     ApiVersionsRequest => ApiVersionsResponse;
+    ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
+    ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
     CreateAclsRequest => CreateAclsResponse;
     CreatePartitionsRequest => CreatePartitionsResponse;
     CreateTopicsRequest => CreateTopicsResponse;

@@ -262,7 +262,7 @@ def classic_group(t):
     live_group(t, "classic")
 
 
-@on(KAFKA_4, "group command with a KIP-848 member", seconds=6)
+@on([WEIR, KAFKA_4], "group command with a KIP-848 member", seconds=6)
 def consumer_group(t):
     live_group(t, "consumer", **{"group.protocol": "consumer"})
 

@@ -7,7 +7,7 @@ import runner
 from shared import ALL, KAFKA_3, KAFKA_4, WEIR, on
 
 # Modules that need a feature which the broker lacks.
-UNSUPPORTED = {WEIR: ["transactions::", "kip848::"], KAFKA_3: ["kip848::"], KAFKA_4: []}
+UNSUPPORTED = {WEIR: ["transactions::"], KAFKA_3: ["kip848::"], KAFKA_4: []}
 
 
 def run_real_tests(t, bootstrap, unsupported):

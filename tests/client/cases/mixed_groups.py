@@ -1,6 +1,8 @@
 """weir-client shares a group with members of the Java client and of librdkafka."""
 
 import functools
+import json
+import subprocess
 
 import kit
 import peers
@@ -88,6 +90,7 @@ for name in JAVA_ASSIGNORS:
 
 
 @on(KAFKA_4, "mixed group KIP-848", seconds=15)
+@on(WEIR, "mixed group KIP-848", seconds=15, full=True)
 def kip848(t):
     group = Group(t, lambda _: {"group.protocol": "consumer"})
     group.join(OURS)
@@ -96,3 +99,24 @@ def kip848(t):
     group.join(OURS)
     group.leave(JAVA, RDKAFKA)
     group.close()
+
+
+@on(KAFKA_4, "online migration", seconds=25, full=True)
+@on(WEIR, "online migration", seconds=25)
+def migration(t):
+    cooperative = {"partition.assignment.strategy": "cooperative-sticky", "heartbeat.interval.ms": 200}
+    group = Group(t, lambda client: {"group.protocol": "consumer"} if client == JAVA else cooperative)
+
+    def group_type():
+        done = subprocess.run([t.weir, "group", "-b", t.bootstrap, "--describe", "-G", group.id, "--format", "json"],
+                              stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True)
+        return json.loads(done.stdout)[0]["type"]
+
+    group.join(OURS)
+    group.join(JAVA)
+    group.join(RDKAFKA)
+    kit.equal(group_type(), "consumer", "the group's type with Java's member")
+    group.leave(JAVA)
+    kit.equal(group_type(), "classic", "the group's type without Java's member")
+    group.close()
+    t.prove("a classic group became a consumer group for Java's member, took another classic member, and became classic again")

@@ -12,10 +12,11 @@ from weir import Weir, admin, files_of, fill, read_all, topic_of
 class Hands:
     """One data directory, one server on it at a time."""
 
-    def __init__(self, test, first, more=()):
+    def __init__(self, test, first, more=(), properties=None, ports=None):
         self.test, self.count, self.broker = test, 0, None
         self.data = test.scratch / "data"
         self.log_dirs = ",".join(map(str, (self.data, *more)))
+        self.properties, self.ports = {"log.dirs": self.log_dirs, **(properties or {})}, ports
         self.take(first)
 
     def take(self, kind):
@@ -23,10 +24,10 @@ class Hands:
             equal(self.broker.stop() in (0, 143), True, f"clean stop of {self.broker.kind}")
         self.count += 1
         if kind == "weir":
-            self.broker = Weir(self.test, f"{self.count}-weir", data=self.data, overrides={"log.dirs": self.log_dirs})
+            self.broker = Weir(self.test, f"{self.count}-weir", data=self.data, overrides=self.properties, ports=self.ports)
         else:
             # Features at the level that weir serves, too.
-            self.broker = brokers.Broker(kind, self.test.scratch / f"{self.count}-{kind}", {"log.dirs": self.log_dirs},
+            self.broker = brokers.Broker(kind, self.test.scratch / f"{self.count}-{kind}", self.properties, ports=self.ports,
                                          heap="256m", java_options=["-XX:TieredStopAtLevel=1"],
                                          format_options=["--release-version", "3.9"])
         return self.broker
@@ -38,7 +39,7 @@ def epochs(data, topic):
 
 
 def exchange(test, kafka):
-    hands = Hands(test, "weir")
+    hands = Hands(test, "weir", properties={"log.dirs.format.release": "3.9"} if kafka == "kafka-3.9.2" else None)
     server = hands.broker
     topic = topic_of(test, server, partitions=2, **{"segment.bytes": 1 << 20})
     records = fill(server, topic, 250, 10_000)
@@ -222,7 +223,7 @@ def dynamic_quorum(test):
     except SystemExit as e:
         said = str(e)
     told = re.search(r"downgrade( --feature [a-z.]+=0)+", said)
-    check(told and "group.version at level 1" in said, said)
+    check(told and "share.version at level" in said, said)
     equal({k: v for k, v in files_of(data).items() if k != ".lock"}, {k: v for k, v in before.items() if k != ".lock"}, "files")
     test.prove("the features of a 4.4 that weir does not serve: refused, not one byte changed")
     server.start()
