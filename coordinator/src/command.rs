@@ -27,7 +27,7 @@ pub enum Command {
     Heartbeat(Heartbeat),
     /// LeaveGroup v0-5.
     LeaveGroup(LeaveGroup),
-    /// OffsetCommit v2-10.
+    /// OffsetCommit v0-10.
     OffsetCommit(OffsetCommit),
     /// OffsetDelete v0.
     OffsetDelete(OffsetDelete),

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_metadata::controller::{
-    BrokerRegistration, activation_records, new_cluster_records, unsupported_features,
-};
+use weir_metadata::controller::{BrokerRegistration, activation_records, unsupported_features};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_storage::{LogConfig, LogManager};
@@ -95,8 +93,12 @@ pub(super) fn lead(
         host,
         port,
     });
+    let bootstrap = match log.image().is_empty() {
+        true => super::bootstrap::records(directories::metadata_dir(logs, config), config)?,
+        false => Vec::new(),
+    };
     log.lead(node_id, voter.as_ref(), now_ms())?;
-    let records = activation_records(log.replay(), &new_cluster_records(config));
+    let records = activation_records(log.replay(), &bootstrap);
     log.append(&records, now_ms())?;
     Ok(())
 }
