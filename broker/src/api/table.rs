@@ -90,16 +90,16 @@ macro_rules! api {
     };
 }
 
-/// Kafka 4.4's version ranges, and the lower versions of 3.9 where they mean the same.
+/// Kafka 4.4's version ranges, and the lower versions of 3.9 that need no old message format.
 static APIS: &[Api] = &[
     // Advertised from 0, as Kafka does for librdkafka; record batches of magic 2 need version 3.
     // Authorized topic by topic while it is streamed.
     Api { advertised_min: 0, ..Api::new(ApiKey::Produce, 3, 13, Handler::Produce) },
     api!(Fetch, 4..=18, k01_fetch, resources).delayed(),
-    api!(ListOffsets, 1..=11, k02_list_offsets, resources),
+    api!(ListOffsets, 0..=11, k02_list_offsets, resources),
     api!(Metadata, 0..=13, k03_metadata, resources),
-    api!(OffsetCommit, 2..=10, k08_offset_commit, resources),
-    api!(OffsetFetch, 1..=10, k09_offset_fetch, resources),
+    api!(OffsetCommit, 0..=10, k08_offset_commit, resources),
+    api!(OffsetFetch, 0..=10, k09_offset_fetch, resources),
     api!(FindCoordinator, 0..=6, k10_find_coordinator, resources),
     api!(JoinGroup, 0..=9, k11_join_group, resources).delayed().opaque(),
     api!(Heartbeat, 0..=4, k12_heartbeat, resources),
@@ -169,6 +169,8 @@ static APIS: &[Api] = &[
     api!(UnregisterBroker, 0..=0, k64_unregister_broker, cluster(Alter, unregister_broker)),
     api!(DescribeTransactions, 0..=0, k65_describe_transactions, resources),
     api!(ListTransactions, 0..=2, k66_list_transactions, resources),
+    api!(ConsumerGroupHeartbeat, 0..=1, k68_consumer_group_heartbeat, resources),
+    api!(ConsumerGroupDescribe, 0..=1, k69_consumer_group_describe, resources),
     api!(
         ListConfigResources,
         0..=1,

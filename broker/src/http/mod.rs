@@ -15,8 +15,8 @@ mod own_metrics;
 pub(crate) mod process;
 mod sasl_metrics;
 mod text;
-mod transaction_metrics;
 mod tls_metrics;
+mod transaction_metrics;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

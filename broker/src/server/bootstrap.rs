@@ -1,8 +1,9 @@
 //! The first records of a new metadata log: the feature levels and SCRAM users that `kafka-storage format` has put into
 //! `bootstrap.checkpoint`.
 
-use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records};
+use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records, new_cluster_records};
 use weir_metadata::metadata_version::{self, DEFAULT_LEVEL, FEATURE_NAME};
+use weir_metadata::properties::BrokerConfig;
 use weir_metadata::{MetadataRecord, VersionedRecord};
 use weir_storage::LogDir;
 
@@ -10,9 +11,9 @@ use super::error::ServerError;
 use crate::cluster::quorum;
 
 /// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
-pub(super) fn records(dir: &LogDir) -> Result<Vec<VersionedRecord>, ServerError> {
+pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<VersionedRecord>, ServerError> {
     let Some(image) = quorum::read_bootstrap(dir.disk(), dir.path())? else {
-        return Ok(bootstrap_records(DEFAULT_LEVEL, &[]));
+        return Ok(new_cluster_records(config));
     };
     let is_supported = |name: &str, level: i16| {
         SUPPORTED_FEATURES.iter().any(|it| it.name == name && (it.min_level..=it.max_level).contains(&level))

@@ -9,7 +9,7 @@ use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::LogManager;
 
 use super::config::{group_config, group_limits};
-use crate::coordinators::groups::{GroupCoordinator, Groups};
+use crate::coordinators::groups::{Consumers, GroupCoordinator, Groups};
 use crate::coordinators::runtime::Services;
 use crate::coordinators::transactions::{LocalMarkers, TransactionCoordinator, Transactions};
 use crate::plan::{Budgets, Layout};
@@ -37,6 +37,7 @@ pub(super) fn build(
     let groups = GroupCoordinator::new(
         group_config(config, layout),
         group_limits(config, budgets.groups.limit()),
+        Consumers::new(config, Arc::clone(image)),
         &budgets.groups,
         Arc::clone(topics),
         Arc::clone(telemetry),

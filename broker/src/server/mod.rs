@@ -141,7 +141,7 @@ impl Server {
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
-        let settled = directories::settle(&logs, metadata_log.image(), &identity, config.node_id())?;
+        let settled = directories::settle(&logs, metadata_log.image(), &identity, &config)?;
         let broker_epoch = register(&mut metadata_log, &config, &settled, &listeners, was_clean)?;
         let image = metadata_log.image().clone();
         load_logs(&logs, &config, &image, metadata_log.take_removed_topics())?;

@@ -94,7 +94,7 @@ pub(super) fn lead(
         port,
     });
     let bootstrap = match log.image().is_empty() {
-        true => super::bootstrap::records(directories::metadata_dir(logs, config))?,
+        true => super::bootstrap::records(directories::metadata_dir(logs, config), config)?,
         false => Vec::new(),
     };
     log.lead(node_id, voter.as_ref(), now_ms())?;

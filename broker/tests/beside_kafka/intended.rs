@@ -96,6 +96,7 @@ pub(crate) static UNORDERED: &[Place] = &[
     place(ApiKey::DescribeTransactions, "transaction_states[].topics[].partitions"),
     place(ApiKey::ListTransactions, "transaction_states"),
     place(ApiKey::WriteTxnMarkers, "markers[].topics[].partitions"),
+    place(ApiKey::ConsumerGroupDescribe, "groups[].members"),
     place(ApiKey::CreatePartitions, "results"),
     place(ApiKey::CreateTopics, "topics"),
     place(ApiKey::DeleteTopics, "responses"),

@@ -64,6 +64,8 @@ pub(crate) enum Then {
         producer_id: i64,
         commit: bool,
     },
+    /// Go on writing the records in this group's outbox.
+    Outbox(Arc<str>),
 }
 
 #[derive(Debug)]
@@ -144,7 +146,7 @@ impl AppendQueue {
             Then::Delete(job) => job.results.iter().map(|(id, _)| 128 + id.len()).sum(),
             Then::HoldOffsets { ops, .. } => ops.iter().map(Op::charge_bytes).sum(),
             Then::EndTransaction { .. } => 0,
-            Then::Nothing | Then::Sweep => 0,
+            Then::Nothing | Then::Outbox(_) | Then::Sweep => 0,
         };
         let bytes =
             size_of::<PendingAppend>() + assignments + ops.iter().map(Op::charge_bytes).sum::<usize>();

@@ -112,7 +112,16 @@ fn validate_commit(group: &Group, request: &OffsetCommit, is_transactional: bool
 
 impl Turn<'_> {
     fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit, producer_id: Option<i64>) {
-        if let Err(error) = validate_commit(group, &request, producer_id.is_some()) {
+        let is_anonymous =
+            request.generation_id < 0 && request.member_id.is_empty() && request.group_instance_id.is_none();
+        let validated = if producer_id.is_some() && is_anonymous {
+            None
+        } else {
+            self.validate_consumer_commit(group, &request)
+        };
+        if let Err(error) =
+            validated.unwrap_or_else(|| validate_commit(group, &request, producer_id.is_some()))
+        {
             return self.reply(token, refused(request, &error));
         }
         if producer_id.is_none()

@@ -19,7 +19,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
-use crate::coordinators::errors::group_code;
+use crate::coordinators::errors::{consumer_code, group_code};
 use crate::security::authorizer::Access;
 
 /// From this version on a request names several groups.
@@ -118,7 +118,7 @@ impl Body<'_> {
                     });
                     each.collect()
                 });
-                let code = self.group(w, &asked.group_id, topics)?;
+                let code = self.group(w, &asked.group_id, (None, -1), topics)?;
                 if version >= FIRST_WITH_GROUP_ERROR {
                     w.put_error(code.0);
                 }
@@ -126,7 +126,8 @@ impl Body<'_> {
             Part::Item(index) => {
                 let Some(group) = asked.groups.get(index) else { return Ok(()) };
                 put_string(w, flexible, &group.group_id)?;
-                let code = self.group(w, &group.group_id, self.asked_topics(group))?;
+                let member = (group.member_id.as_deref(), group.member_epoch);
+                let code = self.group(w, &group.group_id, member, self.asked_topics(group))?;
                 w.put_error(code.0);
                 put_empty_tags(w);
             }
@@ -152,6 +153,7 @@ impl Body<'_> {
         &self,
         w: &mut dyn Sink,
         group_id: &str,
+        (member_id, member_epoch): (Option<&str>, i32),
         topics: Option<Vec<AskedTopic<'_>>>,
     ) -> Result<ErrorCode, EncodeError> {
         let failed = |w: &mut dyn Sink, code| {
@@ -175,6 +177,11 @@ impl Body<'_> {
                 let is_unstable = |topic: &str, index| {
                     self.requires_stable && shard.is_offset_pending(group_id, topic, index)
                 };
+                if let Some(Err(error)) =
+                    shard.find_consumer_group(group_id).map(|it| it.validate_fetch(member_id, member_epoch))
+                {
+                    return failed(w, consumer_code(&error));
+                }
                 match &topics {
                     Some(topics) => self.some(w, offsets, is_unstable, topics)?,
                     None => self.all(w, offsets, is_unstable)?,

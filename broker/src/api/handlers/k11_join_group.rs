@@ -88,7 +88,7 @@ fn command(request: &Request, asked: JoinGroupRequest) -> Command {
 }
 
 /// An address as Java prints one without a name: `/127.0.0.1`, `/0:0:0:0:0:0:0:1`.
-fn client_host(address: IpAddr) -> String {
+pub(super) fn client_host(address: IpAddr) -> String {
     format!("/{}", host_address(address))
 }
 

@@ -84,6 +84,9 @@ fn encode_group(
     w.put_error(group_result(error.as_ref()).0);
     if version >= FIRST_WITH_MESSAGE {
         let text = error.as_ref().map(|error| match error {
+            GroupError::GroupIdNotFound { group_id } if group.is_consumer_group() => {
+                format!("Group {group_id} is not a classic group.")
+            }
             GroupError::GroupIdNotFound { group_id } => format!("Group {group_id} not found."),
             other => other.to_string(),
         });

@@ -23,7 +23,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
 pub(crate) fn response(asked: &ApiVersionsRequest, version: i16, broker: &Broker) -> ApiVersionsResponse {
     match refusal(asked, version, broker) {
         Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
-        None => served(broker),
+        None => served(broker, version),
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn unsupported(broker: &Broker) -> ApiVersionsResponse {
     }
 }
 
-fn served(broker: &Broker) -> ApiVersionsResponse {
+fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let levels = image.features().levels().iter().map(|(name, level)| (name.as_str(), *level));
     let finalized =
@@ -72,6 +72,8 @@ fn served(broker: &Broker) -> ApiVersionsResponse {
         api_keys: broker.apis.iter().map(|(api, range)| api_version(*api, range.min, range.max)).collect(),
         supported_features: SUPPORTED_FEATURES
             .iter()
+            // Older clients fail on a lowest level of 0 (KAFKA-17492).
+            .filter(|feature| feature.min_level > 0 || version >= 4)
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_string(),
                 min_version: feature.min_level,

@@ -1,5 +1,6 @@
 //! The group coordinator in the coordinator runtime: one shard per partition of `__consumer_offsets`.
 
+mod consumer;
 mod log;
 mod transactional;
 
@@ -14,6 +15,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, ControlRecordType, HEADER_SIZE_BYTES};
 use weir_storage::ProducerIdQuota;
 
+pub(crate) use self::consumer::Consumers;
 use super::charge::StateCharge;
 use super::runtime::{self, BatchKind, Coordinator, Runtime, Step, Submitted};
 use crate::replica::{Partition, Topics};
@@ -37,6 +39,7 @@ pub(crate) struct GroupCoordinator {
     limits: Arc<Limits>,
     usage: Arc<Usage>,
     charge: Arc<StateCharge>,
+    consumers: Arc<Consumers>,
     topics: Arc<Topics>,
     telemetry: Arc<Telemetry>,
 }
@@ -45,6 +48,7 @@ impl GroupCoordinator {
     pub(crate) fn new(
         config: GroupConfig,
         limits: Limits,
+        consumers: Consumers,
         budget: &Budget,
         topics: Arc<Topics>,
         telemetry: Arc<Telemetry>,
@@ -57,6 +61,7 @@ impl GroupCoordinator {
             limits: Arc::new(limits),
             usage,
             charge,
+            consumers: Arc::new(consumers),
             topics,
             telemetry,
         }
@@ -87,6 +92,7 @@ impl Coordinator for GroupCoordinator {
 
     fn new_shard(&self) -> Shard {
         Shard::new(Arc::clone(&self.config), Arc::clone(&self.limits), Arc::clone(&self.usage))
+            .with_consumer_groups(self.consumers.clone())
     }
 
     fn replay(
@@ -169,7 +175,20 @@ impl Groups {
     /// Runs a command on a shard and returns its response, or a handle to wait for it. A waiting request
     /// ([`weir_coordinator::WAITING_REQUEST_BYTES`]) is part of a member's charge.
     pub(crate) fn submit<'a>(&'a self, slot: &'a Slot, command: Command) -> Submitted<'a, GroupCoordinator> {
-        self.request(slot, BatchKind::Plain, |shard, now_ms, token| shard.handle(now_ms, token, command)).0
+        self.submit_with(slot, |shard, now_ms, token| shard.handle(now_ms, token, command))
+    }
+
+    /// As [`Groups::submit`], for a request that is not a [`Command`].
+    pub(crate) fn submit_with<'a>(
+        &'a self,
+        slot: &'a Slot,
+        run: impl FnOnce(&mut Shard, i64, Token) -> Effects,
+    ) -> Submitted<'a, GroupCoordinator> {
+        self.request(slot, BatchKind::Plain, run).0
+    }
+
+    pub(crate) fn consumers(&self) -> &Consumers {
+        &self.coordinator.consumers
     }
 
     /// The committed offsets of deleted topics go too.

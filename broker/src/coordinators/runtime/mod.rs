@@ -174,7 +174,7 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     /// The shards' clock: the wall clock's time at startup, and what has passed since.
-    fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         let (began, began_ms) = self.began;
         let now = began_ms.saturating_add(began.elapsed().as_millis() as i64);
         self.usage().set_wall_ahead_ms(now_ms().saturating_sub(now));
