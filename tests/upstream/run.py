@@ -73,7 +73,7 @@ def franz_go(tests, bootstrap, logs):
     return results
 
 
-def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protocol="classic"):
+def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protocol="classic", preload=""):
     home, conf = UPSTREAM / "librdkafka", logs / f"librdkafka-{scenario}.conf"
     # The multiplier is for a machine that is busy; a test that passes does not wait for it.
     conf.write_text(f"bootstrap.servers={bootstrap}\ntest.timeout.multiplier=3\ntest.topic.random=true\n")
@@ -82,9 +82,14 @@ def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protoco
     script.parent.mkdir(parents=True, exist_ok=True)
     script.write_text(f"#!/bin/sh\nexec {shlex.join(brokers.java_command('4.4.0'))} org.apache.kafka.tools.TopicCommand \"$@\"\n")
     script.chmod(0o755)
+    # Its own Java programs are run from their sources.
+    launcher = script.with_name("kafka-run-class.sh")
+    launcher.write_text(f'#!/bin/sh\nmain=$1\nshift\nexec {shlex.join(brokers.java_command("4.4.0"))} "$CLASSPATH/$main.java" "$@"\n')
+    launcher.chmod(0o755)
     # With CI set the suite forgives a slow machine, and skips what no slow machine could pass; so everywhere alike.
     env = {"RDKAFKA_TEST_CONF": str(conf), "TEST_LEVEL": "1", "TEST_KAFKA_VERSION": "4.1.0", "LD_LIBRARY_PATH": f"{home / 'src'}:{home / 'src-cpp'}",
-           "KAFKA_PATH": str(script.parents[1]), "BROKERS": bootstrap, "CI": "true", "TEST_CONSUMER_GROUP_PROTOCOL": protocol}
+           "KAFKA_PATH": str(script.parents[1]), "BROKERS": bootstrap, "CI": "true", "TEST_CONSUMER_GROUP_PROTOCOL": protocol,
+           "LD_PRELOAD": str(preload)}
 
     def outcome(job):
         # A process for each, so that one that crashes or hangs takes none along. Tests are chosen by number, their parts

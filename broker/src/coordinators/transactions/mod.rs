@@ -15,6 +15,7 @@ use weir_coordinator::transaction::{
     TransactionReply, TransactionShard,
 };
 use weir_coordinator::{AppendError, AppendId, ReplayError, Token, Usage};
+use weir_metadata::controller::TRANSACTION_VERSION;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
@@ -68,7 +69,7 @@ impl TransactionCoordinator {
     }
 
     fn follow_feature_level(&self, shard: &mut TransactionShard) {
-        shard.set_transaction_version(self.image.load().features().level("transaction.version"));
+        shard.set_transaction_version(self.image.load().features().level(TRANSACTION_VERSION));
     }
 }
 
