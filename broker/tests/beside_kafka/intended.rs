@@ -596,7 +596,7 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ApiVersions, ""),
         "supported_features",
-        ("7 elements", "1 elements"),
+        ("7 elements", "3 elements"),
         "a feature is listed when it is served",
     ),
     intended(
