@@ -526,7 +526,7 @@ impl Shard {
             Then::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
             Then::EndTransaction { producer_id, commit } => {
                 self.counters.offset_commits +=
-                    self.release_offsets(producer_id, commit, self.usage.wall_ms(now_ms));
+                    self.release_offsets(producer_id, i64::MAX, commit, self.usage.wall_ms(now_ms));
             }
             Then::Delete(job) => self.deletion_done(job, error, effects),
             Then::Sweep => self.sweep_done(now_ms, error.is_some(), effects),

@@ -4,6 +4,7 @@
 //! set or deleted the same offset meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::charge;
@@ -23,6 +24,8 @@ struct Pending {
     producer_id: i64,
     /// `None` once it is superseded.
     value: Option<CommittedOffset>,
+    /// The offset of its batch if it was replayed, else -1.
+    log_offset: i64,
     bytes: usize,
 }
 
@@ -70,7 +73,7 @@ impl PendingOffsets {
         deleted.flat_map(|(_, all)| all).for_each(|pending| pending.value = None);
     }
 
-    fn put(&mut self, producer_id: i64, op: Op) {
+    fn put(&mut self, producer_id: i64, log_offset: i64, op: Op) {
         let Op::Offset { group, topic, partition, value: Some(value) } = op else { return };
         let bytes = pending_bytes(&group, &topic, value.metadata.len());
         let key = (group, topic, partition);
@@ -80,7 +83,7 @@ impl PendingOffsets {
             self.bytes -= all.remove(at).bytes;
         }
         all.reserve_exact(1);
-        all.push(Pending { producer_id, value: Some(value), bytes });
+        all.push(Pending { producer_id, value: Some(value), log_offset, bytes });
         self.bytes += bytes;
     }
 
@@ -136,13 +139,14 @@ impl Shard {
         effects
     }
 
-    /// As [`Shard::replay`], for a record of a transactional batch.
+    /// As [`Shard::replay`], for a record of the transactional batch at `log_offset`.
     ///
     /// # Errors
     /// As [`Shard::replay`].
     pub fn replay_in_transaction(
         &mut self,
         producer_id: i64,
+        log_offset: i64,
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<Replayed, ReplayError> {
@@ -154,16 +158,18 @@ impl Shard {
                 key_type: key.first_chunk().map_or(-1, |it| i16::from_be_bytes(*it)),
             });
         };
-        self.hold_offsets(producer_id, [Op::Offset { group, topic, partition, value }]);
+        self.pending_offsets.put(producer_id, log_offset, Op::Offset { group, topic, partition, value });
+        self.account_queue();
         let admitted = self.usage.admit(0, self.limits.state_bytes, Growth::Replay);
         admitted.map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })?;
         Ok(Replayed::Applied)
     }
 
-    /// Replays a producer's marker. Only while loading.
-    pub fn replay_marker(&mut self, producer_id: i64, commit: bool) {
+    /// Replays a producer's marker, only while loading. It ends only records before `log_offset`, so a log can be
+    /// replayed in several passes.
+    pub fn replay_marker(&mut self, producer_id: i64, log_offset: i64, commit: bool) {
         if self.phase == Phase::Loading {
-            self.release_offsets(producer_id, commit, 0);
+            self.release_offsets(producer_id, log_offset, commit, 0);
         }
     }
 
@@ -172,7 +178,7 @@ impl Shard {
         let mut from = Some(i64::MIN);
         while let Some(&(producer_id, _)) = from.and_then(|from| self.pending_offsets.first_from(from)) {
             if !is_open(producer_id) {
-                self.release_offsets(producer_id, false, 0);
+                self.release_offsets(producer_id, i64::MAX, false, 0);
             }
             from = producer_id.checked_add(1);
         }
@@ -184,17 +190,32 @@ impl Shard {
         !by_key.is_empty() && by_key.contains_key(&(group_id.into(), topic.into(), partition))
     }
 
-    pub(super) fn hold_offsets(&mut self, producer_id: i64, ops: impl IntoIterator<Item = Op>) {
-        ops.into_iter().for_each(|op| self.pending_offsets.put(producer_id, op));
+    pub(super) fn hold_offsets(&mut self, producer_id: i64, ops: Vec<Op>) {
+        ops.into_iter().for_each(|op| self.pending_offsets.put(producer_id, -1, op));
         self.account_queue();
     }
 
-    /// Applies or drops the producer's pending offsets, and returns how many it applied.
-    pub(super) fn release_offsets(&mut self, producer_id: i64, commit: bool, wall_ms: i64) -> u64 {
+    /// Applies or drops the producer's pending offsets before `marker_offset`, and returns how many it applied.
+    pub(super) fn release_offsets(
+        &mut self,
+        producer_id: i64,
+        marker_offset: i64,
+        commit: bool,
+        wall_ms: i64,
+    ) -> u64 {
         let mut applied = 0;
-        while let Some(entry) =
-            self.pending_offsets.first_from(producer_id).filter(|it| it.0 == producer_id).cloned()
-        {
+        let mut next = self.pending_offsets.first_from(producer_id).cloned();
+        while let Some(entry) = next.take().filter(|entry| entry.0 == producer_id) {
+            next = self
+                .pending_offsets
+                .by_producer
+                .range((Bound::Excluded(&entry), Bound::Unbounded))
+                .next()
+                .cloned();
+            let is_later = |it: &Pending| it.producer_id == producer_id && it.log_offset > marker_offset;
+            if self.pending_offsets.by_key.get(&entry.1).is_some_and(|all| all.iter().any(is_later)) {
+                continue;
+            }
             self.pending_offsets.by_producer.remove(&entry);
             // Taken out while the offset is applied, which would supersede the later ones too.
             let Some((key, mut all)) = self.pending_offsets.by_key.remove_entry(&entry.1) else { continue };
@@ -260,8 +281,8 @@ mod tests {
                 append.records.first().map_or((&[][..], None), |it| (&it.key, it.value.as_deref()));
             match *step {
                 Commit(None, _) => drop(replayed.replay(key, value).unwrap()),
-                Commit(Some(id), _) => drop(replayed.replay_in_transaction(id, key, value).unwrap()),
-                Marker(id, commit) => replayed.replay_marker(id, commit),
+                Commit(Some(id), _) => drop(replayed.replay_in_transaction(id, 0, key, value).unwrap()),
+                Marker(id, commit) => replayed.replay_marker(id, 1, commit),
             }
         }
         drop(replayed.loaded(0));
@@ -274,6 +295,20 @@ mod tests {
         });
         assert_eq!(live, replayed);
         live
+    }
+
+    #[test]
+    fn a_second_pass_over_an_earlier_marker_leaves_an_open_transaction_pending() {
+        let new = || Shard::new(Arc::default(), Arc::default(), Arc::default());
+        let (mut live, mut replayed) = (new(), new());
+        drop(live.loaded(0));
+        let record =
+            live.commit_in_transaction(0, Token(0), 7, request(2)).appends.remove(0).records.remove(0);
+        replayed.replay_in_transaction(7, 10, &record.key, record.value.as_deref()).unwrap();
+        replayed.replay_marker(7, 9, true);
+        assert!(replayed.is_offset_pending("g", "t", 0));
+        replayed.retain_open_transactions(|_| false);
+        assert_eq!(replayed.memory_bytes(), 0);
     }
 
     #[test]

@@ -87,7 +87,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
 }
 
 /// The error for a wrong generation or member epoch, by the protocol of the member.
-fn stale_code(broker: &Broker, group_id: &str, member_id: &str, version: i16) -> ErrorCode {
+pub(super) fn stale_code(broker: &Broker, group_id: &str, member_id: &str, version: i16) -> ErrorCode {
     let has_epoch = |shard: &Shard| {
         shard
             .find_consumer_group(group_id)

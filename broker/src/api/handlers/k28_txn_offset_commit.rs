@@ -9,6 +9,7 @@ use weir_protocol::messages::k28_txn_offset_commit::{
     TxnOffsetCommitResponseTopic,
 };
 
+use super::k08_offset_commit::stale_code;
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
@@ -30,7 +31,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(work_bytes(&request, &asked)).await?;
     let (mut response, topics) = resolve(&request, &mut asked);
     if !topics.is_empty() {
-        let outcome = commit(&request, asked, topics).await;
+        let outcome = commit(&request, &asked, topics).await;
         let committed = match &outcome {
             Ok(GroupReply::OffsetCommit(topics)) => &topics[..],
             _ => &[],
@@ -40,7 +41,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         let otherwise = outcome.as_ref().err().copied().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions.filter(|partition| partition.error_code.is_ok()) {
-            partition.error_code = for_version(codes.next().unwrap_or(otherwise), request.version);
+            let code = match codes.next().unwrap_or(otherwise) {
+                ErrorCode::ILLEGAL_GENERATION => {
+                    stale_code(&request.broker, &asked.group_id, &asked.member_id, COMMIT_VERSION)
+                }
+                code => code,
+            };
+            partition.error_code = for_version(code, request.version);
         }
     }
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
@@ -57,7 +64,10 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
         names_bytes +=
             topic.partitions.iter().flat_map(|it| &it.committed_metadata).map(String::len).sum::<usize>();
     }
-    count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
+    let ids_bytes = asked.group_id.len()
+        + asked.member_id.len()
+        + asked.group_instance_id.as_ref().map_or(0, String::len);
+    count * OFFSET_BYTES + ids_bytes + request.broker.groups.records_bytes(names_bytes)
 }
 
 /// The response with the errors of denied and unknown partitions, and the other offsets in the same order.
@@ -116,7 +126,7 @@ fn resolve(
 
 async fn commit(
     request: &Request,
-    asked: TxnOffsetCommitRequest,
+    asked: &TxnOffsetCommitRequest,
     topics: Vec<OffsetCommitTopic>,
 ) -> Result<GroupReply, ErrorCode> {
     let broker = &request.broker;
@@ -133,10 +143,10 @@ async fn commit(
     })?;
     let commit = OffsetCommit {
         api_version: COMMIT_VERSION,
-        group_id: asked.group_id,
+        group_id: asked.group_id.clone(),
         generation_id: asked.generation_id_or_member_epoch,
-        member_id: asked.member_id,
-        group_instance_id: asked.group_instance_id,
+        member_id: asked.member_id.clone(),
+        group_instance_id: asked.group_instance_id.clone(),
         retention_time_ms: -1,
         topics,
     };

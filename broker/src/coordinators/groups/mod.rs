@@ -105,12 +105,12 @@ impl Coordinator for GroupCoordinator {
             if let Ok(kind @ (ControlRecordType::Commit | ControlRecordType::Abort)) =
                 ControlRecordType::parse_key(key)
             {
-                shard.replay_marker(batch.producer_id, kind == ControlRecordType::Commit);
+                shard.replay_marker(batch.producer_id, batch.base_offset, kind == ControlRecordType::Commit);
             }
             return Ok(true);
         }
         let replayed = match batch.is_transactional() {
-            true => shard.replay_in_transaction(batch.producer_id, key, value),
+            true => shard.replay_in_transaction(batch.producer_id, batch.base_offset, key, value),
             false => shard.replay(key, value),
         };
         Ok(replayed? == Replayed::Applied)
