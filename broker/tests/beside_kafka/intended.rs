@@ -596,7 +596,7 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ApiVersions, ""),
         "supported_features",
-        ("7 elements", "1 elements"),
+        ("7 elements", "3 elements"),
         "a feature is listed when it is served",
     ),
     intended(
@@ -604,6 +604,18 @@ pub(crate) static INTENDED: &[Intended] = &[
         "supported_features[].min_version",
         ("7", "21"),
         "served from 3.9 on",
+    ),
+    intended(
+        (ApiKey::ConsumerGroupHeartbeat, "disabled"),
+        "error_message",
+        ("", WORDS),
+        "says how to enable the protocol",
+    ),
+    intended(
+        (ApiKey::ConsumerGroupHeartbeat, "a wrong expression"),
+        "error_message",
+        (WORDS, WORDS),
+        "the reason is that of another library",
     ),
     intended(
         (ApiKey::DescribeQuorum, ""),

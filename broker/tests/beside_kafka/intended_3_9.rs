@@ -7,6 +7,18 @@ use super::intended::{Intended, WORDS, intended};
 /// The differences that are meant.
 pub(crate) static INTENDED_3_9: &[Intended] = &[
     intended(
+        (ApiKey::OffsetCommit, "offsets in ZooKeeper"),
+        "topics[].partitions[]",
+        ("", ""),
+        "version 0 is served like version 1; Kafka serves it only with ZooKeeper",
+    ),
+    intended(
+        (ApiKey::OffsetFetch, "offsets in ZooKeeper"),
+        "topics[].partitions[]",
+        ("", ""),
+        "version 0 is served like version 1; Kafka serves it only with ZooKeeper",
+    ),
+    intended(
         (ApiKey::CreateTopics, "create \"small-segments\""),
         "topics[].error_message",
         (WORDS, WORDS),

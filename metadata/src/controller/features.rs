@@ -26,6 +26,8 @@ pub struct SupportedFeature {
 
 /// The feature whose level 1 enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
+/// The feature whose level 2 gives every transaction its own epoch (KIP-890).
+pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// The features of this server. One is listed here only when what it stands for is served.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
@@ -35,6 +37,7 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
         max_level: metadata_version::MAXIMUM_LEVEL,
     },
     SupportedFeature { name: GROUP_VERSION, min_level: 0, max_level: 1 },
+    SupportedFeature { name: TRANSACTION_VERSION, min_level: 0, max_level: 2 },
 ];
 
 fn supported(name: &str) -> Option<&'static SupportedFeature> {

@@ -26,7 +26,9 @@ pub use api_error::ApiError;
 pub use batch::MAX_RECORDS_PER_USER_OP;
 pub use bootstrap::{activation_records, bootstrap_records, new_cluster_records};
 pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
-pub use features::{GROUP_VERSION, SUPPORTED_FEATURES, SupportedFeature, unsupported_features};
+pub use features::{
+    GROUP_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION, unsupported_features,
+};
 pub use quotas::{MutationQuota, names as quota_names};
 pub use scram::ScramKeys;
 pub use topic_name::{is_internal_topic, validate_topic_name};
