@@ -606,6 +606,18 @@ pub(crate) static INTENDED: &[Intended] = &[
         "served from 3.9 on",
     ),
     intended(
+        (ApiKey::ConsumerGroupHeartbeat, "disabled"),
+        "error_message",
+        ("", WORDS),
+        "says how to enable the protocol",
+    ),
+    intended(
+        (ApiKey::ConsumerGroupHeartbeat, "a wrong expression"),
+        "error_message",
+        (WORDS, WORDS),
+        "the reason is that of another library",
+    ),
+    intended(
         (ApiKey::DescribeQuorum, ""),
         "nodes[].listeners[].name",
         ("\"CONTROLLER\"", "\"PLAINTEXT\""),

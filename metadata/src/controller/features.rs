@@ -26,7 +26,7 @@ pub struct SupportedFeature {
 
 /// The feature whose level 1 enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
-/// The feature whose level 1 selects flexible transaction records, and level 2 an epoch per transaction (KIP-890).
+/// The feature whose level 2 gives every transaction its own epoch (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// The features of this server. One is listed here only when what it stands for is served.
