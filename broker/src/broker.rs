@@ -25,6 +25,7 @@ use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::replica::append::Appender;
+use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::runtime::executor::Executor;
@@ -82,6 +83,7 @@ pub(crate) struct Broker {
     pub(crate) listeners: Vec<AdvertisedListener>,
     pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
+    pub(crate) cleaner: Cleaner,
     pub(crate) lookups: TimestampLookups,
     pub(crate) socket_request_max_bytes: i32,
     pub(crate) fetch_max_bytes: i32,

@@ -57,6 +57,7 @@ entries! {
     weir_protocol::records::fuzz::fuzz_control_record,
     weir_tier::store::fuzz_store_config,
     weir_storage::fuzz::fuzz_offset_index,
+    weir_storage::fuzz::fuzz_cleaner_records,
     weir_storage::fuzz::fuzz_time_index,
     weir_storage::fuzz::fuzz_transaction_index,
     weir_storage::fuzz::fuzz_producer_snapshot,

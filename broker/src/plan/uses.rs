@@ -30,6 +30,7 @@ pub(super) enum Use {
     Tls,
     TlsBuffers,
     TlsHandshakes,
+    Cleaner,
     Cache,
 }
 
@@ -84,6 +85,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Tls,           "tls",            State,      256, 6, "TLS sessions and certificates"),
     row(Use::TlsBuffers,    "tls buffers",    Transient,  256, 4, "partial and unsent TLS records"),
     row(Use::TlsHandshakes, "tls handshakes", Transient, 1280, 2, "TLS handshakes"),
+    row(Use::Cleaner,     "cleaner",     Transient,    0, 4, "log compaction"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 

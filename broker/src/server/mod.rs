@@ -7,6 +7,7 @@
 mod acceptor;
 mod background;
 mod bootstrap;
+mod cleaning;
 mod config;
 mod coordinators;
 mod descriptors;
@@ -185,6 +186,7 @@ impl Server {
                 descriptors.spools,
             ),
             sasl,
+            cleaner: Default::default(),
             lookups: TimestampLookups::new(&budgets.receive),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
@@ -324,6 +326,7 @@ impl Server {
         broker.controller.stop().await;
         // The thread answers the stop as its last act.
         let _ = self.controller.join();
+        broker.cleaner.stop();
         *broker.rounds.lock() = true;
         let metadata_closed = broker.metadata_log.close(now_ms(), true);
         if let Err(error) = &metadata_closed {

@@ -57,6 +57,7 @@ keys! {
     CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS: i32 = "controller.quota.window.size.seconds";
     DEFAULT_REPLICATION_FACTOR: i32 = "default.replication.factor";
     DELETE_TOPIC_ENABLE: bool = "delete.topic.enable";
+    DYNAMIC_CONFIG_IGNORE: Vec<String> = "dynamic.config.ignore";
     FETCH_MAX_BYTES: i32 = "fetch.max.bytes";
     GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.assignment.interval.ms";
     GROUP_CONSUMER_ASSIGNORS: Vec<String> = "group.consumer.assignors";
@@ -76,6 +77,12 @@ keys! {
     GROUP_MAX_SIZE: i32 = "group.max.size";
     GROUP_MIN_SESSION_TIMEOUT_MS: i32 = "group.min.session.timeout.ms";
     HTTP_LISTENER: String = "http.listener";
+    LOG_CLEANER_BACKOFF_MS: i64 = "log.cleaner.backoff.ms";
+    LOG_CLEANER_DEDUPE_BUFFER_SIZE: i64 = "log.cleaner.dedupe.buffer.size";
+    LOG_CLEANER_ENABLE: bool = "log.cleaner.enable";
+    LOG_CLEANER_IO_BUFFER_LOAD_FACTOR: f64 = "log.cleaner.io.buffer.load.factor";
+    LOG_CLEANER_IO_MAX_BYTES_PER_SECOND: f64 = "log.cleaner.io.max.bytes.per.second";
+    LOG_CLEANER_THREADS: i32 = "log.cleaner.threads";
     LOG_CLEANUP_POLICY: Vec<String> = "log.cleanup.policy";
     LOG_DIR: Vec<String> = "log.dir";
     LOG_DIRS_AUTO_FORMAT: bool = "log.dirs.auto.format";
