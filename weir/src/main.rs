@@ -69,6 +69,8 @@ enum Command {
     Config(commands::config::Arguments),
     /// Describe, upgrade and downgrade feature levels, such as group.version
     Features(commands::features::Arguments),
+    /// List, create and delete SCRAM users, also without a running server
+    User(commands::user::Arguments),
     /// Send the lines of standard input to a topic
     Produce(Box<commands::produce::Arguments>),
     /// Print a topic's records, within a hard memory limit
@@ -98,6 +100,7 @@ fn main() -> ExitCode {
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Features(arguments) => commands::features::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::User(arguments) => commands::user::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Log(arguments) => commands::log::run(&arguments).map(|()| ExitCode::SUCCESS),
     };

@@ -6,6 +6,7 @@ mod features;
 mod groups;
 mod offsets;
 mod topics;
+mod users;
 
 use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
@@ -14,6 +15,7 @@ pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
 pub use self::features::Feature;
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};
+pub use self::users::{ScramCredentials, ScramMechanism, ScramPassword};
 use crate::cluster::{Cluster, address_of, retry};
 use crate::{ClientConfig, Error, Result};
 
