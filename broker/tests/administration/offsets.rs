@@ -45,8 +45,9 @@ fn timestamps_are_found_inside_compressed_batches_in_every_version() {
         assert_eq!(client.produce("t", 0, codec, &times), batch as i64 * 100);
     }
     let (first, last) = client.versions(ApiKey::ListOffsets);
-    assert_eq!((first, last), (1, 11));
-    for version in first..=last {
+    assert_eq!((first, last), (0, 11));
+    // Version 0 lists segments instead.
+    for version in 1..=last {
         for batch in 0..5 {
             let asked = base + batch * 1000 + 495;
             let expected = (ErrorCode::NONE, batch * 100 + 50, base + batch * 1000 + 500);

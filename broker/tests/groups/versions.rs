@@ -7,12 +7,12 @@ use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, 
 use crate::support::{Client, Running};
 
 #[test]
-fn the_ranges_are_those_of_kafka_4_4() {
+fn the_ranges_are_those_of_kafka_3_9_and_4_4_together() {
     let server = Running::start(QUICK);
     let mut client = server.client();
     for (api, range) in [
-        (ApiKey::OffsetCommit, (2, 10)),
-        (ApiKey::OffsetFetch, (1, 10)),
+        (ApiKey::OffsetCommit, (0, 10)),
+        (ApiKey::OffsetFetch, (0, 10)),
         (ApiKey::FindCoordinator, (0, 6)),
         (ApiKey::JoinGroup, (0, 9)),
         (ApiKey::Heartbeat, (0, 4)),

@@ -249,3 +249,16 @@ fn every_limit_refuses_growth_and_spares_the_members() {
     world.set_topic("t", 1_000_000);
     assert_eq!(step(&mut world, beat("a", epoch, &owned)), (epoch, owned), "no memory for a new assignment");
 }
+
+#[test]
+fn an_expression_keeps_its_topics_while_more_do_not_fit_in_memory() {
+    let mut world = World::with(settings(), 1_000_000, Limits { state_bytes: 30_000, ..Limits::default() });
+    world.set_topic("t", 4);
+    let of = |epoch| Request { subscribed_topic_regex: Some("t.*".to_owned()), ..beat("a", epoch, &[]) };
+    let before = step(&mut world, of(0));
+    for number in 0..200 {
+        world.set_topic(&format!("t{number:0200}"), 1);
+    }
+    world.advance(1_000);
+    assert_eq!(step(&mut world, of(before.0)), before);
+}

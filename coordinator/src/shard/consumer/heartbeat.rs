@@ -169,8 +169,18 @@ impl<'a> Turn<'a> {
             resolved.and_then(|(text, it)| Some((metadata.regex.clone().filter(|own| **own == *text)?, it)));
         let update = Update { id: Arc::clone(&id), metadata, replaces };
         let _for_member = self.admit_consumer(consumer, &update, context)?;
-        let _for_regex =
-            resolved.as_ref().map(|(regex, it)| self.admit_regex(consumer, regex, it)).transpose()?;
+        let admitted = resolved.as_ref().map(|(regex, it)| self.admit_regex(consumer, regex, it)).transpose();
+        let (_for_regex, resolved) = match admitted {
+            Ok(scratch) => (scratch, resolved),
+            // While memory is short, a member keeps the topics that its expression matched before.
+            Err(error)
+                if error.is_retriable()
+                    && resolved.as_ref().is_some_and(|(regex, _)| consumer.resolved(regex).is_some()) =>
+            {
+                (None, None)
+            }
+            Err(error) => return Err(error.into()),
+        };
 
         let is_resubscribed = self.update_consumer(consumer, update, context);
         if let Some((regex, resolved)) = resolved {
