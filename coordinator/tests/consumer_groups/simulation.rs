@@ -132,9 +132,9 @@ fn run(seed: u64) {
                     }));
                 }
             }
-            25..28 => drop(world.set_topic("t", (world.topics().by_name["t"].1 + 1).min(12))),
+            25..28 => _ = world.set_topic("t", (world.topics().by_name["t"].1 + 1).min(12)),
             28..33 => {
-                drop(world.set_topic("u", if world.topics().by_name.contains_key("u") { 0 } else { 5 }))
+                world.set_topic("u", if world.topics().by_name.contains_key("u") { 0 } else { 5 });
             }
             33..37 => {
                 world.log = world.compacted(rng.usize(0..=world.log.len()), rng.bool());
@@ -142,10 +142,10 @@ fn run(seed: u64) {
             }
             // Classic groups do not repeat a failed append.
             37..50 if world.shard.find_consumer_group(GROUP).is_some() => {
-                drop(world.write(Err(AppendError::NotAvailable)))
+                world.write(Err(AppendError::NotAvailable));
             }
             50..200 => world.advance(rng.i32(0..1_500)),
-            200..450 => drop(world.write(Ok(0))),
+            200..450 => _ = world.write(Ok(0)),
             _ if !clients.is_empty() => clients[at].act(&mut world, rng.u8(0..20) == 0),
             _ => {}
         }
