@@ -2,6 +2,7 @@
 //! `bootstrap.checkpoint`.
 
 use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records, new_cluster_records};
+use weir_metadata::image::MetadataImage;
 use weir_metadata::metadata_version::{self, DEFAULT_LEVEL, FEATURE_NAME};
 use weir_metadata::properties::BrokerConfig;
 use weir_metadata::{MetadataRecord, VersionedRecord};
@@ -10,11 +11,14 @@ use weir_storage::LogDir;
 use super::error::ServerError;
 use crate::cluster::quorum;
 
-/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+/// The records for an empty log in `dir`.
 pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<VersionedRecord>, ServerError> {
-    let Some(image) = quorum::read_bootstrap(dir.disk(), dir.path())? else {
-        return Ok(new_cluster_records(config));
-    };
+    let image = quorum::read_bootstrap(dir.disk(), dir.path())?;
+    Ok(image.map_or_else(|| new_cluster_records(config), |image| records_of(&image)))
+}
+
+/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+pub(super) fn records_of(image: &MetadataImage) -> Vec<VersionedRecord> {
     let is_supported = |name: &str, level: i16| {
         SUPPORTED_FEATURES.iter().any(|it| it.name == name && (it.min_level..=it.max_level).contains(&level))
     };
@@ -41,5 +45,5 @@ pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<Version
         .credentials()
         .values()
         .map(|user| MetadataRecord::from((**user).clone()).at_level(level));
-    Ok(bootstrap_records(level, &features).into_iter().chain(users).collect())
+    bootstrap_records(level, &features).into_iter().chain(users).collect()
 }
