@@ -83,8 +83,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             tokio::task::coop::consume_budget().await;
             let name = (topic.name.as_str(), partition.partition_index);
             if request.version == 0 && permitted.is_ok() {
-                partitions
-                    .push(list_segments(&mut request, &mut waits, &asked, &topic.name, partition).await);
+                partitions.push(
+                    list_segments(&mut request, &mut waits, &asked, &topic.name, partition, remote_deadline)
+                        .await,
+                );
                 continue;
             }
             let found = if let Err(code) = permitted {
@@ -140,6 +142,7 @@ async fn list_segments(
     asked: &ListOffsetsRequest,
     topic: &str,
     wanted: &ListOffsetsPartition,
+    remote_deadline: Instant,
 ) -> ListOffsetsPartitionResponse {
     let response = |error_code, old_style_offsets| ListOffsetsPartitionResponse {
         partition_index: wanted.partition_index,
@@ -160,7 +163,7 @@ async fn list_segments(
     let (newest, skipped) = match wanted.timestamp {
         LATEST => (end, 0),
         EARLIEST => (start, 0),
-        timestamp => match look_up(request, waits, &partition, timestamp.max(0)).await {
+        timestamp => match look_up(request, waits, &partition, timestamp.max(0), remote_deadline).await {
             Ok(Some((found, _))) if found.offset < end => (found.offset, 1),
             Ok(_) => (end, 0),
             Err(code) => return response(code, Vec::new()),
