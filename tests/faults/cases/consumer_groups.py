@@ -7,7 +7,6 @@ import threading
 import brokers
 import wire
 from cases.swap import Hands
-from confluent_kafka import Consumer, Producer, TopicPartition
 from kit import case, check, equal, wait_until
 from weir import Weir, admin, topic_of
 
@@ -22,6 +21,7 @@ class Member(threading.Thread):
     """A librdkafka consumer of the group `live`."""
 
     def __init__(self, server, topic, properties):
+        from confluent_kafka import Consumer
         super().__init__(daemon=True)
         self.owned, self.lost, self.read, self.errors, self.is_closing = set(), [], [], [], False
         self.consumer = Consumer({"bootstrap.servers": server.bootstrap, "group.id": "live", "auto.offset.reset": "earliest",
@@ -62,6 +62,7 @@ def features(server, *arguments):
 @case("consumer groups", "kill -9 and a swap with Kafka 4.4.0 under a live group", seconds=45)
 def live_group(test):
     """Members of both protocols stay in their group while one server after another takes the directory."""
+    from confluent_kafka import Producer
     kinds = ["weir", "kafka-4.4.0", "weir"]
     hands = Hands(test, "weir", properties=QUICK, ports=(brokers.free_port(), brokers.free_port()))
     server = hands.broker
@@ -111,6 +112,7 @@ def upgrade(test):
 
 @case("consumer groups", "back to Kafka 3.9.2", seconds=30)
 def downgrade(test):
+    from confluent_kafka import TopicPartition
     hands = Hands(test, "weir", properties=QUICK)
     server = hands.broker
     topic = topic_of(test, server, partitions=6)
