@@ -29,10 +29,10 @@ pub(super) enum Use {
     Windows,
     Small,
     Streams,
+    Cleaner,
     Tls,
     TlsBuffers,
     TlsHandshakes,
-    Cleaner,
     Cache,
 }
 
@@ -93,10 +93,10 @@ pub(super) const USES: &[Row] = &[
     row(Use::Windows,     "windows",     Transient,  256, 1, "64 KiB read windows"),
     row(Use::Small,       "small",       Transient,  512, 1, "requests up to 1 KiB"),
     row(Use::Streams,     "streams",     Transient,  128, 2, "produce requests between batches"),
+    row(Use::Cleaner,     "cleaner",     Transient,    0, 4, "log compaction"),
     row(Use::Tls,           "tls",            State,      256, 6, "TLS sessions and certificates"),
     row(Use::TlsBuffers,    "tls buffers",    Transient,  256, 4, "partial and unsent TLS records"),
     row(Use::TlsHandshakes, "tls handshakes", Transient, 1280, 2, "TLS handshakes"),
-    row(Use::Cleaner,     "cleaner",     Transient,    0, 4, "log compaction"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 

@@ -192,8 +192,8 @@ impl Server {
                 Arc::clone(logs.shared()),
                 descriptors.spools,
             ),
-            sasl,
             cleaner: Default::default(),
+            sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             remote: remote.and_then(|opened| {
                 RemoteLogManager::new(&config, opened, &budgets, Arc::clone(&topics), Arc::clone(&telemetry))

@@ -105,7 +105,7 @@ def many_keys(test):
                     # Each key was written with this value once.
                     equal(sum(value == b"new" for _, value in consume(server, "t")), count, "latest values after kill -9")
                 time.sleep(0.001)
-            await_clean(server.data, "t", end, 1800)
+            await_clean(server.data, "t", end, 500)
         finally:
             stop.set()
         check(reader.result() > 0 and kills > 0, f"{kills} kills, {reader.result()} batches read")

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::CleanerConfig;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::log::tiered::Tiering;
 
 /// What the cleaner has to do in one log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,6 +54,10 @@ impl Log {
         let first_dirty_offset = self.cleaner_checkpoint().unwrap_or(0).max(self.log_start_offset().get());
         let bound = self.last_stable_offset().get().min(self.recovery_point().get());
         let mut backlog = CleanerBacklog { first_dirty_offset, ..CleanerBacklog::default() };
+        if self.tiering() != Tiering::Off {
+            // Remote segments would keep the values that local tombstones delete.
+            return Ok(backlog);
+        }
         for pair in self.all_segments().windows(2) {
             let (segment, next_base) = (&pair[0], pair[1].base_offset);
             if next_base <= first_dirty_offset {
