@@ -20,6 +20,7 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::ControllerHandle;
 use crate::cluster::topic_creation::TopicCreator;
 use crate::coordinators::groups::Groups;
+use crate::coordinators::transactions::{LocalMarkers, Transactions};
 use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
@@ -71,6 +72,8 @@ pub(crate) struct Broker {
     pub(crate) broker_epoch: i64,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) markers: LocalMarkers,
     pub(crate) logs: LogManager,
     pub(crate) metadata_log: Arc<Log>,
     pub(crate) metadata_epoch: i32,

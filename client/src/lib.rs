@@ -19,8 +19,8 @@ mod storage;
 pub use admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaEntity};
 pub use admin::{
     Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
-    ConfigSynonym, Configs, GroupDescription, GroupListing, MemberDescription, NewPartitions, NewTopic,
-    PartitionDescription, ScramCredentials, ScramMechanism, ScramPassword, TopicDescription,
+    ConfigSynonym, Configs, Feature, GroupDescription, GroupListing, MemberDescription, NewPartitions,
+    NewTopic, PartitionDescription, ScramCredentials, ScramMechanism, ScramPassword, TopicDescription,
 };
 pub use config::{ClientConfig, SecurityProtocol};
 pub use consumer::{

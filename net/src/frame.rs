@@ -146,6 +146,15 @@ impl<'a> Frame<'a> {
         self.length(what, flexible, Width::Int).await
     }
 
+    /// Number of bytes of the string that follows, `None` for null.
+    pub async fn string_length(
+        &mut self,
+        what: &'static str,
+        flexible: bool,
+    ) -> Result<Option<usize>, FrameError> {
+        self.length(what, flexible, Width::Short).await
+    }
+
     /// A string of at most 512 bytes, `None` for null.
     pub async fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<String>, FrameError> {
         let Some(length) = self.length(what, flexible, Width::Short).await? else { return Ok(None) };

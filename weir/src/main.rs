@@ -72,6 +72,8 @@ enum Command {
     Quota(commands::quota::Arguments),
     /// Describe and change the configs of topics and brokers
     Config(commands::config::Arguments),
+    /// Describe, upgrade and downgrade feature levels, such as group.version
+    Features(commands::features::Arguments),
     /// List, create and delete SCRAM users, also without a running server
     User(commands::user::Arguments),
     /// Send the lines of standard input to a topic
@@ -104,6 +106,7 @@ fn main() -> ExitCode {
         Command::Acl(arguments) => commands::acl::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Quota(arguments) => commands::quota::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Config(arguments) => commands::config::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Features(arguments) => commands::features::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::User(arguments) => commands::user::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Log(arguments) => commands::log::run(&arguments).map(|()| ExitCode::SUCCESS),

@@ -11,3 +11,4 @@ mod respond;
 mod response;
 pub(crate) mod table;
 mod throttle;
+mod transactional;

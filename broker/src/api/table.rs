@@ -90,16 +90,16 @@ macro_rules! api {
     };
 }
 
-/// Kafka 4.4's version ranges, and the lower versions of 3.9 where they mean the same.
+/// Kafka 4.4's version ranges, and the lower versions of 3.9 that need no old message format.
 static APIS: &[Api] = &[
     // Advertised from 0, as Kafka does for librdkafka; record batches of magic 2 need version 3.
     // Authorized topic by topic while it is streamed.
     Api { advertised_min: 0, ..Api::new(ApiKey::Produce, 3, 13, Handler::Produce) },
     api!(Fetch, 4..=18, k01_fetch, resources).delayed(),
-    api!(ListOffsets, 1..=11, k02_list_offsets, resources),
+    api!(ListOffsets, 0..=11, k02_list_offsets, resources),
     api!(Metadata, 0..=13, k03_metadata, resources),
-    api!(OffsetCommit, 2..=10, k08_offset_commit, resources),
-    api!(OffsetFetch, 1..=10, k09_offset_fetch, resources),
+    api!(OffsetCommit, 0..=10, k08_offset_commit, resources),
+    api!(OffsetFetch, 0..=10, k09_offset_fetch, resources),
     api!(FindCoordinator, 0..=6, k10_find_coordinator, resources),
     api!(JoinGroup, 0..=9, k11_join_group, resources).delayed().opaque(),
     api!(Heartbeat, 0..=4, k12_heartbeat, resources),
@@ -114,6 +114,11 @@ static APIS: &[Api] = &[
     api!(DeleteRecords, 0..=2, k21_delete_records, resources),
     api!(InitProducerId, 0..=5, k22_init_producer_id, resources),
     api!(OffsetForLeaderEpoch, 0..=4, k23_offset_for_leader_epoch, resources),
+    api!(AddPartitionsToTxn, 0..=5, k24_add_partitions_to_txn, resources),
+    api!(AddOffsetsToTxn, 0..=4, k25_add_offsets_to_txn, resources),
+    api!(EndTxn, 0..=5, k26_end_txn, resources),
+    api!(WriteTxnMarkers, 0..=2, k27_write_txn_markers, resources),
+    api!(TxnOffsetCommit, 0..=6, k28_txn_offset_commit, resources),
     api!(DescribeAcls, 0..=3, k29_describe_acls, cluster(Describe, describe_acls)),
     api!(CreateAcls, 0..=3, k30_create_acls, cluster(Alter, create_acls)),
     api!(DeleteAcls, 0..=3, k31_delete_acls, cluster(Alter, delete_acls)),
@@ -162,6 +167,10 @@ static APIS: &[Api] = &[
     api!(DescribeCluster, 0..=2, k60_describe_cluster, open),
     api!(DescribeProducers, 0..=0, k61_describe_producers, resources),
     api!(UnregisterBroker, 0..=0, k64_unregister_broker, cluster(Alter, unregister_broker)),
+    api!(DescribeTransactions, 0..=0, k65_describe_transactions, resources),
+    api!(ListTransactions, 0..=2, k66_list_transactions, resources),
+    api!(ConsumerGroupHeartbeat, 0..=1, k68_consumer_group_heartbeat, resources),
+    api!(ConsumerGroupDescribe, 0..=1, k69_consumer_group_describe, resources),
     api!(
         ListConfigResources,
         0..=1,

@@ -19,6 +19,7 @@ mod remote_metrics;
 mod sasl_metrics;
 mod text;
 mod tls_metrics;
+mod transaction_metrics;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,9 +1,10 @@
 //! The first records of a new metadata log: the feature levels and SCRAM users that `kafka-storage format` has put into
 //! `bootstrap.checkpoint`.
 
-use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records};
+use weir_metadata::controller::{SUPPORTED_FEATURES, bootstrap_records, new_cluster_records};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::metadata_version::{self, DEFAULT_LEVEL, FEATURE_NAME};
+use weir_metadata::properties::BrokerConfig;
 use weir_metadata::{MetadataRecord, VersionedRecord};
 use weir_storage::LogDir;
 
@@ -11,9 +12,9 @@ use super::error::ServerError;
 use crate::cluster::quorum;
 
 /// The records for an empty log in `dir`.
-pub(super) fn records(dir: &LogDir) -> Result<Vec<VersionedRecord>, ServerError> {
+pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<VersionedRecord>, ServerError> {
     let image = quorum::read_bootstrap(dir.disk(), dir.path())?;
-    Ok(image.map_or_else(|| bootstrap_records(DEFAULT_LEVEL, &[]), |image| records_of(&image)))
+    Ok(image.map_or_else(|| new_cluster_records(config), |image| records_of(&image)))
 }
 
 /// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.

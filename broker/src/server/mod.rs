@@ -9,6 +9,7 @@ mod background;
 mod bootstrap;
 mod cleaning;
 mod config;
+mod coordinators;
 mod descriptors;
 mod directories;
 mod error;
@@ -38,7 +39,7 @@ use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig};
 
 use self::acceptor::accept_all;
-use self::config::{connection_limits, group_config, group_limits, log_manager_config, written_connections};
+use self::config::{connection_limits, log_manager_config, written_connections};
 use self::descriptors::Descriptors;
 use self::listeners::{bind_http, bind_listeners};
 use self::publisher::ServerPublisher;
@@ -49,7 +50,6 @@ use crate::broker::{AdvertisedListener, Broker};
 use crate::cluster::charge::MetadataCharge;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::{self, SnapshotPolicy};
-use crate::coordinators::groups::Groups;
 use crate::http;
 use crate::net::registry::Registry;
 use crate::replica::Topics;
@@ -150,7 +150,7 @@ impl Server {
         // From here on the directories are this server's.
         logs.begin_writing()?;
         lead(&mut metadata_log, &logs, &config)?;
-        let settled = directories::settle(&logs, metadata_log.image(), &identity, config.node_id())?;
+        let settled = directories::settle(&logs, metadata_log.image(), &identity, &config)?;
         let broker_epoch = register(&mut metadata_log, &config, &settled, &listeners, was_clean)?;
         let image = metadata_log.image().clone();
         load_logs(&logs, &config, &image, metadata_log.take_removed_topics())?;
@@ -165,6 +165,8 @@ impl Server {
         let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
         let pool = ChunkPool::cached(CHUNK_BYTES, &budgets.pool, &budgets.cache);
         let window_pool = ChunkPool::cached(WINDOW_BYTES, &budgets.pool, &budgets.cache);
+        let (groups, transactions, markers) =
+            coordinators::build(&config, &layout, &budgets, &logs, &topics, &published, &telemetry);
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,
@@ -181,15 +183,9 @@ impl Server {
                 layout.counts.session_partitions as usize,
                 &budgets.sessions,
             ),
-            groups: Arc::new(Groups::new(
-                group_config(&config, &layout),
-                group_limits(&config, budgets.groups.limit()),
-                &budgets,
-                Arc::clone(&topics),
-                Arc::clone(&published),
-                Arc::clone(&telemetry),
-                Arc::clone(&logs.shared().producer_ids),
-            )),
+            groups,
+            transactions,
+            markers,
             appender: Appender::new(
                 &config,
                 &budgets,
@@ -244,6 +240,7 @@ impl Server {
             failure: Arc::default(),
         });
         broker.follow(&MetadataImage::empty(), &image);
+        broker.transactions.survey(&broker.topics);
         let policy = SnapshotPolicy {
             max_bytes: config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS).max(1) as u64,
             max_interval: match config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS) {
@@ -325,6 +322,7 @@ impl Server {
         }
         let broker = &self.broker;
         // First, so that waiting members are told to look for another coordinator and nothing is written for them.
+        broker.transactions.stop();
         broker.groups.stop();
         broker.registry.close_all();
         let deadline = Instant::now() + STOP_PATIENCE;

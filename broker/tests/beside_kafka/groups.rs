@@ -165,15 +165,15 @@ fn leave_request(version: i16, group: &str, members: &[(&str, Option<&str>)]) ->
 }
 
 pub(crate) fn compare(pair: &mut Pair) {
-    if pair.release == Release::Kafka3_9 {
-        return;
-    }
     let find = FindCoordinatorRequest { key: "group".to_string(), ..Default::default() };
     pair.settle(0, &Both::same(find), |answer| answer.error_code.is_ok());
     // A coordinator is found before it has read its partition.
     for group in ["a", "b", "c", "d", "e"] {
         let list = DescribeGroupsRequest { groups: vec![group.to_string()], ..Default::default() };
         pair.settle(0, &Both::same(list), |answer| answer.groups[0].error_code.is_ok());
+    }
+    if pair.release == Release::Kafka3_9 {
+        return group_offsets::compare_oldest(pair);
     }
     for version in pair.served(ApiKey::FindCoordinator) {
         find_coordinator(pair, version);
@@ -199,17 +199,14 @@ pub(crate) fn compare(pair: &mut Pair) {
 }
 
 fn find_coordinator(pair: &mut Pair, version: i16) {
+    crate::transactions::wait_for_coordinator(pair);
     let types: &[i8] = if version >= 1 { &[0, 1, 2, 3, -1] } else { &[0] };
     for key_type in types {
         for keys in [&["group"][..], &[""], &["a", "b", "a"], &[]] {
             if version < 4 && keys.len() != 1 {
                 continue;
             }
-            match key_type {
-                // Only this type is a difference that is meant.
-                1 => pair.scene(format!("find {keys:?} for a transaction")),
-                _ => pair.scene(format!("{keys:?} of type {key_type}")),
-            }
+            pair.scene(format!("{keys:?} of type {key_type}"));
             let mut request = FindCoordinatorRequest { key_type: *key_type, ..Default::default() };
             match version {
                 4.. => request.coordinator_keys = keys.iter().map(|key| (*key).to_string()).collect(),

@@ -7,12 +7,12 @@ use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, 
 use crate::support::{Client, Running};
 
 #[test]
-fn the_ranges_are_those_of_kafka_4_4() {
+fn the_ranges_are_those_of_kafka_3_9_and_4_4_together() {
     let server = Running::start(QUICK);
     let mut client = server.client();
     for (api, range) in [
-        (ApiKey::OffsetCommit, (2, 10)),
-        (ApiKey::OffsetFetch, (1, 10)),
+        (ApiKey::OffsetCommit, (0, 10)),
+        (ApiKey::OffsetFetch, (0, 10)),
         (ApiKey::FindCoordinator, (0, 6)),
         (ApiKey::JoinGroup, (0, 9)),
         (ApiKey::Heartbeat, (0, 4)),
@@ -51,15 +51,13 @@ fn coordinators_are_found_in_every_version() {
             }
         }
     }
-    // Transactions are not served: told at once and in words, not with an error that clients retry.
     let request = FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec!["tx".to_string()],
         ..FindCoordinatorRequest::default()
     };
     let found = client.call(&request, 4).coordinators.remove(0);
-    assert_eq!((found.error_code, found.node_id, found.port), (ErrorCode::INVALID_REQUEST, -1, -1));
-    assert!(found.error_message.unwrap().contains("transactions"));
+    assert_eq!((found.error_code, found.node_id, found.port), (ErrorCode::NONE, 7, i32::from(server.port())));
     for key_type in [2, 3, -1] {
         let request = FindCoordinatorRequest { key_type, ..request.clone() };
         assert_eq!(client.call(&request, 6).coordinators[0].error_code, ErrorCode::INVALID_REQUEST);

@@ -45,9 +45,18 @@ macro_rules! calls {
 
 calls! {
     AlterClientQuotasRequest => AlterClientQuotasResponse;
+    AddOffsetsToTxnRequest => AddOffsetsToTxnResponse;
+    AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
+    DescribeTransactionsRequest => DescribeTransactionsResponse;
+    EndTxnRequest => EndTxnResponse;
+    ListTransactionsRequest => ListTransactionsResponse;
+    TxnOffsetCommitRequest => TxnOffsetCommitResponse;
+    WriteTxnMarkersRequest => WriteTxnMarkersResponse;
     AlterConfigsRequest => AlterConfigsResponse;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
     ApiVersionsRequest => ApiVersionsResponse;
+    ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
+    ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
     CreateAclsRequest => CreateAclsResponse;
     CreatePartitionsRequest => CreatePartitionsResponse;
     CreateTopicsRequest => CreateTopicsResponse;

@@ -3,6 +3,7 @@
 mod acls;
 mod brokers;
 mod configs;
+mod features;
 mod groups;
 mod offsets;
 mod quotas;
@@ -14,6 +15,7 @@ use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, 
 pub use self::acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 pub use self::brokers::{Broker, ClusterDescription};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, Configs};
+pub use self::features::Feature;
 pub use self::groups::{GroupDescription, GroupListing, MemberDescription};
 pub use self::quotas::QuotaEntity;
 pub use self::topics::{NewPartitions, NewTopic, PartitionDescription, TopicDescription};

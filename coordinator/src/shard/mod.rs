@@ -14,17 +14,16 @@
 //! Whoever holds the shard's lock takes the effects of a call to the log before the lock is let go, or queues them in that
 //! order: the order of appends in the log must be the order in which the shard issued them. Their results may come later
 //! and in any order.
-//!
-//! Not here yet: offsets committed in a transaction, which stay pending until their marker, and the groups of KIP-848.
-//! Their records are told apart ([`Replayed::Ignored`], and what [`Shard::replay`] says of transactional batches).
 
 mod append;
 mod commit;
+mod consumer;
 mod delete;
 mod inspect;
 mod join;
 mod membership;
 mod rebalance;
+mod transactional;
 mod turn;
 
 use std::collections::{BTreeSet, HashMap};
@@ -39,11 +38,13 @@ pub use self::inspect::{
 
 use self::append::{AppendQueue, Op, PendingAppend, Then, with_error};
 use self::delete::DeletedTopic;
+use self::transactional::PendingOffsets;
 use self::turn::Turn;
 use crate::command::{
     AppendId, Command, Effects, JoinGroupReply, Notice, OffsetTopicReply, Reply, SyncGroupReply, Token,
 };
 use crate::config::{GroupConfig, Growth, Limits, Usage};
+use crate::consumer_group::ConsumerEnvironment;
 use crate::error::{AppendError, GroupError, ReplayError};
 use crate::group::{Footprint, Group};
 use crate::member::{Member, Protocol};
@@ -63,6 +64,7 @@ pub(crate) struct Counters {
     pub(crate) offset_expirations: u64,
     pub(crate) offset_deletions: u64,
     pub(crate) completed_rebalances: u64,
+    pub(crate) consumer_rebalances: u64,
 }
 
 /// What became of a replayed record.
@@ -83,6 +85,7 @@ pub struct Shard {
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
     usage: Arc<Usage>,
+    consumers: Option<Arc<dyn ConsumerEnvironment>>,
     phase: Phase,
     /// Boxed, so that free places of the table are small.
     groups: HashMap<Arc<str>, Box<Group>>,
@@ -90,6 +93,7 @@ pub struct Shard {
     wakes: BTreeSet<(i64, Arc<str>)>,
     parked: HashMap<Token, Arc<str>>,
     queue: AppendQueue,
+    pending_offsets: PendingOffsets,
     next_expiry_check_ms: i64,
     deleted_topics: Vec<DeletedTopic>,
     is_sweeping: bool,
@@ -97,7 +101,7 @@ pub struct Shard {
     counters: Counters,
     /// Bytes of all groups in `usage`.
     group_bytes: usize,
-    /// Bytes of appends under way in `usage`.
+    /// Bytes of appends under way and of pending offsets in `usage`.
     accounted_queue_bytes: usize,
 }
 
@@ -108,11 +112,13 @@ impl Shard {
             config,
             limits,
             usage,
+            consumers: None,
             phase: Phase::Loading,
             groups: HashMap::new(),
             wakes: BTreeSet::new(),
             parked: HashMap::new(),
             queue: AppendQueue::default(),
+            pending_offsets: PendingOffsets::default(),
             next_expiry_check_ms: i64::MAX,
             deleted_topics: Vec::new(),
             is_sweeping: false,
@@ -125,7 +131,7 @@ impl Shard {
 
     /// Replays one record of the partition, in the order of the log. Input is untrusted. Only while loading.
     ///
-    /// Records of transactional batches must not come here before their transaction is known to be committed.
+    /// Records of transactional batches go to [`Shard::replay_in_transaction`].
     ///
     /// # Errors
     /// A record that cannot be decoded changes nothing; the caller decides whether to go on. [`ReplayError::StateFull`]
@@ -135,7 +141,11 @@ impl Shard {
             return Err(ReplayError::NotLoading);
         }
         match records::decode(key, value)? {
-            Decoded::Other(key_type) => return Ok(Replayed::Ignored { key_type }),
+            Decoded::Other(key_type) => {
+                if !self.replay_consumer_record(key, value)? {
+                    return Ok(Replayed::Ignored { key_type });
+                }
+            }
             Decoded::Offset { group, topic, partition, value } => {
                 self.apply(Op::Offset { group, topic, partition, value }, 0);
             }
@@ -160,6 +170,7 @@ impl Shard {
         for id in ids {
             let (groups, mut turn) = self.turn(now_ms, &mut effects);
             if let Some(group) = groups.get_mut(&id) {
+                turn.consumer_group_loaded(group);
                 for member in group.member_ids() {
                     turn.touch(group, &member);
                 }
@@ -188,12 +199,13 @@ impl Shard {
             effects.replies.push((token, refusal(command, error)));
             return effects;
         }
+        let Some(command) = self.route_classic(now_ms, token, command, &mut effects) else { return effects };
         match command {
             Command::JoinGroup(request) => self.join_group(now_ms, token, request, &mut effects),
             Command::SyncGroup(request) => self.sync_group(now_ms, token, request, &mut effects),
             Command::Heartbeat(request) => self.heartbeat(now_ms, token, request, &mut effects),
             Command::LeaveGroup(request) => self.leave_group(now_ms, token, request, &mut effects),
-            Command::OffsetCommit(request) => self.offset_commit(now_ms, token, request, &mut effects),
+            Command::OffsetCommit(request) => self.offset_commit(now_ms, token, request, None, &mut effects),
             Command::OffsetDelete(request) => self.offset_delete(now_ms, token, request, &mut effects),
             Command::DeleteGroups(request) => self.delete_groups(token, request, &mut effects),
         }
@@ -255,7 +267,8 @@ impl Shard {
     pub fn unload(&mut self) -> Effects {
         let mut effects = Effects::default();
         self.phase = Phase::Unloaded;
-        for group in self.groups.values() {
+        for group in self.groups.values_mut() {
+            effects.replies.extend(consumer::fail_waiting(group, i64::MAX, &GroupError::NotCoordinator));
             for member in group.members() {
                 if let Some(token) = member.awaiting_join {
                     let reply = JoinGroupReply::refused(Arc::clone(&member.id), GroupError::NotCoordinator);
@@ -283,6 +296,13 @@ impl Shard {
         effects
     }
 
+    /// Changes [`GroupConfig::max_append_bytes`], after `max.message.bytes` of the offsets topic has changed.
+    pub fn set_max_append_bytes(&mut self, bytes: usize) {
+        if self.config.max_append_bytes != bytes {
+            Arc::make_mut(&mut self.config).max_append_bytes = bytes;
+        }
+    }
+
     /// Bytes of state that this shard holds, appends under way included.
     pub fn memory_bytes(&self) -> usize {
         self.group_bytes + self.accounted_queue_bytes
@@ -291,7 +311,9 @@ impl Shard {
     /// The bytes counted anew from the state itself, which takes time in proportion to it. For tests and checks:
     /// [`Shard::memory_bytes`] must equal it after every call.
     pub fn recount_memory_bytes(&self) -> usize {
-        self.groups.values().map(|group| group.recount().bytes).sum::<usize>() + self.queue.bytes()
+        self.groups.values().map(|group| group.recount().bytes).sum::<usize>()
+            + self.queue.bytes()
+            + self.pending_offsets.bytes()
     }
 
     /// Whether every derived count equals what it is derived from. For tests and checks.
@@ -336,6 +358,7 @@ impl Shard {
             config: &self.config,
             limits: &self.limits,
             usage: &self.usage,
+            consumers: self.consumers.as_deref(),
             queue: &mut self.queue,
             parked: &mut self.parked,
             counters: &mut self.counters,
@@ -381,7 +404,10 @@ impl Shard {
     }
 
     fn account_queue(&mut self) {
-        let before = std::mem::replace(&mut self.accounted_queue_bytes, self.queue.bytes());
+        let before = std::mem::replace(
+            &mut self.accounted_queue_bytes,
+            self.queue.bytes() + self.pending_offsets.bytes(),
+        );
         Usage::shift(&self.usage.bytes, before, self.accounted_queue_bytes);
     }
 
@@ -393,10 +419,13 @@ impl Shard {
         self.wakes.clear();
         self.parked.clear();
         self.deleted_topics.clear();
+        self.pending_offsets = PendingOffsets::default();
+        self.account_queue();
     }
 
     /// The one step that changes what records carry.
     fn apply(&mut self, op: Op, wall_ms: i64) {
+        self.pending_offsets.supersede(&op);
         let group_id = Arc::clone(op.group());
         match op {
             Op::Offset { group, topic, partition, value: Some(value) } => {
@@ -493,6 +522,12 @@ impl Shard {
         }
         match append.then {
             Then::Nothing => {}
+            Then::HoldOffsets { .. } | Then::EndTransaction { .. } if error.is_some() => {}
+            Then::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
+            Then::EndTransaction { producer_id, commit } => {
+                self.counters.offset_commits +=
+                    self.release_offsets(producer_id, i64::MAX, commit, self.usage.wall_ms(now_ms));
+            }
             Then::Delete(job) => self.deletion_done(job, error, effects),
             Then::Sweep => self.sweep_done(now_ms, error.is_some(), effects),
             Then::Assign { group, generation, assignments } => {
@@ -500,6 +535,12 @@ impl Shard {
                 if let Some(group) = groups.get_mut(&group) {
                     let error = error.map(AppendError::to_group_error);
                     turn.assignment_written(group, generation, assignments, error);
+                }
+            }
+            Then::Outbox(group) => {
+                let (groups, mut turn) = self.turn(now_ms, effects);
+                if let Some(group) = groups.get_mut(&group) {
+                    turn.outbox_written(group, error.map(AppendError::to_group_error));
                 }
             }
             Then::Replaced(replaced) => {

@@ -158,6 +158,7 @@ fn consistency(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             "group.min.session.timeout.ms={min} is more than group.max.session.timeout.ms={max}"
         )));
     }
+    super::consumer_groups::check(config, errors);
     let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
     if parse_ip_overrides(&overrides).is_none() {
         errors.push(MetadataError::InvalidValue {
@@ -228,6 +229,10 @@ fn replication(config: &BrokerConfig, notes: &mut Vec<Note>) {
     too_many(
         keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name,
         config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR).into(),
+    );
+    too_many(
+        keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR.name,
+        config.get(keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR).into(),
     );
     let min_insync = config.get(keys::MIN_INSYNC_REPLICAS);
     if min_insync > 1 && config.written().get(keys::MIN_INSYNC_REPLICAS.name).is_some() {

@@ -59,6 +59,19 @@ keys! {
     DELETE_TOPIC_ENABLE: bool = "delete.topic.enable";
     DYNAMIC_CONFIG_IGNORE: Vec<String> = "dynamic.config.ignore";
     FETCH_MAX_BYTES: i32 = "fetch.max.bytes";
+    GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.assignment.interval.ms";
+    GROUP_CONSUMER_ASSIGNORS: Vec<String> = "group.consumer.assignors";
+    GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.heartbeat.interval.ms";
+    GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.max.assignment.interval.ms";
+    GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.max.heartbeat.interval.ms";
+    GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS: i32 = "group.consumer.max.session.timeout.ms";
+    GROUP_CONSUMER_MAX_SIZE: i32 = "group.consumer.max.size";
+    GROUP_CONSUMER_MIGRATION_POLICY: String = "group.consumer.migration.policy";
+    GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS: i32 = "group.consumer.min.assignment.interval.ms";
+    GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS: i32 = "group.consumer.min.heartbeat.interval.ms";
+    GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS: i32 = "group.consumer.min.session.timeout.ms";
+    GROUP_CONSUMER_SESSION_TIMEOUT_MS: i32 = "group.consumer.session.timeout.ms";
+    GROUP_COORDINATOR_REBALANCE_PROTOCOLS: Vec<String> = "group.coordinator.rebalance.protocols";
     GROUP_INITIAL_REBALANCE_DELAY_MS: i32 = "group.initial.rebalance.delay.ms";
     GROUP_MAX_SESSION_TIMEOUT_MS: i32 = "group.max.session.timeout.ms";
     GROUP_MAX_SIZE: i32 = "group.max.size";
@@ -73,6 +86,7 @@ keys! {
     LOG_CLEANUP_POLICY: Vec<String> = "log.cleanup.policy";
     LOG_DIR: Vec<String> = "log.dir";
     LOG_DIRS_AUTO_FORMAT: bool = "log.dirs.auto.format";
+    LOG_DIRS_FORMAT_RELEASE: String = "log.dirs.format.release";
     LOG_DIRS: Option<Vec<String>> = "log.dirs";
     LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS: i32 = "log.flush.offset.checkpoint.interval.ms";
     LOG_INITIAL_TASK_DELAY_MS: i64 = "log.initial.task.delay.ms";
@@ -132,11 +146,19 @@ keys! {
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: bool = "remote.log.storage.system.enable";
     REMOTE_LOG_STORAGE_URL: Option<String> = "remote.log.storage.url";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
+    SKIP_CORRUPT_COORDINATOR_BATCHES: bool = "skip.corrupt.coordinator.batches";
     SOCKET_BUFFERS_MAX_BYTES: i64 = "socket.buffers.max.bytes";
     SOCKET_LISTEN_BACKLOG_SIZE: i32 = "socket.listen.backlog.size";
     SOCKET_RECEIVE_BUFFER_BYTES: i32 = "socket.receive.buffer.bytes";
     SOCKET_REQUEST_MAX_BYTES: i32 = "socket.request.max.bytes";
     SOCKET_SEND_BUFFER_BYTES: i32 = "socket.send.buffer.bytes";
+    TRANSACTIONAL_ID_EXPIRATION_MS: i32 = "transactional.id.expiration.ms";
+    TRANSACTION_ABORT_INTERVAL_MS: i32 = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+    TRANSACTION_EXPIRATION_INTERVAL_MS: i32 = "transaction.remove.expired.transaction.cleanup.interval.ms";
+    TRANSACTION_MAX_TIMEOUT_MS: i32 = "transaction.max.timeout.ms";
+    TRANSACTION_STATE_LOG_NUM_PARTITIONS: i32 = "transaction.state.log.num.partitions";
+    TRANSACTION_STATE_LOG_REPLICATION_FACTOR: i16 = "transaction.state.log.replication.factor";
+    TRANSACTION_STATE_LOG_SEGMENT_BYTES: i32 = "transaction.state.log.segment.bytes";
     ZOOKEEPER_CONNECT: Option<String> = "zookeeper.connect";
 }
 

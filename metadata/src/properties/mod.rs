@@ -9,6 +9,7 @@ mod authorization;
 mod broker_config;
 mod change_check;
 mod check;
+mod consumer_groups;
 mod describe;
 mod dynamic;
 mod file;
@@ -26,6 +27,7 @@ mod value;
 
 pub use authentication::is_authentication_property;
 pub use broker_config::{BrokerConfig, Ceilings, Loaded, Note, NoteLevel, StartErrors};
+pub use consumer_groups::assignor_name;
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, Describe, describe_broker, describe_broker_defaults,
     describe_group, describe_new_topic, describe_topic,

@@ -1,4 +1,4 @@
-//! What `weir topic`, `weir group` and `weir config` share: the connection, and output that is safe for a terminal.
+//! What the administrative commands share: the connection, and output that is safe for a terminal.
 
 use std::fmt::{Display, Write};
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use weir_budget::Budget;
+use weir_coordinator::transaction::Producer;
 use weir_metadata::acl::{Operation, Resource};
 use weir_net::Frame;
 use weir_protocol::messages::k00_produce::PartitionProduceResponse;
@@ -19,10 +20,11 @@ use weir_protocol::wire::{
 use crate::api::context::RequestContext;
 use crate::api::error::ConnectionError;
 use crate::api::response::{Growing, Reply};
+use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
 use crate::net::Holding;
+use crate::replica::Topic;
 use crate::replica::append::{PartitionResponse, PendingBatch};
-use crate::replica::{Partition, Topic};
 use crate::telemetry::metrics::Traffic;
 
 /// The request loop writes the delay of a quota over it.
@@ -44,12 +46,13 @@ pub(crate) async fn stream(
     frame.skip_string("client id", false).await?;
     let flexible = ApiKey::Produce.is_flexible(version);
     frame.skip_tags(flexible).await?;
-    let (transactional, permitted) = if broker.authorizer.is_enabled() {
-        let id = frame.string("transactional id", flexible).await?;
-        (id.is_some(), id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(&id))))
-    } else {
-        (frame.skip_string("transactional id", flexible).await?, Ok(()))
+    let transactional_id = match frame.string_length("transactional id", flexible).await? {
+        Some(length) => Some(Box::pin(TransactionalId::read(broker, &mut frame, length)).await?),
+        None => None,
     };
+    let transactional_id = transactional_id.as_ref().map(|id| id.text.as_str());
+    let permitted =
+        transactional_id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(id)));
     let acks = frame.i16("acks").await?;
     let _timeout_ms = frame.i32("timeout").await?;
 
@@ -88,7 +91,7 @@ pub(crate) async fn stream(
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
-            let target = Target { topic: &topic, index, version, acks, transactional };
+            let target = Target { topic: &topic, index, version, acks, transactional_id };
             let response = match length {
                 None => {
                     PartitionResponse::error(ErrorCode::INVALID_RECORD, "the partition's records are null")
@@ -137,8 +140,7 @@ struct Target<'a> {
     index: i32,
     version: i16,
     acks: i16,
-    /// The request carries a transactional id.
-    transactional: bool,
+    transactional_id: Option<&'a str>,
 }
 
 impl Target<'_> {
@@ -155,9 +157,7 @@ async fn one_batch(
     length: usize,
 ) -> Result<PartitionResponse, ConnectionError> {
     frame.receiver().note_batch(length);
-    let batch = admit(frame, target, length)
-        .await?
-        .map(|(topic, partition, header)| PendingBatch::new(&broker.appender, &topic, partition, header));
+    let batch = admit(broker, frame, target, length).await?;
     match batch {
         Ok(ref batch) => Ok(batch.receive(frame).await?),
         Err(response) => {
@@ -169,11 +169,12 @@ async fn one_batch(
 }
 
 /// What can be decided before the body is read.
-async fn admit(
+async fn admit<'a>(
+    broker: &'a Broker,
     frame: &mut Frame<'_>,
     target: &Target<'_>,
     length: usize,
-) -> Result<Result<(Arc<Topic>, Arc<Partition>, BatchHeader), PartitionResponse>, ConnectionError> {
+) -> Result<Result<PendingBatch<'a>, PartitionResponse>, ConnectionError> {
     let refuse = |code, message: String| Ok(Err(PartitionResponse::error(code, message)));
     let topic = match target.topic {
         Ok(topic) => topic,
@@ -188,9 +189,6 @@ async fn admit(
     }
     if topic.internal {
         return refuse(ErrorCode::INVALID_TOPIC_EXCEPTION, format!("topic {} is internal", topic.name));
-    }
-    if target.transactional {
-        return refuse(ErrorCode::INVALID_REQUEST, "transactions are not supported".to_string());
     }
     let limit = topic.settings.load().config.max_message_bytes;
     if length > limit.max(0) as usize {
@@ -217,7 +215,7 @@ async fn admit(
         );
         return refuse(ErrorCode::INVALID_RECORD, text);
     }
-    if header.is_transactional() {
+    if header.is_transactional() && target.transactional_id.is_none() {
         // Without a transactional id nobody may write it.
         return refuse(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -230,7 +228,15 @@ async fn admit(
             format!("zstd needs version {FIRST_ZSTD} of Produce, not {}", target.version),
         );
     }
-    Ok(Ok((Arc::clone(topic), partition, header)))
+    let mut guard = None;
+    if let Some(id) = target.transactional_id.filter(|_| header.is_transactional()) {
+        let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+        match Box::pin(verify(broker, id, producer, &partition, target.version)).await {
+            Ok(verified) => guard = Some(verified),
+            Err(response) => return Ok(Err(response)),
+        }
+    }
+    Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard)))
 }
 
 /// The responses of a request, in its order.

@@ -1,8 +1,8 @@
 //! OffsetFetch: the committed offsets of groups, of named partitions or of all.
 //!
 //! Method: the reply is encoded straight from the shards, group by group under the shard's lock, once to count and once
-//! to write, so that no copy of the offsets is held. Every offset that a shard shows is in the log, so what a client
-//! asks for with `require_stable` is what it gets anyway.
+//! to write, so that no copy of the offsets is held. With `require_stable`, an offset that an open transaction has
+//! committed is UNSTABLE_OFFSET_COMMIT (KIP-447).
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
 use crate::broker::Broker;
-use crate::coordinators::errors::group_code;
+use crate::coordinators::errors::{consumer_code, group_code};
 use crate::security::authorizer::Access;
 
 /// From this version on a request names several groups.
@@ -43,7 +43,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;
     let broker = Arc::clone(&request.broker);
     let image = broker.image();
-    let body = Body { broker: &broker, image: &image, access: request.access(), version };
+    let body = Body {
+        broker: &broker,
+        image: &image,
+        access: request.access(),
+        version,
+        requires_stable: asked.require_stable,
+    };
     body.audit(&asked).await;
     let groups = if version < FIRST_WITH_GROUPS { 1 } else { asked.groups.len() };
     Ok(Some(request.reply_of_items(groups, |part, w| body.encode(part, w, &asked)).await?))
@@ -62,6 +68,7 @@ struct Body<'a> {
     image: &'a MetadataImage,
     access: Access,
     version: i16,
+    requires_stable: bool,
 }
 
 impl Body<'_> {
@@ -111,7 +118,7 @@ impl Body<'_> {
                     });
                     each.collect()
                 });
-                let code = self.group(w, &asked.group_id, topics)?;
+                let code = self.group(w, &asked.group_id, (None, -1), topics)?;
                 if version >= FIRST_WITH_GROUP_ERROR {
                     w.put_error(code.0);
                 }
@@ -119,7 +126,8 @@ impl Body<'_> {
             Part::Item(index) => {
                 let Some(group) = asked.groups.get(index) else { return Ok(()) };
                 put_string(w, flexible, &group.group_id)?;
-                let code = self.group(w, &group.group_id, self.asked_topics(group))?;
+                let member = (group.member_id.as_deref(), group.member_epoch);
+                let code = self.group(w, &group.group_id, member, self.asked_topics(group))?;
                 w.put_error(code.0);
                 put_empty_tags(w);
             }
@@ -145,6 +153,7 @@ impl Body<'_> {
         &self,
         w: &mut dyn Sink,
         group_id: &str,
+        (member_id, member_epoch): (Option<&str>, i32),
         topics: Option<Vec<AskedTopic<'_>>>,
     ) -> Result<ErrorCode, EncodeError> {
         let failed = |w: &mut dyn Sink, code| {
@@ -165,9 +174,17 @@ impl Body<'_> {
         self.broker.groups.look(&slot, |shard| match shard.offsets(group_id) {
             Err(error) => failed(w, group_code(&error)),
             Ok(offsets) => {
+                let is_unstable = |topic: &str, index| {
+                    self.requires_stable && shard.is_offset_pending(group_id, topic, index)
+                };
+                if let Some(Err(error)) =
+                    shard.find_consumer_group(group_id).map(|it| it.validate_fetch(member_id, member_epoch))
+                {
+                    return failed(w, consumer_code(&error));
+                }
                 match &topics {
-                    Some(topics) => self.some(w, offsets, topics)?,
-                    None => self.all(w, offsets)?,
+                    Some(topics) => self.some(w, offsets, is_unstable, topics)?,
+                    None => self.all(w, offsets, is_unstable)?,
                 }
                 Ok(ErrorCode::NONE)
             }
@@ -200,6 +217,17 @@ impl Body<'_> {
             put_empty_tags(w);
         }
         Ok(())
+    }
+
+    fn offset(
+        &self,
+        w: &mut dyn Sink,
+        index: i32,
+        offset: Option<&CommittedOffset>,
+        is_unstable: bool,
+    ) -> Result<(), EncodeError> {
+        let code = if is_unstable { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE };
+        self.partition(w, index, offset.filter(|_| !is_unstable), code)
     }
 
     fn end_of_topic(&self, w: &mut dyn Sink) {
@@ -235,6 +263,7 @@ impl Body<'_> {
         &self,
         w: &mut dyn Sink,
         offsets: OffsetsView<'_>,
+        is_unstable: impl Fn(&str, i32) -> bool,
         topics: &[AskedTopic<'_>],
     ) -> Result<(), EncodeError> {
         put_array_len(w, self.is_flexible(), Some(topics.len()))?;
@@ -243,7 +272,7 @@ impl Body<'_> {
             self.topic_key(w, name, topic.id)?;
             put_array_len(w, self.is_flexible(), Some(topic.partitions.len()))?;
             for index in topic.partitions {
-                self.partition(w, *index, offsets.get(name, *index), ErrorCode::NONE)?;
+                self.offset(w, *index, offsets.get(name, *index), is_unstable(name, *index))?;
             }
             self.end_of_topic(w);
         }
@@ -255,7 +284,12 @@ impl Body<'_> {
         })
     }
 
-    fn all(&self, w: &mut dyn Sink, offsets: OffsetsView<'_>) -> Result<(), EncodeError> {
+    fn all(
+        &self,
+        w: &mut dyn Sink,
+        offsets: OffsetsView<'_>,
+        is_unstable: impl Fn(&str, i32) -> bool,
+    ) -> Result<(), EncodeError> {
         let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
         // Where topics go by id, one that has none any more cannot be told.
         let told =
@@ -266,7 +300,7 @@ impl Body<'_> {
             self.topic_key(w, name, id_of(name).unwrap_or_default())?;
             put_array_len(w, self.is_flexible(), Some(partitions.len()))?;
             for (index, offset) in partitions {
-                self.partition(w, *index, Some(offset), ErrorCode::NONE)?;
+                self.offset(w, *index, Some(offset), is_unstable(name, *index))?;
             }
             self.end_of_topic(w);
         }

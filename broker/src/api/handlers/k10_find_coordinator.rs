@@ -1,6 +1,6 @@
-//! FindCoordinator: where a group's coordinator is, which on one broker is here.
+//! FindCoordinator: where the coordinator of a group or transactional id is, which on one broker is here.
 //!
-//! Method: the first look-up creates `__consumer_offsets`; every one waits a little for the group's partition to be
+//! Method: the first look-up creates the coordinator's topic; every one waits a little for the id's partition to be
 //! loaded, so that a client that is told of the coordinator finds it ready.
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
-use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::coordinators::runtime::{self, Runtime};
 use crate::security::authorizer::{denial_code, denial_message};
 
 /// From this version on a request names several keys.
@@ -49,7 +49,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         tokio::task::coop::consume_budget().await;
     }
     if asked.key_type == GROUP && is_any_permitted {
-        make_ready(&mut request, keys).await;
+        make_ready(&mut request, &broker.groups, keys).await;
+    } else if asked.key_type == TRANSACTION && is_any_permitted {
+        make_ready(&mut request, &broker.transactions, keys).await;
     }
     let (host, port) = broker.advertised(request.connection.listener);
     let find = |key: &str| -> Found {
@@ -58,15 +60,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             return Found { code: denial_code(resource), message: None };
         }
         match asked.key_type {
-            GROUP => match broker.groups.home(key) {
-                Ok(_) => Found { code: ErrorCode::NONE, message: None },
-                Err(_) => Found { code: ErrorCode::COORDINATOR_NOT_AVAILABLE, message: None },
-            },
-            // Not retriable: a client that waits for transactions would wait in vain.
-            TRANSACTION => Found {
-                code: ErrorCode::INVALID_REQUEST,
-                message: Some("this broker does not serve transactions"),
-            },
+            GROUP => at_home(broker.groups.home(key).is_ok()),
+            TRANSACTION => at_home(broker.transactions.home(key).is_ok()),
             // Shares are not served; their requests get no text, unlike those of types that nobody knows.
             SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None },
             _ => {
@@ -148,14 +143,25 @@ fn text_of(code: ErrorCode) -> &'static str {
     }
 }
 
-/// Creates the offsets topic if it is not there, and waits for the partitions of the groups, where that keeps no other
-/// request from its memory.
-async fn make_ready(request: &mut Request, groups: &[String]) {
-    let broker = Arc::clone(&request.broker);
-    if broker.image().topics().by_name(OFFSETS_TOPIC).is_none() {
-        broker.topic_creator().create_topics_on_demand(BTreeSet::from([OFFSETS_TOPIC.to_string()]), ()).await;
+fn at_home(is_here: bool) -> Found {
+    Found {
+        code: if is_here { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE },
+        message: None,
     }
-    if broker.groups.are_loading(groups) && request.may_wait() {
-        broker.groups.wait_loaded(groups, Instant::now() + LOADING_PATIENCE).await;
+}
+
+/// Creates the coordinator's topic if it is not there, and waits for the partitions of the ids, where that keeps no other
+/// request from its memory.
+async fn make_ready<C: runtime::Coordinator>(
+    request: &mut Request,
+    coordinator: &Runtime<C>,
+    ids: &[String],
+) {
+    let broker = Arc::clone(&request.broker);
+    if broker.image().topics().by_name(C::TOPIC).is_none() {
+        broker.topic_creator().create_topics_on_demand(BTreeSet::from([C::TOPIC.to_string()]), ()).await;
+    }
+    if coordinator.are_loading(ids) && request.may_wait() {
+        coordinator.wait_loaded(ids, Instant::now() + LOADING_PATIENCE).await;
     }
 }

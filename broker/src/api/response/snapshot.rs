@@ -8,7 +8,7 @@ use super::header::ReplyHead;
 use super::sinks::{Bounded, Watched};
 use crate::net::Holding;
 
-/// Most bytes of a reply before the part that is written from changing state: size, header and a few fields.
+/// Usual bytes of a reply before the part that is written from changing state: size, header and a few fields.
 pub(in crate::api) const FRONT_BYTES: usize = 32;
 
 /// A reply that is written from changing state, with room in front for what begins it.
@@ -36,10 +36,11 @@ impl StateReply {
         let mut start = Vec::with_capacity(FRONT_BYTES);
         head.put(&mut start, fore.len() + body_bytes);
         start.extend_from_slice(&fore);
-        debug_assert!(start.len() <= FRONT_BYTES);
-        let from = FRONT_BYTES - start.len();
-        bytes[from..FRONT_BYTES].copy_from_slice(&start);
-        bytes.drain(..from);
+        let size = start.len() + body_bytes;
+        if size > limit {
+            return Ok(Err(size));
+        }
+        bytes.splice(..FRONT_BYTES, start);
         let holding = Some(Holding::Replies);
         Ok(Ok(Reply { bytes, lease, holding, first_error, ..Reply::default() }))
     }

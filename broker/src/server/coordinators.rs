@@ -1,0 +1,69 @@
+//! Builds the group and transaction coordinators and connects them.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use weir_coordinator::transaction::TransactionConfig;
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_storage::LogManager;
+
+use super::config::{group_config, group_limits};
+use crate::coordinators::groups::{Consumers, GroupCoordinator, Groups};
+use crate::coordinators::runtime::Services;
+use crate::coordinators::transactions::{LocalMarkers, TransactionCoordinator, Transactions};
+use crate::plan::{Budgets, Layout};
+use crate::replica::Topics;
+use crate::telemetry::Telemetry;
+
+/// The state of both is charged to the `groups` budget.
+pub(super) fn build(
+    config: &BrokerConfig,
+    layout: &Layout,
+    budgets: &Budgets,
+    logs: &LogManager,
+    topics: &Arc<Topics>,
+    image: &Arc<ArcSwap<MetadataImage>>,
+    telemetry: &Arc<Telemetry>,
+) -> (Arc<Groups>, Arc<Transactions>, LocalMarkers) {
+    let producers = &logs.shared().producer_ids;
+    let services = Services {
+        work: budgets.work.clone(),
+        receive: budgets.receive.clone(),
+        image: Arc::clone(image),
+        telemetry: Arc::clone(telemetry),
+        skips_corrupt_batches: config.get(keys::SKIP_CORRUPT_COORDINATOR_BATCHES),
+    };
+    let groups = GroupCoordinator::new(
+        group_config(config, layout),
+        group_limits(config, budgets.groups.limit()),
+        Consumers::new(config, Arc::clone(image)),
+        &budgets.groups,
+        Arc::clone(topics),
+        Arc::clone(telemetry),
+        Arc::clone(producers),
+    );
+    let groups = Arc::new(Groups::new(groups, services.clone()));
+    let markers = LocalMarkers {
+        topics: Arc::clone(topics),
+        groups: Arc::clone(&groups),
+        telemetry: Arc::clone(telemetry),
+    };
+    let transactions = TransactionCoordinator::new(
+        transaction_config(config),
+        &budgets.groups,
+        Arc::clone(producers),
+        Box::new(markers.clone()),
+        &services,
+    );
+    (groups, Arc::new(Transactions::new(transactions, services)), markers)
+}
+
+fn transaction_config(properties: &BrokerConfig) -> TransactionConfig {
+    let mut config = TransactionConfig::default();
+    config.max_timeout_ms = properties.get(keys::TRANSACTION_MAX_TIMEOUT_MS);
+    config.id_expiration_ms = properties.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into();
+    config.timeout_check_interval_ms = properties.get(keys::TRANSACTION_ABORT_INTERVAL_MS).into();
+    config.expiration_check_interval_ms = properties.get(keys::TRANSACTION_EXPIRATION_INTERVAL_MS).into();
+    config
+}
