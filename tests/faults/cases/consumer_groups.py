@@ -112,14 +112,13 @@ def upgrade(test):
 
 @case("consumer groups", "back to Kafka 3.9.2", seconds=30)
 def downgrade(test):
-    from confluent_kafka import TopicPartition
     hands = Hands(test, "weir", properties=QUICK)
     server = hands.broker
     topic = topic_of(test, server, partitions=6)
     member = Member(server, topic, CONSUMER)
     balanced([member])
-    member.consumer.commit(offsets=[TopicPartition(topic, 0, 7)], asynchronous=False)
     member.close()
+    wait_until(lambda: server.wire().commit("live", topic, 0, 7) == 0, "a commit to the empty group")
     enabled = [name for name, level in features(server, "--describe").items() if level and name != "metadata.version"]
     check("group.version" in enabled, enabled)
     features(server, "--downgrade", *(f"--feature={name}=0" for name in enabled))
