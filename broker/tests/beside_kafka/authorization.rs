@@ -177,7 +177,7 @@ fn reduce(value: &mut Value, only_denials: bool) {
             Value::Text(_) => !only_denials && (is_in(KEPT, name) || name.ends_with("authorized_operations")),
             _ => {
                 reduce(value, only_denials);
-                !is_in(DROPPED, name) && !(only_denials && *value == Value::List(Vec::new()))
+                !(is_in(DROPPED, name) || only_denials && *value == Value::List(Vec::new()))
             }
         }),
     }

@@ -165,7 +165,7 @@ pub(crate) async fn a_member_that_stops_polling_leaves_until_it_polls(fixture: F
     assert!(matches!(error, Error::CommitFailed { .. }), "{error}");
     until("both have one", &mut [&mut slow, &mut other], |both| both.iter().all(|m| m.owned() == 1)).await;
     assert_eq!(slow.events()[..2], [(Assigned, 2), (Lost, 2)]);
-    assert_eq!(fixture.committed().await, []);
+    assert!(fixture.committed().await.is_empty());
 }
 
 /// The application holds all the memory and has paused its partitions when a second member joins.

@@ -278,11 +278,8 @@ pub(crate) fn beat(
 
 /// The JoinGroup of a classic consumer of `t` that still owns these partitions of it.
 pub(crate) fn join(member_id: &str, instance_id: Option<&str>, owned: &[i32]) -> Command {
-    let owned = ConsumerProtocolSubscriptionTopicPartition {
-        topic: "t".to_owned(),
-        partitions: owned.to_vec(),
-        ..Default::default()
-    };
+    let owned =
+        ConsumerProtocolSubscriptionTopicPartition { topic: "t".to_owned(), partitions: owned.to_vec() };
     let subscription = ConsumerProtocolSubscription {
         topics: vec!["t".to_owned()],
         owned_partitions: vec![owned],
@@ -310,11 +307,7 @@ pub(crate) fn join(member_id: &str, instance_id: Option<&str>, owned: &[i32]) ->
 pub(crate) fn sync(joined: &JoinGroupReply, partitions: i32) -> Command {
     let assignments = joined.members.iter().enumerate().map(|(turn, member)| {
         let partitions = (0..partitions).skip(turn).step_by(joined.members.len()).collect();
-        let topic = ConsumerProtocolAssignmentTopicPartition {
-            topic: "t".to_owned(),
-            partitions,
-            ..Default::default()
-        };
+        let topic = ConsumerProtocolAssignmentTopicPartition { topic: "t".to_owned(), partitions };
         let mut bytes = vec![0, 0];
         ConsumerProtocolAssignment { assigned_partitions: vec![topic], ..Default::default() }
             .encode(&mut bytes, 0)

@@ -39,7 +39,7 @@ impl Rules {
                 // Kafka ignores whatever else comes before the next comma.
                 &rest[rest.find(',').unwrap_or(rest.len())..]
             };
-            if !text.trim_start().chars().next().is_none_or(|c| c == ',') {
+            if text.trim_start().chars().next().is_some_and(|c| c != ',') {
                 return Err(SYNTAX.to_owned());
             }
         }

@@ -7,6 +7,7 @@
 //!
 //! A log is read as far as it went when the scrub came to it: one that grows faster than that pace would keep it for ever.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -47,8 +48,8 @@ struct Cursor {
     /// Base offset and size of the segment that was active when the scrub came to the log.
     end: (i64, u64),
     base_offset: i64,
-    /// The cleaner may replace it by another one with the same base offset.
-    segment: Weak<Segment>,
+    /// The cleaner may replace it by another one with the same base offset. Only its address is used.
+    segment: AssertUnwindSafe<Weak<Segment>>,
     position: u64,
     expected: i64,
     next_slot: u32,
@@ -172,7 +173,7 @@ impl Scrubber {
             log: self.cursor.log.take(),
             end: self.cursor.end,
             base_offset: segment.base_offset,
-            segment: Arc::downgrade(segment),
+            segment: AssertUnwindSafe(Arc::downgrade(segment)),
             expected: segment.base_offset,
             largest_timestamp: -1,
             ..Cursor::default()

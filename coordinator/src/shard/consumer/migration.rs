@@ -58,7 +58,6 @@ pub(super) fn encode_assignment(member: &Member, topics: &dyn TopicCatalog) -> A
         Some(ConsumerProtocolAssignmentTopicPartition {
             topic: topics.name_of(id)?.to_owned(),
             partitions: partitions.iter().map(|(_, index)| *index).collect(),
-            ..Default::default()
         })
     });
     let assignment =
