@@ -48,12 +48,14 @@ set_up() {
   step 'set-up: their test suites' 1800 tests/upstream/setup.sh
   step 'set-up: doctor' 900 tests/doctor/setup.sh
   step 'set-up: remote stores' 900 tests/tier/setup.sh
-  step 'set-up: security' 900 tests/security/setup.sh
+  step 'set-up: SASL' 900 tests/security/setup.sh
+  step 'set-up: TLS' 900 tests/security/setup_tls.sh
 }
 first_lane() {
   step 'workspace' 3600 python3 tests/with_kafka.py cargo test --profile checked --workspace
   step 'compatibility' 900 python3 tests/compat/run.py
   step 'tiered storage' 3600 python3 tests/tier/run.py "${full[@]}" --report "$dir/tier.json"
+  step 'transactions' 3600 python3 tests/transactions/run.py "${full[@]}" --report "$dir/transactions.json"
   step 'attacks' 3000 python3 bench/attack.py --start weir --budget 64MiB "${short[@]}" --check --report "$dir/attacks.json"
   step 'doctor' 3000 python3 tests/doctor/run.py
   step 'kill -9' 3000 python3 tests/crash/run.py "${short[@]}" --report "$dir/crash.json"
