@@ -11,6 +11,7 @@ class Unanswered(Exception):
 
 
 # A type is the name of a primitive, [type] for an array, or a tuple of (field, type) for a structure.
+# In a response, {"nullable": type} is a structure that may be null.
 _INTS = {"i8": ">b", "i16": ">h", "i32": ">i", "i64": ">q"}
 TOPICS = lambda *fields: [(("name", "str"), ("partitions", [tuple(fields)]))]
 
@@ -181,6 +182,8 @@ class Reader:
         return None if n < 0 else n
 
     def value(self, kind, flexible):
+        if isinstance(kind, dict):
+            return self.value(kind["nullable"], flexible) if self.int(">b") > 0 else None
         if isinstance(kind, tuple):
             out = {name: self.value(k, flexible) for name, k in kind}
             if flexible:

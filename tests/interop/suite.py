@@ -52,6 +52,17 @@ class Fixtures:
         return kit.Test(None, options.scratch, {})
 
 
+class WithFull(Fixtures):
+    """Leaves out the cases whose id begins with full/, unless --full is given."""
+
+    def arguments(self, parser):
+        parser.add_argument("--full", action="store_true")
+
+    def select(self, options):
+        for name in [name for name in kit.CASES if name.startswith("full/") and not options.full]:
+            del kit.CASES[name]
+
+
 def main(script, description, table=None, fixtures=None):
     """Runs the cases in the folder `cases` beside `script`. `table` renders the results for --table."""
     fixtures = fixtures or Fixtures()

@@ -10,18 +10,7 @@ TESTS = Path(__file__).resolve().parents[1]
 sys.path += [str(TESTS / "faults"), str(TESTS / "interop")]
 sys.dont_write_bytecode = True
 
-import kit
 import suite
 
-
-class Fixtures(suite.Fixtures):
-    def arguments(self, parser):
-        parser.add_argument("--full", action="store_true")
-
-    def select(self, options):
-        for name in [name for name in kit.CASES if name.startswith("full/") and not options.full]:
-            del kit.CASES[name]
-
-
 if __name__ == "__main__":
-    sys.exit(suite.main(__file__, __doc__, fixtures=Fixtures()))
+    sys.exit(suite.main(__file__, __doc__, fixtures=suite.WithFull()))

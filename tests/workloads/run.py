@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Runs ordinary loads against a real weir process: each must succeed with peak anonymous memory within the budget."""
+"""Runs ordinary loads against a real weir process: each must succeed with peak anonymous memory within the budget.
+
+    --full    adds the cases whose id begins with full/: the soak of a whole year"""
 
 import resource
 import sys
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-sys.path += [str(TESTS / "faults"), str(TESTS / "interop"), str(TESTS.parent / "bench")]
+sys.path += [str(TESTS / "faults"), str(TESTS / "interop"), str(TESTS / "transactions"), str(TESTS.parent / "bench")]
 
 import measure
 import suite
@@ -14,4 +16,4 @@ import suite
 if __name__ == "__main__":
     measure.in_venv()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    sys.exit(suite.main(__file__, __doc__))
+    sys.exit(suite.main(__file__, __doc__, fixtures=suite.WithFull()))
