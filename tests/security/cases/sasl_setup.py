@@ -69,7 +69,7 @@ def users(test):
     results = Connection(server.bootstrap).call("AlterScram", deletions=[], upsertions=many)["results"]
     check(results[0]["error"] == 0 and "max.metadata.bytes" in results[-1]["message"], results[-1]["error"])
     dump = weir("log", "dump", server.segments("__cluster_metadata")[0], "--deep")
-    check(dump.count("stored_key: []") == dump.count("stored_key") > 0, "the dump shows keys")
+    check("UserScramCredential" in dump and "stored_key" not in dump and "server_key" not in dump, "the dump shows keys")
     check_no_secret(server)
     test.prove("weir user takes passwords from four sources; users survive kill -9; Kafka's errors; max.metadata.bytes limits them")
 

@@ -84,6 +84,9 @@ class Neighbours:
     def _upload(self):
         client, batch = self.server.wire(), batches.build([bytes(MIB - 1000)])
         while not self.stopping.wait(0.05):
+            # Enough to keep the uploader busy. A longer backlog would only delay the end of the case.
+            if len(self.server.segments("busy")) > 4:
+                continue
             error, _ = client.produce("busy", 0, batch)
             self.errors += [f"error {error} of Produce"] if error else []
 
