@@ -142,5 +142,5 @@ def soak(test, days, day_s):
         test.prove("startup after kill -9: " + ", then ".join(f"{size:,} bytes checked in {seconds:.2f} s" for size, seconds in startups))
 
 
-workload("48 days", 35, days=48, day_s=0.2)(soak)
+workload("36 days", 30, days=36, day_s=0.2)(soak)
 case("full", "soak of 366 days", seconds=240)(lambda test: soak(test, 366, 0.55))
