@@ -12,6 +12,7 @@ from session import PROPERTIES, ask, is_settled
 from weir import Weir, read_all
 
 INTERNAL = ("config", "offset", "status")
+POSITIONS = "source-offset"
 STRINGS = "org.apache.kafka.connect.storage.StringConverter"
 
 
@@ -98,13 +99,15 @@ def distributed(test, version):
         append()
         worker.set_sink("resume", "RUNNING")
         await_sink()
-        removed.update({topic: ask(server, lambda client, topic=topic: removed_records(client, topic)) for topic in INTERNAL})
+        removed.update({topic: ask(server, lambda client, topic=topic: removed_records(client, topic)) for topic in (*INTERNAL, POSITIONS)})
         return all(removed.values())
 
     append()
     worker = Worker(test, server, version)
     configs = {"source": {"connector.class": "FileStreamSource", "file": str(source), "topic": "lines", "exactly.once.support": "required",
                           "topic.creation.default.partitions": "1", "topic.creation.default.replication.factor": "1",
+                          # In the worker's own topic, the killed task's open transaction would delay the restart until its timeout.
+                          "offsets.storage.topic": POSITIONS,
                           # After a full batch the file source holds back the lines that it has read, until the file grows.
                           "batch.size": "1000000"},
                # As a static member, the restarted task need not wait for the session of the killed one.
@@ -114,6 +117,8 @@ def distributed(test, version):
         worker.rest("PUT", f"/connectors/{name}/config", config)
         worker.await_state(name, "RUNNING")
         wait_until(lambda: ask(server, lambda client: client.topics(["lines"])), "the source creates its topic")
+    # A sink task that is paused while it receives its partitions may never commit them.
+    await_sink()
     wait_until(is_compacted, lambda: f"every internal topic is compacted; removed records: {removed}")
 
     # The file sink delivers at least once, so it commits and pauses before the kill. The source is killed while it has work.
@@ -138,7 +143,7 @@ def distributed(test, version):
     worker.await_state("sink", "PAUSED")
     worker.set_sink("resume", "RUNNING")
     await_sink()
-    wait_until(lambda: is_settled(server, "lines") and is_settled(server, "offset"), "no open transaction")
+    wait_until(lambda: is_settled(server, "lines") and is_settled(server, POSITIONS), "no open transaction")
     worker.process.kill()
     equal([value.decode() for _, value in read_all(server, "lines", committed=True)], lines, "committed records")
     check(server.metric("weir_transactions_committed_total") > 0, "Connect used no transaction")
