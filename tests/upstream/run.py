@@ -82,9 +82,11 @@ def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protoco
     script.parent.mkdir(parents=True, exist_ok=True)
     script.write_text(f"#!/bin/sh\nexec {shlex.join(brokers.java_command('4.4.0'))} org.apache.kafka.tools.TopicCommand \"$@\"\n")
     script.chmod(0o755)
-    # Its own Java programs are run from their sources, so its call of make does nothing (MAKEFLAGS).
+    # Its own Java programs are compiled at their first use, so its call of make does nothing (MAKEFLAGS).
     launcher = script.with_name("kafka-run-class.sh")
-    launcher.write_text(f'#!/bin/sh\nmain=$1\nshift\nexec {shlex.join(brokers.java_command("4.4.0"))} "$CLASSPATH/$main.java" "$@"\n')
+    classes, libs = shlex.quote(str(logs / "classes")), shlex.quote(str(brokers.INTEROP / "kafka-4.4.0" / "libs" / "*"))
+    launcher.write_text(f'#!/bin/sh\n[ -e {classes}/"$1".class ] || javac -nowarn -proc:none -d {classes} -cp {libs} "$CLASSPATH/$1.java"\n'
+                        f'exec {shlex.join(brokers.java_command("4.4.0"))} -cp {classes}:{libs} "$@"\n')
     launcher.chmod(0o755)
     # With CI set the suite forgives a slow machine, and skips what no slow machine could pass; so everywhere alike.
     env = {"RDKAFKA_TEST_CONF": str(conf), "TEST_LEVEL": "1", "TEST_KAFKA_VERSION": "4.1.0", "LD_LIBRARY_PATH": f"{home / 'src'}:{home / 'src-cpp'}",
