@@ -57,7 +57,7 @@ fn timestamps_are_found_inside_compressed_batches_in_every_version() {
         assert_eq!(list(&mut client, "t", -1, version), (ErrorCode::NONE, 500, -1));
         assert_eq!(list(&mut client, "t", -2, version), (ErrorCode::NONE, 0, -1));
         let special = |first: i16, found| {
-            if version >= first { found } else { (ErrorCode::NOT_COORDINATOR, -1, -1) }
+            if version >= first { found } else { (ErrorCode::UNSUPPORTED_VERSION, -1, -1) }
         };
         assert_eq!(list(&mut client, "t", -3, version), special(7, (ErrorCode::NONE, 499, base + 4990)));
         assert_eq!(list(&mut client, "t", -4, version), special(8, (ErrorCode::NONE, 0, -1)));
@@ -172,7 +172,7 @@ fn init_producer_id_needs_a_coordinator_and_a_well_formed_request() {
         ..InitProducerIdRequest::default()
     };
     let response = client.call(&ask("txn"), 4);
-    assert_eq!((response.error_code, response.producer_id), (ErrorCode::UNSUPPORTED_VERSION, -1));
+    assert_eq!((response.error_code, response.producer_id), (ErrorCode::NOT_COORDINATOR, -1));
     assert_eq!(client.call(&ask(""), 4).error_code, ErrorCode::INVALID_REQUEST);
     let half =
         InitProducerIdRequest { transactional_id: None, producer_id: 5, ..InitProducerIdRequest::default() };

@@ -71,17 +71,12 @@ pub(super) fn describe(
     }
 }
 
-/// Dumps get pasted into tickets.
+/// Dumps get pasted into tickets. `Debug` already omits keys.
 fn hide_secrets(record: &mut MetadataRecord) {
-    match record {
-        MetadataRecord::UserScramCredential(user) => (user.stored_key, user.server_key) = Default::default(),
-        MetadataRecord::Config(config) => {
-            let is_secret = |row: &Property| row.kind.is_sensitive() && config.name.ends_with(row.name);
-            if config.value.is_some() && properties().iter().any(is_secret) {
-                config.value = Some("[hidden]".to_owned());
-            }
-        }
-        _ => {}
+    let MetadataRecord::Config(config) = record else { return };
+    let is_secret = |row: &Property| row.kind.is_sensitive() && config.name.ends_with(row.name);
+    if config.value.is_some() && properties().iter().any(is_secret) {
+        config.value = Some("[hidden]".to_owned());
     }
 }
 

@@ -191,10 +191,12 @@ mod tests {
             log.snapshot(1).unwrap();
             drop(log);
             let snapshots = snapshot::list(&Disk::new(), &dir).unwrap();
-            assert_eq!(snapshots.len(), 1, "{snapshots:?}");
-            assert!(snapshots[0].end_offset > 0);
-            let (_, quorum) = snapshot::read(&Disk::new(), &snapshots[0]).unwrap();
-            assert_eq!(quorum, Quorum::of(&voter()));
+            assert_eq!(snapshots.len(), 2, "{snapshots:?}");
+            assert!(snapshots[1].end_offset > 0);
+            for file in &snapshots {
+                let (_, quorum) = snapshot::read(&Disk::new(), file).unwrap();
+                assert_eq!(quorum, Quorum::of(&voter()));
+            }
             let state = std::fs::read_to_string(dir.join("quorum-state")).unwrap();
             assert!(state.contains("\"data_version\":1") && state.contains("votedDirectoryId"), "{state}");
         }
