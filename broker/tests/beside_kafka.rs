@@ -94,8 +94,8 @@ const FAMILIES: &[Family] = &[
     ("fetch", fetch::compare),
     ("offsets", offsets::compare),
     ("groups", groups::compare),
-    ("transactions", transactions::compare),
     ("features", cluster::compare_features),
+    ("transactions", transactions::compare),
     ("consumer groups", consumer_groups::compare),
 ];
 

@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use weir_protocol::messages::*;
 
 use crate::kafka::Kafka;
-use crate::pair::Both;
-use crate::probes::{self, GROUPS, Side, TOPICS, ask};
+use crate::pair::{Both, features, has_level, upgrade};
+use crate::probes::{self, GROUPS, Side, TOPICS, ask, wait_until};
 use crate::support::{Client, Running};
 use crate::value::{Value, differences};
 
@@ -26,6 +25,11 @@ listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:ANONYMOUS
 num.partitions=1
+transaction.state.log.num.partitions=1
+group.consumer.assignment.interval.ms=0
+group.consumer.assignor.offload.enable=false
+group.consumer.max.session.timeout.ms=600000
+group.consumer.session.timeout.ms=600000
 share.coordinator.state.topic.num.partitions=1
 "#;
 
@@ -40,14 +44,6 @@ fn log_in(address: SocketAddr, user: &str) -> Side {
             .is_ok()
     );
     side
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 fn pick<T: Copy>(random: &mut fastrand::Rng, values: &[T]) -> T {
@@ -148,6 +144,44 @@ fn restore(admin: &mut Side) {
     }
 }
 
+/// Gives the probes something to describe: open transactions on all topics, and consumer groups with one topic each.
+fn populate(admin: &mut Side) {
+    for name in &GROUPS[..3] {
+        let id = probes::in_use(name);
+        let find = FindCoordinatorRequest { key: id.clone(), key_type: 1, ..Default::default() };
+        let transactional_id = Some(id.clone());
+        let init =
+            InitProducerIdRequest { transactional_id, transaction_timeout_ms: 600_000, ..Default::default() };
+        let topic = |name: &&str| AddPartitionsToTxnTopic {
+            name: (*name).into(),
+            partitions: vec![0],
+            ..Default::default()
+        };
+        wait_until("an open transaction", || {
+            admin.client.call(&find, 3);
+            let producer = admin.client.call(&init, 4);
+            let add = AddPartitionsToTxnRequest {
+                v3_and_below_transactional_id: id.clone(),
+                v3_and_below_producer_id: producer.producer_id,
+                v3_and_below_producer_epoch: producer.producer_epoch,
+                v3_and_below_topics: TOPICS[..3].iter().map(topic).collect(),
+                ..Default::default()
+            };
+            let added = admin.client.call(&add, 3).results_by_topic_v3_and_below;
+            added.iter().all(|topic| topic.results_by_partition[0].partition_error_code.is_ok())
+        });
+        let join = ConsumerGroupHeartbeatRequest {
+            subscribed_topic_names: Some(vec![(*name).into()]),
+            ..probes::join(id)
+        };
+        let topic_id = admin.id(name);
+        wait_until("an assignment", || {
+            let assignment = admin.client.call(&join, 1).assignment;
+            assignment.is_some_and(|it| it.topic_partitions.iter().any(|it| it.topic_id == topic_id))
+        });
+    }
+}
+
 /// Leaves what authorization decides: error codes, operations, and which resources are listed.
 fn reduce(value: &mut Value, only_denials: bool) {
     const KEPT: &str = "name topic topic_name topic_id group_id key resource_name resource_type pattern_type principal operation \
@@ -200,6 +234,12 @@ pub(crate) fn compare(libs: &str, properties: &str) {
     let addresses = Both { kafka: kafka.address(), weir: weir.address() };
     let mut admins = addresses.map(|address| log_in(*address, "admin"));
     let mut users = addresses.map(|address| log_in(*address, "alice"));
+    for admin in [&mut admins.kafka, &mut admins.weir] {
+        for (feature, level) in [("group.version", 1), ("transaction.version", 2)] {
+            assert!(admin.client.call(&upgrade(feature, level), 2).error_code.is_ok());
+            wait_until(feature, || has_level(&admin.client.call(&features(), 4), feature, level));
+        }
+    }
     let (ours, theirs) = (versions(&mut admins.weir.client), versions(&mut admins.kafka.client));
     let mut apis: Vec<_> = ours.keys().map(|code| ApiKey::from_code(*code).unwrap()).collect();
     apis.sort_by_key(|api| matches!(api, ApiKey::OffsetDelete | ApiKey::DeleteGroups | ApiKey::DeleteTopics));
@@ -209,6 +249,7 @@ pub(crate) fn compare(libs: &str, properties: &str) {
         for (admin, user) in [(&mut admins.kafka, &mut users.kafka), (&mut admins.weir, &mut users.weir)] {
             set_acls(admin, &acls, set);
             restore(admin);
+            populate(admin);
             user.set_ids(topic_ids(admin));
         }
         for api in &apis {
@@ -247,5 +288,21 @@ pub(crate) fn compare(libs: &str, properties: &str) {
     }
     println!("{compared} responses compared; {} of {} APIs were seen denied", denied.len(), apis.len());
     assert!(found.is_empty(), "{}", found.into_values().collect::<Vec<_>>().join("\n"));
+    {
+        use ApiKey::*;
+        for api in [
+            InitProducerId,
+            AddPartitionsToTxn,
+            AddOffsetsToTxn,
+            EndTxn,
+            WriteTxnMarkers,
+            TxnOffsetCommit,
+            DescribeTransactions,
+            ConsumerGroupHeartbeat,
+            ConsumerGroupDescribe,
+        ] {
+            assert!(denied.contains(&api.code()), "{api} was never denied");
+        }
+    }
     assert!(denied.len() >= 30, "the probes reach too few denials: {denied:?}");
 }

@@ -11,7 +11,7 @@ pub(crate) fn compare(pair: &mut Pair) {
         advertised_versions(pair);
     }
     type Family = fn(&mut Pair, i16);
-    let families: [(ApiKey, Family); 10] = [
+    let families: [(ApiKey, Family); 13] = [
         (ApiKey::ApiVersions, api_versions),
         (ApiKey::DescribeCluster, describe_cluster),
         (ApiKey::DescribeQuorum, describe_quorum),
@@ -21,6 +21,15 @@ pub(crate) fn compare(pair: &mut Pair) {
         (ApiKey::ListPartitionReassignments, list_reassignments),
         (ApiKey::DescribeClientQuotas, describe_quotas),
         (ApiKey::DescribeUserScramCredentials, describe_scram),
+        (ApiKey::AlterUserScramCredentials, alter_scram),
+        (ApiKey::SaslHandshake, |pair, version| {
+            pair.scene("SASL on a plaintext listener");
+            pair.ask(version, &SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() });
+        }),
+        (ApiKey::SaslAuthenticate, |pair, version| {
+            pair.scene("SASL on a plaintext listener");
+            pair.ask(version, &SaslAuthenticateRequest::default());
+        }),
         (ApiKey::DescribeAcls, acls),
     ];
     for (api, ask) in families {
@@ -362,6 +371,35 @@ fn describe_scram(pair: &mut Pair, version: i16) {
             ..Default::default()
         };
         pair.ask(version, &request);
+    }
+}
+
+fn alter_scram(pair: &mut Pair, version: i16) {
+    for (name, mechanism, iterations) in
+        [("", 1, 4096), ("alice", 9, 4096), ("alice", 1, 4095), ("alice", 1, 16_385), ("alice", 1, 4096)]
+    {
+        pair.scene(format!("alter scram of {name:?}, mechanism {mechanism}, {iterations} iterations"));
+        let upsertion = ScramCredentialUpsertion {
+            name: name.into(),
+            mechanism,
+            iterations,
+            salt: vec![1; 16],
+            salted_password: vec![2; 32],
+            ..Default::default()
+        };
+        pair.ask(
+            version,
+            &AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() },
+        );
+    }
+    describe_scram(pair, 0);
+    for scene in ["delete scram", "delete scram again"] {
+        pair.scene(scene);
+        let deletion = ScramCredentialDeletion { name: "alice".into(), mechanism: 1, ..Default::default() };
+        pair.ask(
+            version,
+            &AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() },
+        );
     }
 }
 

@@ -109,10 +109,7 @@ pub(crate) fn compare(pair: &mut Pair) {
     pair.settle(0, &Both::same(find), |answer| answer.error_code.is_ok());
     Scene { pair, version: 1, group: "disabled".to_string(), topic }.beat("disabled", ("a", 0), &[], |_| {});
 
-    pair.scene("update features group.version");
-    let update =
-        FeatureUpdateKey { feature: "group.version".to_string(), max_version_level: 1, ..Default::default() };
-    pair.ask(2, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
+    pair.upgrade("group.version", 1);
     for version in pair.served(ApiKey::ConsumerGroupHeartbeat) {
         for (name, play) in
             [("dynamic", dynamic as fn(&mut Scene<'_>)), ("static", static_members), ("mixed", mixed)]

@@ -4,7 +4,7 @@ use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 
 use crate::groups::{Member, member};
-use crate::pair::{Both, Pair};
+use crate::pair::{Both, Pair, Release};
 use crate::produce::{Topic, topics};
 
 /// A partition to commit: index, offset, leader epoch, metadata.
@@ -156,6 +156,10 @@ fn commit(pair: &mut Pair, version: i16, all: &[Topic]) {
         ask_commit(pair, version, &Committer { retention_ms: 100_000, ..alone(&group) }, one);
     }
     let mut joined = member(1, &format!("commit-joined-v{version}"));
+    if pair.release == Release::Kafka3_9 {
+        // It does not answer a consumer whose subscription it cannot read.
+        joined.protocol_type = "other";
+    }
     pair.scene("commit: join");
     joined.join(pair, 4);
     pair.scene("commit before the assignment");

@@ -7,6 +7,13 @@ use super::intended::{Intended, WORDS, intended};
 /// The differences that are meant.
 pub(crate) static INTENDED_3_9: &[Intended] = &[
     intended(
+        (ApiKey::OffsetCommit, "commit one twice"),
+        "topics[].partitions",
+        ("1 ", "2 "),
+        "each entry of a list is answered, as in 4.4",
+    ),
+    intended((ApiKey::OffsetCommit, "commit a topic twice"), "topics", ("1 ", "2 "), "as above"),
+    intended(
         (ApiKey::OffsetCommit, "offsets in ZooKeeper"),
         "topics[].partitions[]",
         ("", ""),

@@ -34,7 +34,9 @@ impl Kafka {
         let file = dir.path().join("server.properties");
         // The level of weir in these tests, and the default of 4.x: DescribeConfigs reports it.
         let logging = dir.path().join("log4j.properties");
-        std::fs::write(&logging, "log4j.rootLogger=ERROR\n").unwrap();
+        let lines = "log4j.rootLogger=ERROR,out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n\
+                     log4j.appender.out.layout=org.apache.log4j.SimpleLayout\n";
+        std::fs::write(&logging, lines).unwrap();
         std::fs::write(
             &file,
             format!(

@@ -21,6 +21,9 @@ use super::value::{Aliases, Difference, Value, batches, differences};
 /// How long Kafka's broker may take to know what its controller has decided.
 const SETTLING: Duration = Duration::from_secs(30);
 
+/// The same once the test is bound to fail, so that a run with many differences ends.
+const SETTLING_AFTER_A_DIFFERENCE: Duration = Duration::from_millis(300);
+
 /// A request that is not answered within this time is taken not to be answered at all.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -77,7 +80,7 @@ pub(crate) struct Pair {
     connection: usize,
     aliases: Both<Aliases>,
     scene: String,
-    unsettled_until: Instant,
+    changed_at: Instant,
     /// What was found, each once with the versions that have it.
     found: BTreeMap<String, BTreeSet<i16>>,
     asked: BTreeSet<(i16, i16)>,
@@ -95,7 +98,7 @@ impl Pair {
             connection: 0,
             aliases: Both::same(Aliases::default()),
             scene: String::new(),
-            unsettled_until: Instant::now(),
+            changed_at: Instant::now(),
             found: BTreeMap::new(),
             asked: BTreeSet::new(),
             used: BTreeSet::new(),
@@ -172,7 +175,8 @@ impl Pair {
         version: i16,
         requests: &Both<C>,
     ) -> Both<Option<C::Response>> {
-        let deadline = self.unsettled_until;
+        let deadline =
+            self.changed_at + if self.found.is_empty() { SETTLING } else { SETTLING_AFTER_A_DIFFERENCE };
         let is_silent = self.intended().any(|intended| intended.is_silence(C::API, &self.scene));
         loop {
             let client = self.client();
@@ -191,7 +195,7 @@ impl Pair {
                 continue;
             }
             if !changes_nothing(C::API) {
-                self.unsettled_until = Instant::now() + SETTLING;
+                self.changed_at = Instant::now();
             }
             self.keep::<C>(version, found);
             return Both { kafka: answers.kafka.ok(), weir: answers.weir.ok() };
@@ -273,6 +277,13 @@ impl Pair {
             self.wait_for(name, *count);
         }
         ids
+    }
+
+    /// Raises a feature's level, and waits until it is in force.
+    pub(crate) fn upgrade(&mut self, feature: &str, level: i16) {
+        self.scene(format!("update features {feature}"));
+        self.ask(2, &upgrade(feature, level));
+        self.settle(4, &Both::same(features()), |answer| has_level(answer, feature, level));
     }
 
     /// Produces a batch, which both must take.
@@ -463,6 +474,9 @@ impl Pair {
     fn note(&mut self, version: i16, found: String) {
         // Names that hold the version would make every version a difference of its own.
         let found = found.replace(&format!("v{version}"), "vN");
+        if !self.found.contains_key(&found) {
+            println!("v{version} {found}");
+        }
         self.found.entry(found).or_default().insert(version);
     }
 
@@ -514,6 +528,22 @@ impl Pair {
         let rows = response.api_keys.iter();
         rows.map(|row| (ApiKey::from_code(row.api_key).unwrap(), row.min_version, row.max_version)).collect()
     }
+}
+
+/// The request that raises a feature's level.
+pub(crate) fn upgrade(feature: &str, max_version_level: i16) -> UpdateFeaturesRequest {
+    let update = FeatureUpdateKey { feature: feature.to_string(), max_version_level, ..Default::default() };
+    UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() }
+}
+
+/// The request whose answer has the feature levels.
+pub(crate) fn features() -> ApiVersionsRequest {
+    let (client_software_name, client_software_version) = ("test".to_string(), "1".to_string());
+    ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() }
+}
+
+pub(crate) fn has_level(answer: &ApiVersionsResponse, feature: &str, level: i16) -> bool {
+    answer.finalized_features.iter().any(|it| it.name == feature && it.max_version_level == level)
 }
 
 /// Enough of a value to see what it is.

@@ -1,11 +1,13 @@
 //! For each API, the requests that show how it is authorized. An advertised API without a probe fails the comparison.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use weir_protocol::messages::*;
 use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Uuid;
 
+use crate::batch::{idempotent, with_header};
 use crate::support::Client;
 use crate::value::{Aliases, Value};
 
@@ -33,7 +35,7 @@ impl Side {
         self.ids = ids;
     }
 
-    fn id(&self, topic: &str) -> Uuid {
+    pub(crate) fn id(&self, topic: &str) -> Uuid {
         self.ids.get(topic).copied().unwrap_or(Uuid::from_halves(7, 7))
     }
 }
@@ -71,6 +73,29 @@ macro_rules! ask {
     }};
 }
 pub(crate) use ask;
+
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// The id of an open transaction and of a consumer group with a member.
+pub(crate) fn in_use(name: &str) -> String {
+    format!("{name}-in-use")
+}
+
+/// A member's first heartbeat, still without a subscription.
+pub(crate) fn join(group_id: String) -> ConsumerGroupHeartbeatRequest {
+    new!(ConsumerGroupHeartbeatRequest {
+        group_id,
+        member_id: "member".into(),
+        rebalance_timeout_ms: 600_000,
+        topic_partitions: Some(Vec::new())
+    })
+}
 
 pub(crate) fn all_acls() -> DeleteAclsFilter {
     let (resource_name_filter, principal_filter, host_filter) = (None, None, None);
@@ -129,11 +154,9 @@ pub(crate) fn probe(side: &mut Side, api: ApiKey, set: usize, random: &mut fastr
     match api {
         ApiKey::Metadata => 2 + usize::from(side.version >= 12),
         ApiKey::FindCoordinator => GROUPS.len(),
-        ApiKey::InitProducerId => 1,
         // Each connection has passed them.
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
-        _ if is_stable => usize::MAX,
-        _ if transactions_and_consumers(side, api) => 0,
+        _ if is_stable || transactions_and_consumers(side, api, set) => usize::MAX,
         _ => panic!("{api} is advertised and has no authorization probe; add one to {}", file!()),
     }
 }
@@ -150,7 +173,22 @@ fn data(side: &mut Side, api: ApiKey, set: usize) -> bool {
                 topic_id: side.id(t),
                 partition_data: partitions.clone()
             });
-            ask!(side, ProduceResponse, ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data });
+            ask!(
+                side,
+                ProduceResponse,
+                ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: topic_data.clone() }
+            );
+            let batch = with_header(&idempotent((1 << 40, 0), 0, 1), |header| header.set_transactional(true));
+            for id in ["a", "b"] {
+                let mut topic_data = topic_data.clone();
+                topic_data.iter_mut().for_each(|topic| topic.partition_data[0].records = Some(batch.clone()));
+                let transactional_id = Some(id.into());
+                ask!(
+                    side,
+                    ProduceResponse,
+                    ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data }
+                );
+            }
         }
         ApiKey::Fetch => {
             let partitions = vec![new!(FetchPartition { partition_max_bytes: 1 })];
@@ -583,8 +621,31 @@ fn cluster(side: &mut Side, api: ApiKey, random: &mut fastrand::Rng) -> bool {
     true
 }
 
-/// With ids of producers and members that nobody has, so that nothing changes.
-fn transactions_and_consumers(side: &mut Side, api: ApiKey) -> bool {
+/// Subscribes to all topics by an expression, and checks that those which the user may describe are assigned.
+fn subscribe_by_regex(side: &mut Side, group_id: String) {
+    let listed = side.client.call(&new!(MetadataRequest { topics: None }), 12).topics;
+    let matching = listed.iter().filter(|topic| TOPICS.contains(&topic.name.as_deref().unwrap()));
+    let expected: BTreeSet<_> = matching.map(|topic| topic.topic_id).collect();
+    let mut request =
+        ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some(TOPICS.join("|")), ..join(group_id) };
+    let mut response = side.client.call(&request, 1);
+    side.responses.push(Value::Text(response.error_code.to_string()));
+    if !response.error_code.is_ok() {
+        return;
+    }
+    // Kafka resolves the expression in the background.
+    wait_until("the topics of an expression", || {
+        let topics = response.assignment.iter().flat_map(|it| &it.topic_partitions);
+        let assigned: BTreeSet<_> = topics.map(|topic| topic.topic_id).collect();
+        assert!(response.error_code.is_ok() && assigned.is_subset(&expected), "{response:?}");
+        request.member_epoch = response.member_epoch;
+        response = side.client.call(&request, 1);
+        assigned == expected
+    });
+}
+
+/// Mostly with ids of producers and members that nobody has, so that nothing changes.
+fn transactions_and_consumers(side: &mut Side, api: ApiKey, set: usize) -> bool {
     let (version, producer_id) = (side.version, 1 << 40);
     for (id, other) in GROUPS.into_iter().zip(["b", "a", "ab", "a"]) {
         let (transactional_id, group_id) = (id.to_owned(), other.to_owned());
@@ -648,13 +709,11 @@ fn transactions_and_consumers(side: &mut Side, api: ApiKey) -> bool {
             ApiKey::DescribeTransactions => drop(ask!(
                 side,
                 DescribeTransactionsResponse,
-                DescribeTransactionsRequest { transactional_ids: vec![transactional_id] }
+                DescribeTransactionsRequest { transactional_ids: vec![transactional_id, in_use(id)] }
             )),
-            ApiKey::ListTransactions => drop(ask!(
-                side,
-                ListTransactionsResponse,
-                ListTransactionsRequest { producer_id_filters: vec![producer_id] }
-            )),
+            ApiKey::ListTransactions => {
+                drop(ask!(side, ListTransactionsResponse, ListTransactionsRequest {}))
+            }
             ApiKey::ConsumerGroupHeartbeat => drop(ask!(
                 side,
                 ConsumerGroupHeartbeatResponse,
@@ -668,9 +727,15 @@ fn transactions_and_consumers(side: &mut Side, api: ApiKey) -> bool {
             ApiKey::ConsumerGroupDescribe => drop(ask!(
                 side,
                 ConsumerGroupDescribeResponse,
-                ConsumerGroupDescribeRequest { group_ids: vec![group_id] }
+                ConsumerGroupDescribeRequest {
+                    group_ids: vec![group_id, in_use(id)],
+                    include_authorized_operations: true
+                }
             )),
             _ => return false,
+        }
+        if api == ApiKey::ConsumerGroupHeartbeat {
+            subscribe_by_regex(side, format!("{id}-regex-{set}"));
         }
     }
     true

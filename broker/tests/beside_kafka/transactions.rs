@@ -198,8 +198,19 @@ pub(crate) fn compare(pair: &mut Pair) {
     if pair.release == Release::Kafka3_9 {
         return;
     }
+    sessions(pair, &topic, 0);
+    pair.upgrade("transaction.version", 2);
+    sessions(pair, &topic, 2);
+    for version in pair.served(ApiKey::ListTransactions) {
+        list(pair, version);
+    }
+}
+
+/// At one level of `transaction.version`. Clients use the versions of KIP-890 only at level 2.
+fn sessions(pair: &mut Pair, topic: &Both<Uuid>, level: i16) {
+    let below = |first_of_level_2: i16| move |version: &i16| level == 2 || *version < first_of_level_2;
     for version in pair.served(ApiKey::InitProducerId) {
-        let session = Session::new(pair, format!("init-v{version}"));
+        let session = Session::new(pair, format!("init-v{version}-{level}"));
         for (scene, timeout_ms) in
             [("without a timeout", 0), ("with too long a timeout", 900_001), ("again", 1000)]
         {
@@ -212,8 +223,8 @@ pub(crate) fn compare(pair: &mut Pair) {
             pair.ask_each(version, &session.producer.map(|it| init(&session.id, 1000, (it.0, epoch))));
         }
     }
-    for version in pair.served(ApiKey::AddPartitionsToTxn) {
-        let session = Session::new(pair, format!("add-v{version}"));
+    for version in pair.served(ApiKey::AddPartitionsToTxn).into_iter().filter(below(4)) {
+        let session = Session::new(pair, format!("add-v{version}-{level}"));
         session.wrong(1000, 0).add(pair, version, "add with another producer id", &[0], false);
         session.wrong(0, 1).add(pair, version, "add with another epoch", &[0], false);
         session.add(pair, version, "add an unknown partition", &[0, 9], false);
@@ -221,13 +232,13 @@ pub(crate) fn compare(pair: &mut Pair) {
         session.add(pair, version, "verify", &[0, 1], true);
     }
     for version in pair.served(ApiKey::AddOffsetsToTxn) {
-        let session = Session::new(pair, format!("offsets-v{version}"));
+        let session = Session::new(pair, format!("offsets-v{version}-{level}"));
         session.wrong(0, 1).add_offsets(pair, version, "add offsets with another epoch");
         session.add_offsets(pair, version, "add offsets");
         session.describe(pair);
     }
-    for version in pair.served(ApiKey::EndTxn) {
-        let session = Session::new(pair, format!("end-v{version}"));
+    for version in pair.served(ApiKey::EndTxn).into_iter().filter(below(5)) {
+        let session = Session::new(pair, format!("end-v{version}-{level}"));
         session.end(pair, version, "commit nothing", true);
         session.add(pair, 3, "add", &[0], false);
         session.wrong(1000, 0).end(pair, version, "commit with another producer id", true);
@@ -236,8 +247,8 @@ pub(crate) fn compare(pair: &mut Pair) {
             session.end(pair, version, scene, commit);
         }
     }
-    for version in [3, 10, 11, 12] {
-        let session = Session::new(pair, format!("produce-v{version}"));
+    for version in [3, 10, 11, 12].into_iter().filter(below(12)) {
+        let session = Session::new(pair, format!("produce-v{version}-{level}"));
         session.add(pair, 3, "add", &[0], false);
         session.wrong(1000, 0).produce(pair, version, "batch of another producer id", 0);
         session.wrong(0, 1).produce(pair, version, "batch of another epoch", 0);
@@ -245,22 +256,19 @@ pub(crate) fn compare(pair: &mut Pair) {
         session.produce(pair, version, "batch for a partition that was not added", 1);
         session.end(pair, 4, "abort", false);
     }
-    for version in pair.served(ApiKey::TxnOffsetCommit) {
-        let session = Session::new(pair, format!("commit-v{version}"));
-        session.commit_offset(pair, version, "offsets that were not added", &topic, -1);
+    for version in pair.served(ApiKey::TxnOffsetCommit).into_iter().filter(below(5)) {
+        let session = Session::new(pair, format!("commit-v{version}-{level}"));
+        session.commit_offset(pair, version, "offsets that were not added", topic, -1);
         session.add_offsets(pair, 3, "add offsets");
-        session.wrong(0, 1).commit_offset(pair, version, "offsets of another epoch", &topic, -1);
+        session.wrong(0, 1).commit_offset(pair, version, "offsets of another epoch", topic, -1);
         if version >= 3 {
-            session.commit_offset(pair, version, "offsets of an unknown member", &topic, 5);
+            session.commit_offset(pair, version, "offsets of an unknown member", topic, 5);
         }
-        session.commit_offset(pair, version, "offsets", &topic, -1);
+        session.commit_offset(pair, version, "offsets", topic, -1);
         pair.ask_each(7, &fetch_offset(true));
         pair.ask_each(7, &fetch_offset(false));
         session.end(pair, 4, "end with offsets", version % 2 == 0);
         pair.ask_each(7, &fetch_offset(true));
-    }
-    for version in pair.served(ApiKey::ListTransactions) {
-        list(pair, version);
     }
 }
 
@@ -299,6 +307,6 @@ fn list(pair: &mut Pair, version: i16) {
     ask("by state", 0, &|it| it.state_filters = vec!["Ongoing".into(), "no such state ".repeat(20)]);
     ask("by producer id", 0, &|it| it.producer_id_filters = vec![999_999]);
     ask("by age", 1, &|it| it.duration_filter = 3_600_000);
-    ask("by pattern", 2, &|it| it.transactional_id_pattern = Some("a|end-v[12]".into()));
+    ask("by pattern", 2, &|it| it.transactional_id_pattern = Some("a|end-v[12]-0".into()));
     ask("by an invalid pattern", 2, &|it| it.transactional_id_pattern = Some("(".into()));
 }

@@ -331,6 +331,10 @@ impl Parser<'_> {
                 if self.skip(" { ") {
                     let mut fields = Vec::new();
                     while !self.skip(" }") {
+                        // Secrets are left out.
+                        if self.skip("..") {
+                            continue;
+                        }
                         let name = self.word(b":");
                         self.at += 2;
                         let value = self.value();

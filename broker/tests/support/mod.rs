@@ -73,6 +73,9 @@ calls! {
     DescribeProducersRequest => DescribeProducersResponse;
     DescribeQuorumRequest => DescribeQuorumResponse;
     DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
+    SaslHandshakeRequest => SaslHandshakeResponse;
+    SaslAuthenticateRequest => SaslAuthenticateResponse;
+    AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;
     DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
     ElectLeadersRequest => ElectLeadersResponse;
     FetchRequest => FetchResponse;

@@ -175,6 +175,8 @@ pub struct ConsumerMemberView<'a> {
     pub regex: Option<&'a str>,
     /// What it may consume.
     pub assignment: &'a Assignment,
+    /// What it has been told to give up, and still owns.
+    pub revoking: &'a Assignment,
     /// What it will consume once the group is stable.
     pub target: &'a Assignment,
     /// Whether it speaks the classic protocol.
@@ -194,6 +196,7 @@ impl<'a> ConsumerMemberView<'a> {
             client_host: &metadata.client_host,
             regex: metadata.regex.as_deref(),
             assignment: &member.current.assigned.partitions,
+            revoking: &member.current.revoking.partitions,
             target: &member.target,
             is_classic: member.is_classic(),
             member,

@@ -12,7 +12,7 @@ use weir_protocol::messages::k69_consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponseDescribedGroup as DescribedGroup,
 };
 use weir_protocol::wire::{
-    EncodeError, Sink, put_array_len, put_empty_tags, put_i8, put_i32, put_nullable_string, put_string,
+    EncodeError, Sink, Uuid, put_array_len, put_empty_tags, put_i8, put_i32, put_nullable_string, put_string,
     put_uuid,
 };
 
@@ -84,8 +84,9 @@ struct Body<'a> {
 
 impl Body<'_> {
     fn has_hidden_topic(&self, group: ConsumerGroupView<'_>, access: &Access) -> bool {
-        let assigned =
-            group.members().flat_map(|member| member.assignment.by_topic().chain(member.target.by_topic()));
+        let assignments =
+            group.members().flat_map(|member| [member.assignment, member.revoking, member.target]);
+        let assigned = assignments.flat_map(Assignment::by_topic);
         let mut topics = assigned.filter_map(|(id, _)| self.image.topics().by_id(id));
         topics.any(|topic| !access.allows(Operation::Describe, Resource::Topic(topic.name())))
     }
@@ -120,8 +121,8 @@ impl Body<'_> {
         put_array_len(w, true, Some(member.topics().len()))?;
         member.topics().try_for_each(|name| put_string(w, true, name))?;
         put_nullable_string(w, true, Some(member.regex.unwrap_or_default()))?;
-        self.assignment(w, member.assignment)?;
-        self.assignment(w, member.target)?;
+        self.assignment(w, member.assignment, member.revoking)?;
+        self.assignment(w, member.target, &Assignment::default())?;
         if self.version >= FIRST_WITH_MEMBER_TYPE {
             put_i8(w, i8::from(!member.is_classic));
         }
@@ -129,19 +130,31 @@ impl Body<'_> {
         Ok(())
     }
 
-    /// Deleted topics are left out.
-    fn assignment(&self, w: &mut dyn Sink, assignment: &Assignment) -> Result<(), EncodeError> {
-        let known =
-            || assignment.by_topic().filter_map(|(id, all)| Some((self.image.topics().by_id(id)?, all)));
+    /// The union of two disjoint assignments. Deleted topics are left out.
+    fn assignment(
+        &self,
+        w: &mut dyn Sink,
+        first: &Assignment,
+        second: &Assignment,
+    ) -> Result<(), EncodeError> {
+        let known = || {
+            let only_in_second = second.by_topic().filter(|(id, _)| of_topic(first, *id).is_empty());
+            first.by_topic().chain(only_in_second).filter_map(|(id, _)| self.image.topics().by_id(id))
+        };
         put_array_len(w, true, Some(known().count()))?;
-        for (topic, partitions) in known() {
+        for topic in known() {
+            let (first, second) = (of_topic(first, topic.id()), of_topic(second, topic.id()));
             put_uuid(w, topic.id());
             put_string(w, true, topic.name())?;
-            put_array_len(w, true, Some(partitions.len()))?;
-            partitions.iter().for_each(|(_, index)| put_i32(w, *index));
+            put_array_len(w, true, Some(first.len() + second.len()))?;
+            first.iter().chain(second).for_each(|(_, index)| put_i32(w, *index));
             put_empty_tags(w);
         }
         put_empty_tags(w);
         Ok(())
     }
+}
+
+fn of_topic(assignment: &Assignment, id: Uuid) -> &[(Uuid, i32)] {
+    &assignment[assignment.partition_point(|it| it.0 < id)..assignment.partition_point(|it| it.0 <= id)]
 }

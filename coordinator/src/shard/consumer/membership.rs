@@ -125,6 +125,10 @@ impl<'a> Turn<'a> {
             consumer.remove_member(id);
         }
         consumer.drop_unused_regexes();
+        // No heartbeat will come to compute the assignment of an empty group.
+        if consumer.member_count() == 0 {
+            consumer.set_targets(Vec::new(), consumer.metadata_hash(), 0);
+        }
         self.maybe_downgrade(group, generation, context);
     }
 }
