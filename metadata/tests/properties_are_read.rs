@@ -8,7 +8,7 @@ use weir_metadata::properties::{Handling, Scope, properties};
 fn sources() -> (String, String) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut waiting: Vec<PathBuf> =
-        ["metadata/src", "broker/src", "weir/src"].map(|dir| root.join(dir)).into_iter().collect();
+        ["metadata/src", "net/src", "broker/src", "weir/src"].map(|dir| root.join(dir)).into_iter().collect();
     let (mut keys, mut rest) = (String::new(), String::new());
     while let Some(dir) = waiting.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {
@@ -35,13 +35,19 @@ fn keys(text: &str) -> Vec<(&str, &str)> {
     text.lines().filter_map(row).collect()
 }
 
+/// Such a property is read through the topic config that it is the default of.
+fn is_topic_default(name: &str) -> bool {
+    properties().iter().any(|row| row.handling == Handling::Served && row.broker_names.contains(&name))
+}
+
 #[test]
 fn every_key_is_read() {
     let (text, rest) = sources();
     let keys = keys(&text);
     assert!(keys.len() > 50, "{keys:?}");
     for (key, property) in keys {
-        assert!(rest.contains(&format!("keys::{key}")), "{property}: nothing reads keys::{key}");
+        let is_read = rest.contains(&format!("keys::{key}")) || is_topic_default(property);
+        assert!(is_read, "{property}: nothing reads keys::{key}");
     }
 }
 
@@ -49,14 +55,11 @@ fn every_key_is_read() {
 fn every_served_property_is_read_by_its_key_or_name_or_as_the_default_of_a_topic_config() {
     let (text, rest) = sources();
     let keys = keys(&text);
-    let of_topics = |name: &str| {
-        properties().iter().any(|row| row.handling == Handling::Served && row.broker_names.contains(&name))
-    };
     for row in properties().iter().filter(|row| row.handling == Handling::Served) {
         let is_read = match row.scope {
             Scope::Broker => {
                 keys.iter().any(|(_, property)| *property == row.name)
-                    || of_topics(row.name)
+                    || is_topic_default(row.name)
                     || rest.contains(&format!("\"{}\"", row.name))
             }
             _ => rest.contains(&format!("\"{}\"", row.name)),

@@ -278,7 +278,7 @@ mod tests {
         fails("process.roles=broker", "process.roles=broker,controller");
         fails("process.roles=controller", "process.roles=broker,controller");
         fails("remote.log.storage.system.enable=true", "remote.log.storage.url");
-        fails("log.dirs=${env:DATA}/k", "config.providers");
+        fails("config.providers=file\nlog.dirs=${env:DATA}/k", "config.providers");
         fails("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "let everybody in");
         fails("controller.quorum.voters=1@a:1,2@b:1,3@c:1", "a quorum of 3 controllers");
         fails("node.id=1\ncontroller.quorum.voters=2@a:1", "names the controller 2");
