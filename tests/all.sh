@@ -65,7 +65,7 @@ second_lane() {
   step 'client' 1800 python3 tests/client/run.py "${full[@]}" --report "$dir/client.json"
   step 'workloads' 1800 python3 tests/workloads/run.py "${full[@]}" --jobs 2 --report "$dir/workloads.json"
   step 'client: memory' 900 python3 bench/client.py --short --check --report "$dir/client-memory.json"
-  step 'their test suites' 3000 python3 tests/upstream/run.py --start weir --budget 64MiB --report "$dir/upstream.json"
+  step 'their test suites' 3000 python3 tests/upstream/run.py "${full[@]}" --start weir --budget 64MiB --report "$dir/upstream.json"
   step 'faults' 3000 python3 tests/faults/run.py --report "$dir/faults.json"
   step 'foreign clients' 3000 python3 tests/interop/run.py --start weir --budget 64MiB --report "$dir/report.json"
 }

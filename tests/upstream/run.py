@@ -5,6 +5,7 @@
     run.py --bootstrap HOST:PORT           a broker that runs already
     --only SUITE    franz-go, librdkafka, kafka-python (may be given several times)
     --test NAME     only this test of the chosen suites, listed or not (may be given several times)
+    --full          adds the lists whose names end in -full, which take minutes
     --logs DIR      keeps what the suites and the brokers printed
     --report FILE   the outcome as JSON; --table FILE renews the section of docs/clients.md
 What runs is in SUITE.txt beside this file: a line a test, or `- NAME reason` for one that does not.
@@ -73,7 +74,7 @@ def franz_go(tests, bootstrap, logs):
     return results
 
 
-def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protocol="classic", preload=""):
+def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protocol="classic", preload="", limit=300):
     home, conf = UPSTREAM / "librdkafka", logs / f"librdkafka-{scenario}.conf"
     # The multiplier is for a machine that is busy; a test that passes does not wait for it.
     conf.write_text(f"bootstrap.servers={bootstrap}\ntest.timeout.multiplier=3\ntest.topic.random=true\n")
@@ -98,7 +99,7 @@ def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protoco
         # by a piece of the part's name.
         number, part = job
         out, ended = run(["./test-runner", "-p1", *mode, "-L", "-s", scenario],
-                         logs / f"librdkafka-{scenario}-{number}{part}{'' if mode else '-whole'}-{protocol}.log", 300,
+                         logs / f"librdkafka-{scenario}-{number}{part}{'' if mode else '-whole'}-{protocol}.log", limit,
                          {**env, "TESTS": number, **({"SUBTESTS": part} if part else {})}, home / "tests")
         plain = re.sub(r"\x1b\[[0-9;]*m", "", out)
         why = " / ".join(re.findall(r"^### Test .*|^Test assertion failed: .*", plain, re.M)[:4])
@@ -109,7 +110,7 @@ def librdkafka(tests, bootstrap, logs, scenario="default", mode=("-Q",), protoco
         idle = {name for name, state, seconds, _ in rows if state == "PASSED" and float(seconds) == 0}
         return ({name: (state == "PASSED" and name not in idle, float(seconds), "did nothing" if name in idle else f"{state}: {said.strip()} {why}")
                  for name, state, seconds, said in rows},
-                "crashed" if ended else "no end within 300 s")
+                "crashed" if ended else f"no end within {limit} s")
 
     jobs = list(dict.fromkeys((test[:4], test.partition("/")[2]) for test in tests))
     with concurrent.futures.ThreadPoolExecutor(6) as pool:
@@ -137,7 +138,7 @@ def librdkafka_without_auto_creation(tests, bootstrap, logs):
 def librdkafka_with_one_replica(tests, bootstrap, logs):
     library = logs / "one_replica.so"
     subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, HERE / "one_replica.c", "-ldl"], check=True)
-    return librdkafka(tests, bootstrap, logs, mode=(), preload=library)
+    return librdkafka(tests, bootstrap, logs, mode=(), preload=library, limit=900)
 
 
 def kafka_python(tests, bootstrap, logs):
@@ -165,6 +166,7 @@ SUITES = {
                    ("librdkafka-whole", librdkafka_whole, {"group.initial.rebalance.delay.ms": "1000"}),
                    ("librdkafka-consumer", librdkafka_consumer, QUICK_HEARTBEATS),
                    ("librdkafka-one-replica", librdkafka_with_one_replica, {}),
+                   ("librdkafka-one-replica-full", librdkafka_with_one_replica, {}),
                    ("librdkafka-noautocreate", librdkafka_without_auto_creation, {"auto.create.topics.enable": "false"})],
     # Its tests place partitions on broker 0 and ask for sessions of 3 s.
     "kafka-python": [("kafka-python", kafka_python, {"node.id": "0", "group.min.session.timeout.ms": "1000"})],
@@ -207,6 +209,7 @@ def main():
     parser.add_argument("--override", action="append", default=[], metavar="K=V", help="server property for --start")
     parser.add_argument("--only", action="append", default=[], choices=list(SUITES))
     parser.add_argument("--test", action="append", default=[])
+    parser.add_argument("--full", action="store_true")
     parser.add_argument("--logs")
     parser.add_argument("--report")
     parser.add_argument("--table")
@@ -227,6 +230,8 @@ def main():
             suite = {"name": name, "version": versions()[name], "tests": [], "left_out": 0}
             report["suites"].append(suite)
             for listing, function, properties in SUITES[name]:
+                if listing.endswith("-full") and not options.full:
+                    continue
                 listed = Listed(listing)
                 tests = options.test or listed.run
                 suite["left_out"] += len(listed.left_out)
