@@ -80,14 +80,15 @@ class Cluster:
 
     def __init__(self, test, kinds=(WEIR, WEIR, WEIR), version=KAFKA_4, controllers=1, *, properties=None, overrides=None,
                  controller_properties=None, budget_mib=None, dynamic_quorum=False, features=None, format_options=(),
-                 security="PLAINTEXT", mechanism="PLAIN", proxies=False, log_dirs=1, heap="256m", start=True, name="cluster"):
+                 security="PLAINTEXT", mechanism="PLAIN", proxies=False, log_dirs=1, heap="256m", start=True, name="cluster", prepare=None):
         """`kinds`: WEIR or JVM for each broker. `version`: of all JVMs. `controllers`: 1 or 3.
         `properties`: of all brokers, where None removes one; `overrides`: {broker id: properties}. `budget_mib`: None for weir's default.
         `features`: {name: level} for the format; share and streams groups are off unless named. `format_options`: more flags for it.
         `security`: the protocol of the INTERNAL (inter-broker) and CONTROLLER listeners, on which nodes are the user alice or
         CN=node. `mechanism`: INTERNAL's, PLAIN or SCRAM-SHA-*. Each broker also has a PLAINTEXT listener for clients.
         `proxies`: routes the traffic between nodes through `self.network`.
-        Without `start`, only the controllers are started; the brokers are formatted."""
+        Without `start`, only the controllers are started; the brokers are formatted.
+        `prepare`: called with the cluster when its directories are formatted, before any node starts."""
         self.test, self.version, self.directory = test, version, test.scratch / name
         self.budget_bytes, self.security, self.mechanism = (budget_mib or 256) * MIB, security, mechanism
         self.brokers, self.controllers, self.nodes = {}, {}, {}
@@ -103,14 +104,17 @@ class Cluster:
         arguments = [f"--feature={key}={level}" for key, level in (jvm.UNSUPPORTED_FEATURES[version] | (features or {})).items()]
         if mechanism != "PLAIN":
             arguments += ["--add-scram", f"{mechanism}=[name={USER},password={SECRET}]"]
-        self._start_controllers(controllers, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])
+        self._add_controllers(controllers, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])
         for node_id, kind in enumerate(kinds, 1):
             self.add_broker(kind, (overrides or {}).get(node_id))
+        if prepare:
+            prepare(self)
+        self.start(*self.controllers)
         self.controller()
         if start:
             self.start()
 
-    def _start_controllers(self, count, dynamic_quorum, properties, format_arguments):
+    def _add_controllers(self, count, dynamic_quorum, properties, format_arguments):
         # The kit's own requests need a plaintext listener.
         listeners = ["CONTROLLER"] if self.security == "PLAINTEXT" else ["CONTROLLER", "ADMIN"]
         for node_id in range(101, 101 + count):
@@ -126,8 +130,6 @@ class Cluster:
             node.write_properties()
         initial = {node_id: (it["CONTROLLER"], jvm.new_id()) for node_id, it in advertised.items()} if dynamic_quorum else None
         jvm.format_controllers(self.version, list(self.controllers.values()), format_arguments, initial)
-        for node in self.controllers.values():
-            node.launch()
 
     def _advertised(self, node, proxied):
         return node.addresses | ({proxied: f"127.0.0.1:{self.network.proxy(node.id, node.ports[proxied])}"} if self.network else {})
