@@ -11,6 +11,11 @@ mod group;
 #[cfg(any(test, doctest))]
 mod guide;
 mod partition;
+/// A broker's connections to brokers and controllers. Not part of the stable API.
+#[doc(hidden)]
+pub mod peer {
+    pub use crate::cluster::peer::{Options, Pending, RawConnection};
+}
 mod producer;
 #[doc(hidden)]
 pub mod raw;

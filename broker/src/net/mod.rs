@@ -1,7 +1,9 @@
-//! The server's side of its sockets: listeners, connection limits and the reaper.
+//! The server's side of its sockets: listeners, connection limits, the reaper, and connections to peers.
 
 mod holding;
 pub(crate) mod listener;
+pub(crate) mod peer;
 pub(crate) mod registry;
+pub(crate) mod tls_source;
 
 pub(crate) use holding::Holding;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use weir_budget::{Budget, BudgetError, Pool};
+use weir_net::tls::TlsMemory;
 
 use super::uses::Use;
 
@@ -51,6 +52,8 @@ pub(crate) struct TlsBudgets {
     pub(crate) sessions: Budget,
     pub(crate) buffers: Budget,
     pub(crate) handshakes: Budget,
+    /// `sessions` and `buffers`, with the windows that all TLS connections share.
+    pub(crate) memory: TlsMemory,
 }
 
 /// [`Budgets`], the budgets for long-lived state, and the pool behind them.
@@ -67,6 +70,14 @@ pub(crate) struct Memory {
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
     pub(crate) cleaner: Budget,
+    /// Connections to other brokers. This and the next three have a limit of 0 on a standalone server.
+    pub(crate) peers: Budget,
+    /// Replica fetches, and other requests between brokers. No client request leases from it.
+    pub(crate) replication: Budget,
+    /// Connections to controllers, apart from `controller` so that a reconnection never waits behind a metadata fetch.
+    pub(crate) controller_link: Budget,
+    /// Requests to the controller and their responses. No client request leases from it.
+    pub(crate) controller: Budget,
     /// Idle buffers, which are dropped under pressure.
     pub(crate) cache: Budget,
     /// Every budget of the pool.
@@ -96,6 +107,7 @@ impl Memory {
             http: root.child("http", http_bytes)?,
             root,
         };
+        let of_cluster = |key| uses.get(&key).cloned().unwrap_or_else(|| Budget::root("standalone", 0));
         Ok(Memory {
             budgets,
             pool,
@@ -103,6 +115,7 @@ impl Memory {
                 sessions: sessions.clone(),
                 buffers: uses[&Use::TlsBuffers].clone(),
                 handshakes: uses[&Use::TlsHandshakes].clone(),
+                memory: TlsMemory::new(sessions.clone(), uses[&Use::TlsBuffers].clone()),
             }),
             connections: uses[&Use::Connections].clone(),
             partitions: uses[&Use::Partitions].clone(),
@@ -116,6 +129,10 @@ impl Memory {
             producers: uses[&Use::Producers].clone(),
             sessions: uses[&Use::Sessions].clone(),
             cleaner: uses[&Use::Cleaner].clone(),
+            peers: of_cluster(Use::Peers),
+            replication: of_cluster(Use::Replication),
+            controller_link: of_cluster(Use::ControllerLink),
+            controller: of_cluster(Use::Controller),
             cache: uses[&Use::Cache].clone(),
             uses: uses.into_values().collect(),
         })

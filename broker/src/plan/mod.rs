@@ -356,6 +356,18 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_member_keeps_its_reserves_while_clients_hold_the_pool() {
+        let layout = Layout::with_features(&inputs(32 * MIB), &[Feature::Cluster, Feature::Tls]).unwrap();
+        let memory = layout.memory().unwrap();
+        let fill = |budget: &Budget| budget.try_lease(budget.available(), Default::default()).unwrap();
+        let _held = [&memory.connections, &memory.groups, &memory.receive, &memory.work].map(fill);
+        for budget in [&memory.peers, &memory.replication, &memory.controller_link, &memory.controller] {
+            assert!(budget.reserve() > 0 && budget.available() >= budget.reserve(), "{budget:?}");
+        }
+        assert_eq!(Layout::new(&inputs(32 * MIB)).unwrap().memory().unwrap().replication.limit(), 0);
+    }
+
+    #[test]
     fn the_defaults_fit_every_sensible_budget_and_the_sum_never_exceeds_it() {
         for budget in [32 * MIB, 48 * MIB, 64 * MIB, 100 * MIB, 256 * MIB, 1024 * MIB, 64 * 1024 * MIB] {
             let layout = Layout::new(&inputs(budget)).unwrap();

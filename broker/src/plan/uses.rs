@@ -34,6 +34,10 @@ pub(super) enum Use {
     Tls,
     TlsBuffers,
     TlsHandshakes,
+    Peers,
+    Replication,
+    ControllerLink,
+    Controller,
     Cache,
 }
 
@@ -41,6 +45,8 @@ pub(super) enum Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
     Tls,
+    /// `process.roles=broker`.
+    Cluster,
     Remote,
     /// The terms of tiered storage that depend on the store and on the size of its cache.
     RemoteStore {
@@ -101,6 +107,10 @@ pub(super) const USES: &[Row] = &[
     row(Use::Tls,           "tls",            State,      256, 6, "TLS sessions and certificates"),
     row(Use::TlsBuffers,    "tls buffers",    Transient,  256, 4, "partial and unsent TLS records"),
     row(Use::TlsHandshakes, "tls handshakes", Transient, 1280, 2, "TLS handshakes"),
+    row(Use::Peers,          "peers",       State,      128, 2, "connections to other brokers"),
+    row(Use::Replication,    "replication", Transient, 1024, 4, "replica fetches and requests to brokers"),
+    row(Use::ControllerLink, "quorum link", State,      256, 1, "connections to controllers"),
+    row(Use::Controller,     "controller",  Transient,  512, 6, "metadata fetches and controller requests"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
 ];
 
@@ -121,6 +131,7 @@ impl Use {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
             Use::RemoteSegments | Use::RemoteReads | Use::RemoteStore => Some(Feature::Remote),
+            Use::Peers | Use::Replication | Use::ControllerLink | Use::Controller => Some(Feature::Cluster),
             _ => None,
         }
     }

@@ -2,19 +2,19 @@
 //!
 //! Invariant: a listener always has a configuration that loaded. One that fails to load leaves the previous one in use.
 
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weir_budget::{Budget, Holder, Lease};
+use weir_budget::{Budget, Lease};
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::Receiver;
-use weir_net::tls::{Acceptor, Certificate, HandshakeLimits, ServerTls, TlsError, TlsMemory, TlsSettings};
+use weir_net::tls::{Acceptor, Certificate, HandshakeLimits, ServerTls, TlsError, TlsSettings};
 
 use crate::net::registry::Registry;
+use crate::net::tls_source::Source;
 use crate::plan::{Layout, TlsBudgets};
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
@@ -24,8 +24,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 const EXPIRY_WARNING_SECONDS: i64 = 7 * 24 * 3600;
 const EXPIRY_WARNING_EVERY: Duration = Duration::from_secs(6 * 3600);
-/// The copies of a store while it is decoded.
-const LOADING_BYTES_PER_BYTE: u64 = 8;
 
 /// Loads the stores of every TLS listener, as startup does. Returns warnings.
 ///
@@ -70,33 +68,13 @@ fn warnings_of(config: &BrokerConfig, listener: &Listener, tls: &ServerTls) -> V
     tls.warnings().iter().map(ToString::to_string).chain(ignored).map(|text| about(listener, text)).collect()
 }
 
-/// What a configuration is loaded from. Files are told apart by inode, size and change time, so links may be replaced.
-#[derive(PartialEq)]
-struct Source {
-    settings: TlsSettings,
-    files: Vec<Option<(u64, u64, i64, i64)>>,
+fn source_of(config: &BrokerConfig, listener: &Listener) -> Source {
+    Source::of(settings(config, listener))
 }
 
-impl Source {
-    fn of(config: &BrokerConfig, listener: &Listener) -> Self {
-        let settings = settings(config, listener);
-        let stamp =
-            |path| std::fs::metadata(path).ok().map(|it| (it.len(), it.ino(), it.ctime(), it.ctime_nsec()));
-        Source { files: settings.files().map(stamp).collect(), settings }
-    }
-
-    fn load(&self, listener: &Listener, budget: &Budget) -> Result<Loaded, String> {
-        let no_memory = |error| {
-            about(listener, format_args!("no memory for its stores: {error}; raise memory.budget.bytes"))
-        };
-        // A larger file is refused after this much.
-        let file_bytes: u64 = self.files.iter().flatten().map(|(size, ..)| (*size).min(1 << 20)).sum();
-        let holder = Holder::new("tls stores", 0);
-        let mut lease = budget.try_lease(LOADING_BYTES_PER_BYTE * file_bytes, holder).map_err(no_memory)?;
-        let tls = ServerTls::load(&self.settings).map_err(|error| about(listener, error))?;
-        lease.try_resize(tls.heap_bytes()).map_err(no_memory)?;
-        Ok(Loaded { tls, _lease: lease })
-    }
+fn load(source: &Source, listener: &Listener, budget: &Budget) -> Result<Loaded, String> {
+    let loaded = source.load(budget, ServerTls::load, ServerTls::heap_bytes);
+    loaded.map(|(tls, _lease)| Loaded { tls, _lease }).map_err(|error| about(listener, error))
 }
 
 struct Loaded {
@@ -141,10 +119,10 @@ impl TlsListener {
     fn reload(&self, config: &ArcSwap<BrokerConfig>, budget: &Budget) {
         let mut attempt = self.attempt.lock();
         let config = config.load_full();
-        let source = Source::of(&config, &self.listener);
+        let source = source_of(&config, &self.listener);
         let is_changed = source != attempt.source;
         if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
-            let loaded = source.load(&self.listener, budget);
+            let loaded = load(&source, &self.listener, budget);
             (attempt.source, attempt.at) = (source, Instant::now());
             self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
             match loaded {
@@ -180,11 +158,11 @@ pub(crate) struct Tls {
 impl Tls {
     /// Loads the stores, which blocks.
     pub(crate) fn load(config: &BrokerConfig, layout: &Layout, budgets: &TlsBudgets) -> Result<Self, String> {
-        let load = |listener: &Listener| {
-            let source = Source::of(config, listener);
+        let open = |listener: &Listener| {
+            let source = source_of(config, listener);
             let loaded = TlsListener {
                 listener: listener.clone(),
-                current: ArcSwap::from_pointee(source.load(listener, &budgets.sessions)?),
+                current: ArcSwap::from_pointee(load(&source, listener, &budgets.sessions)?),
                 attempt: Mutex::new(Attempt { source, at: Instant::now(), warned_of_expiry: None }),
                 is_stale: AtomicBool::new(false),
                 succeeded: AtomicU64::new(0),
@@ -195,16 +173,15 @@ impl Tls {
             Ok(loaded)
         };
         let listeners = config.listeners().bind.iter();
-        let listeners = listeners.map(|it| it.security_protocol.uses_tls().then(|| load(it)).transpose());
+        let listeners = listeners.map(|it| it.security_protocol.uses_tls().then(|| open(it)).transpose());
         let limits = HandshakeLimits {
             count: (layout.counts.connections / 2) as usize,
             threads: layout.threads.workers.div_ceil(2),
             timeout: HANDSHAKE_TIMEOUT,
         };
-        let memory = TlsMemory::new(budgets.sessions.clone(), budgets.buffers.clone());
         Ok(Tls {
             listeners: listeners.collect::<Result<_, String>>()?,
-            acceptor: Acceptor::new(memory, budgets.handshakes.clone(), limits),
+            acceptor: Acceptor::new(budgets.memory.clone(), budgets.handshakes.clone(), limits),
             budgets: budgets.clone(),
         })
     }
@@ -221,9 +198,9 @@ impl Tls {
     /// Refuses a dynamic change from `current` to `proposed` that would not load. It blocks.
     pub(crate) fn check_change(&self, current: &BrokerConfig, proposed: &BrokerConfig) -> Result<(), String> {
         for it in self.listeners() {
-            let source = Source::of(proposed, &it.listener);
+            let source = source_of(proposed, &it.listener);
             if source.settings != settings(current, &it.listener) {
-                let new = source.load(&it.listener, &self.budgets.sessions)?;
+                let new = load(&source, &it.listener, &self.budgets.sessions)?;
                 let replaces = new.tls.check_replaces(&it.current.load().tls, &source.settings);
                 replaces.map_err(|error| about(&it.listener, error))?;
             }

@@ -10,6 +10,7 @@ use weir_metadata::properties::{BrokerConfig, FromValue, Key, keys};
 use weir_storage::LogManagerConfig;
 
 use super::descriptors::{Descriptors, MIN_FILES};
+use crate::net::peer::controller_listener;
 use crate::net::registry::ConnectionLimits;
 use crate::plan::{Feature, Layout, PlanInputs};
 
@@ -32,7 +33,12 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
     };
     let mut features = super::tiering::features(config);
-    if config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
+    let is_member = config.get(keys::PROCESS_ROLES) == ["broker"];
+    if is_member {
+        features.push(Feature::Cluster);
+    }
+    let dials_tls = is_member && controller_listener(config).is_ok_and(|(_, protocol)| protocol.uses_tls());
+    if dials_tls || config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
         features.push(Feature::Tls);
     }
     let mut layout = Layout::with_features(&inputs, &features)?;

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use weir_budget::{Budget, ChunkPool, Holder};
 use weir_net::tls::ClientTls;
 use weir_net::{
-    ConnectionState, Frame, FrameError, ReceiveError, Receiver, SMALL_BYTES, Transport, WINDOW_BYTES,
+    ConnectionState, Frame, FrameError, ReceiveError, Receiver, SMALL_BYTES, SocketBuffers, Transport,
+    WINDOW_BYTES,
 };
 use weir_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, RequestHeader};
 use weir_protocol::wire::{DecodeError, EncodeError, Reader};
@@ -29,9 +30,11 @@ const DECODED_BYTES_PER_BYTE: usize = 64;
 /// The memory that a client's connections share, outside `buffer.memory`.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionMemory {
-    windows: Budget,
-    chunks: ChunkPool,
-    control: Budget,
+    pub(super) windows: Budget,
+    pub(super) chunks: ChunkPool,
+    pub(super) control: Budget,
+    /// Without a total, the kernel sizes the socket's buffers.
+    pub(super) sockets: Option<Arc<SocketBuffers>>,
 }
 
 impl ConnectionMemory {
@@ -40,6 +43,7 @@ impl ConnectionMemory {
             windows: Budget::root("windows", (WINDOWS * WINDOW_BYTES) as u64),
             chunks: ChunkPool::of(WINDOW_BYTES),
             control: Budget::root("control", config.control_memory as u64),
+            sockets: None,
         }
     }
 }
@@ -62,11 +66,11 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 pub(crate) struct RequestWriter {
     address: Address,
-    transport: Arc<Transport>,
+    pub(super) transport: Arc<Transport>,
     state: Arc<ConnectionState>,
     client_id: String,
     correlation_id: i32,
-    versions: HashMap<i16, RangeInclusive<i16>>,
+    pub(super) versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's feature levels, such as `transaction.version`, when the connection was opened.
     pub(crate) features: HashMap<String, i16>,
     /// When the SASL session must be renewed before another request.
@@ -89,12 +93,11 @@ impl Connection {
     ) -> Result<Self> {
         let (stream, peer) = connect(address, config).await.map_err(|cause| failed(address, cause))?;
         let state = Arc::new(ConnectionState::new(0, peer, 0));
-        let receiver = Receiver::new(
-            Transport::plaintext(stream),
-            state.clone(),
-            memory.windows.clone(),
-            memory.chunks.clone(),
-        );
+        let transport = match &memory.sockets {
+            Some(total) => Transport::plaintext(stream).with_buffers(total),
+            None => Transport::plaintext(stream),
+        };
+        let receiver = Receiver::new(transport, state.clone(), memory.windows.clone(), memory.chunks.clone());
         if let Some(tls) = tls {
             Box::pin(super::tls::handshake(tls, address, &receiver)).await?;
         }

@@ -9,6 +9,7 @@ mod connection;
 mod list_offsets;
 mod login;
 mod metadata;
+pub(crate) mod peer;
 mod retry;
 mod tls;
 

@@ -44,6 +44,7 @@ const WITHOUT_EFFECT: [&str; 11] = [
     "sasl.oauthbearer.scope.claim.name",
     "sasl.oauthbearer.sub.claim.name",
 ];
+const CLIENT_SECTIONS: &[&str] = &["KafkaClient"];
 
 /// A client's `sasl.*` properties.
 #[derive(Clone, Debug, Default)]
@@ -73,15 +74,15 @@ impl Settings {
         self.0.get(name).map(Secret::expose).filter(|value| !value.is_empty())
     }
 
-    /// The module of `sasl.jaas.config` or, as in Java, of the section `KafkaClient` of the JAAS file.
-    fn module(&self, mechanism: Mechanism) -> Result<Option<Module>, String> {
+    /// The module of `sasl.jaas.config` or, as in Java, of the first of `sections` that the JAAS file has.
+    fn module(&self, mechanism: Mechanism, sections: &[&str]) -> Result<Option<Module>, String> {
         let modules = match self.get("sasl.jaas.config") {
             Some(text) => {
                 vec![jaas::parse_module(text).map_err(|error| format!("sasl.jaas.config, {error}"))?]
             }
-            None if self.has_credentials() => return Ok(None),
+            None if self.has_credentials() && sections == CLIENT_SECTIONS => return Ok(None),
             None => jaas::load(self.get("sasl.jaas.config.file"))?
-                .and_then(|mut it| it.remove("KafkaClient"))
+                .and_then(|mut it| sections.iter().find_map(|name| it.remove(*name)))
                 .unwrap_or_default(),
         };
         modules.iter().try_for_each(Module::check)?;
@@ -132,6 +133,11 @@ enum Credentials {
 impl Login {
     /// Checks the settings. An error names the property to change.
     pub fn new(settings: &Settings) -> Result<Self, String> {
+        Self::with_sections(settings, CLIENT_SECTIONS)
+    }
+
+    /// Like [`Login::new`], with other sections of the JAAS file: a broker logs in with those of its listener.
+    pub fn with_sections(settings: &Settings, sections: &[&str]) -> Result<Self, String> {
         for name in settings.0.keys().filter(|name| name.ends_with(".class")) {
             settings.get(name).map(check_class).transpose().map_err(|error| format!("{name}: {error}"))?;
         }
@@ -140,7 +146,7 @@ impl Login {
             .unwrap_or("GSSAPI")
             .parse()
             .map_err(|error| format!("sasl.mechanism: {error}"))?;
-        let module = settings.module(mechanism)?;
+        let module = settings.module(mechanism, sections)?;
         let module = module.as_ref();
         let value =
             |property, option| settings.get(property).or_else(|| module?.option(option)).map(str::to_owned);

@@ -14,7 +14,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
-use weir_budget::Budget;
+use weir_budget::{Budget, Holder};
 
 use super::certificate::Certificate;
 use super::engine::Engine;
@@ -215,15 +215,23 @@ impl ClientTls {
         Ok(ClientTls { config: Arc::new(config), memory: TlsMemory::new(unlimited.clone(), unlimited) })
     }
 
+    /// Leases sessions, handshakes and records from `memory`, as a broker's connections to its peers do.
+    #[must_use]
+    pub fn with_memory(self, memory: TlsMemory) -> Self {
+        ClientTls { memory, ..self }
+    }
+
     /// Runs the client's handshake with `host` on a new connection. Not cancel-safe: the connection must end.
     ///
     /// In TLS 1.3, a broker's rejection of the client's certificate arrives later, as the error of a read or a send.
     pub async fn connect(&self, host: &str, receiver: &Receiver) -> Result<(), TlsError> {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| TlsError::Rejected(format!("{host:?} is not a valid host name for TLS")))?;
+        let holder = Holder::new("tls handshake", receiver.state.id);
+        let mut throttle = Unthrottled(self.memory.buffers.try_lease(Unthrottled::BASE_BYTES, holder)?);
         let mut engine =
             Box::new(Engine::Client(UnbufferedClientConnection::new(Arc::clone(&self.config), name)?));
-        handshake::run(&mut engine, receiver, &mut Unthrottled).await?;
+        handshake::run(&mut engine, receiver, &mut throttle).await?;
         receiver.transport.secure(Session::new(engine, &self.memory, receiver.state.id)?);
         Ok(())
     }

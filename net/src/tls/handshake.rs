@@ -3,6 +3,8 @@
 use std::future::poll_fn;
 use std::io;
 
+use weir_budget::Lease;
+
 use super::engine::{Engine, HEADER_BYTES, RECORD_BYTES, record_bytes};
 use super::error::TlsError;
 use crate::{Receiver, foreign_protocol};
@@ -26,14 +28,21 @@ pub(super) trait Throttle: Send {
     ) -> impl Future<Output = Result<T, TlsError>> + Send;
 }
 
-/// A client chooses how many connections it opens, so it only limits what a broker sends.
-pub(super) struct Unthrottled;
+/// A client chooses how many connections it opens, so its handshake never waits. It only leases what it holds.
+pub(super) struct Unthrottled(pub(super) Lease);
+
+impl Unthrottled {
+    /// The key exchange and the client's own messages.
+    pub(super) const BASE_BYTES: u64 = 16 * 1024;
+    /// The input, and the messages parsed from it.
+    const HELD_PER_BYTE: u64 = 4;
+}
 
 impl Throttle for Unthrottled {
     const MAX_RECEIVED_BYTES: usize = 128 * 1024;
 
-    async fn grow(&mut self, _: usize) -> Result<(), TlsError> {
-        Ok(())
+    async fn grow(&mut self, received: usize) -> Result<(), TlsError> {
+        Ok(self.0.try_cover(Self::BASE_BYTES + Self::HELD_PER_BYTE * received as u64)?)
     }
 
     async fn compute<T>(&mut self, _: usize, work: impl FnOnce() -> T + Send) -> Result<T, TlsError> {

@@ -39,7 +39,7 @@ const MAX_READS: usize = 16;
 #[derive(Debug, Clone)]
 pub struct TlsMemory {
     sessions: Budget,
-    buffers: Budget,
+    pub(super) buffers: Budget,
     windows: ChunkPool,
 }
 
@@ -48,6 +48,12 @@ impl TlsMemory {
     /// [`TLS_WINDOW_BYTES`] per thread.
     pub fn new(sessions: Budget, buffers: Budget) -> Self {
         TlsMemory { sessions, buffers, windows: ChunkPool::of(TLS_WINDOW_BYTES) }
+    }
+
+    /// Other budgets, with the same windows.
+    #[must_use]
+    pub fn with_budgets(&self, sessions: Budget, buffers: Budget) -> Self {
+        TlsMemory { sessions, buffers, windows: self.windows.clone() }
     }
 }
 

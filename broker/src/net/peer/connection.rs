@@ -1,0 +1,204 @@
+//! One authenticated connection to a peer, with one request in flight.
+
+use std::ops::{Deref, DerefMut, RangeInclusive};
+use std::time::{Duration, Instant};
+
+use weir_budget::{Budget, BudgetError, Holder, Lease};
+use weir_client::peer::{Pending, RawConnection};
+use weir_net::{Frame, FrameError};
+use weir_protocol::messages::ApiKey;
+use weir_protocol::wire::{Counter, DecodeError, EncodeError, Reader};
+
+use super::{Dialer, Endpoint, PeerError, PeerRequest, within};
+use crate::runtime::lease_or_retry;
+
+/// The socket, the peer's versions, the small read buffer, and [`INCLUDED_BYTES`].
+pub(super) const CONNECTION_BYTES: u64 = 6 * 1024;
+/// A message up to this size needs no lease, so a heartbeat never waits for memory.
+const INCLUDED_BYTES: usize = 2 * 1024;
+/// A request's size and header, with the longest client id that a dialer makes.
+const HEADER_BYTES: usize = 128;
+/// What is leased first for a response and its decoded form, for each byte on the wire. It grows if that is too little.
+const LEASED_PER_BYTE: usize = 3;
+const REBALANCE_EVERY: Duration = Duration::from_millis(250);
+
+/// A decoded response and the memory that it holds.
+#[derive(Debug)]
+pub(crate) struct PeerResponse<T> {
+    pub(crate) body: T,
+    pub(crate) version: i16,
+    pub(crate) lease: Lease,
+}
+
+impl<T> Deref for PeerResponse<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.body
+    }
+}
+
+impl<T> DerefMut for PeerResponse<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.body
+    }
+}
+
+/// After an error or a cancelled call, drop it: a response may still be on its way.
+#[derive(Debug)]
+pub(crate) struct PeerConnection {
+    raw: RawConnection,
+    dialer: Dialer,
+    endpoint: Endpoint,
+    rebalanced_at: Instant,
+    _lease: Lease,
+}
+
+impl PeerConnection {
+    pub(super) fn new(raw: RawConnection, dialer: Dialer, endpoint: Endpoint, lease: Lease) -> Self {
+        Self { raw, dialer, endpoint, rebalanced_at: Instant::now(), _lease: lease }
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Whether an idle connection can take a request: the peer has not closed it.
+    pub(crate) fn is_usable(&mut self) -> bool {
+        self.raw.is_usable()
+    }
+
+    /// The peer's versions of an API.
+    pub(crate) fn versions(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
+        self.raw.versions(key)
+    }
+
+    /// The highest version that both sides support.
+    pub(crate) fn version<R: PeerRequest>(&self) -> Result<i16, PeerError> {
+        let (ours, theirs) = (R::VERSIONS, self.versions(R::KEY));
+        let highest = theirs.as_ref().map(|theirs| (theirs, *theirs.end().min(ours.end())));
+        match highest {
+            Some((theirs, version)) if theirs.contains(&version) && ours.contains(&version) => Ok(version),
+            _ => Err(PeerError::Protocol(format!(
+                "{} does not support {} v{}-v{}; check its release, and that the port is that of listener {}",
+                self.endpoint,
+                R::KEY.name(),
+                ours.start(),
+                ours.end(),
+                self.dialer.listener_name()
+            ))),
+        }
+    }
+
+    /// Sends `request` in the highest common version and decodes its response.
+    pub(crate) async fn call<R: PeerRequest>(
+        &mut self,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        self.call_at(request, self.version::<R>()?, timeout).await
+    }
+
+    /// Like [`PeerConnection::call`], in a given version.
+    pub(crate) async fn call_at<R: PeerRequest>(
+        &mut self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        within(timeout, self.exchange(request, version)).await
+    }
+
+    /// Like [`PeerConnection::call_at`], without a timeout.
+    pub(crate) async fn exchange<R: PeerRequest>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        let pending = self.send(request, version).await?;
+        let (budget, holder) = (self.dialer.messages().clone(), self.holder(R::KEY));
+        let mut frame = self.raw.body(pending).await?;
+        let size = frame.remaining();
+        let mut lease = lease_beyond_included(&budget, LEASED_PER_BYTE * size, holder).await?;
+        let mut bytes = Vec::new();
+        let read = frame.receiver().read_into(&mut bytes, size).await;
+        frame.receiver().release_if_empty();
+        read.map_err(|error| self.raw.error(FrameError::Receive(error)))?;
+        loop {
+            let mut reader = Reader::new(&bytes, lease.bytes() as usize + INCLUDED_BYTES - size);
+            match R::read(&mut reader, version) {
+                Ok(body) => {
+                    let held = reader.charged().saturating_sub(INCLUDED_BYTES);
+                    drop(bytes);
+                    lease.shrink_to(held as u64);
+                    return Ok(PeerResponse { body, version, lease });
+                }
+                Err(DecodeError::OverBudget { .. }) => {
+                    lease.try_grow(lease.bytes() + INCLUDED_BYTES as u64)?
+                }
+                Err(error) => {
+                    let (name, peer) = (R::KEY.name(), &self.endpoint);
+                    return Err(PeerError::Protocol(format!(
+                        "invalid {name} v{version} response from {peer}: {error}"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Sends `request` and returns the body of its response, which the caller parses as it arrives and reads to its
+    /// end. It has no timeout.
+    pub(crate) async fn stream<R: PeerRequest>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<Frame<'_>, PeerError> {
+        let pending = self.send(request, version).await?;
+        self.receive(pending).await
+    }
+
+    /// The second half of [`PeerConnection::stream`], for a caller that frees its request before it waits.
+    pub(crate) async fn receive(&mut self, pending: Pending) -> Result<Frame<'_>, PeerError> {
+        Ok(self.raw.body(pending).await?)
+    }
+
+    /// The first half of [`PeerConnection::stream`]. It renews the SASL session when that is due.
+    pub(crate) async fn send<R: PeerRequest>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<Pending, PeerError> {
+        if self.raw.is_renewal_due() {
+            Box::pin(self.dialer.log_in(&mut self.raw)).await?;
+        }
+        if self.rebalanced_at.elapsed() >= REBALANCE_EVERY {
+            self.raw.rebalance_buffers();
+            self.rebalanced_at = Instant::now();
+        }
+        let unencodable = |error: EncodeError| {
+            PeerError::Protocol(format!("cannot encode {} v{version}: {error}", R::KEY.name()))
+        };
+        let mut counter = Counter(HEADER_BYTES);
+        request.write(&mut counter, version).map_err(unencodable)?;
+        let _lease = lease_beyond_included(self.dialer.messages(), counter.0, self.holder(R::KEY)).await?;
+        let mut frame = Vec::with_capacity(counter.0);
+        let pending = self.raw.begin(R::KEY, version, &mut frame)?;
+        request.write(&mut frame, version).map_err(unencodable)?;
+        let size = i32::try_from(frame.len() - 4)
+            .map_err(|_| PeerError::Protocol(format!("the {} request exceeds 2 GiB", R::KEY.name())))?;
+        frame[..4].copy_from_slice(&size.to_be_bytes());
+        self.raw.write(&frame).await?;
+        Ok(pending)
+    }
+
+    fn holder(&self, key: ApiKey) -> Holder {
+        Holder::new(key.name(), self.endpoint.node_id.max(0) as u64)
+    }
+}
+
+async fn lease_beyond_included(budget: &Budget, bytes: usize, holder: Holder) -> Result<Lease, BudgetError> {
+    match bytes.saturating_sub(INCLUDED_BYTES) {
+        0 => Ok(budget.empty_lease(holder)),
+        more => lease_or_retry(budget, more as u64, holder).await,
+    }
+}

@@ -1,0 +1,134 @@
+//! Opens connections to one listener of other nodes, with its security and under its budgets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_budget::{Budget, ChunkPool, Holder};
+use weir_client::peer::{Options, RawConnection};
+use weir_metadata::properties::BrokerConfig;
+use weir_net::{SocketBuffers, WINDOW_BYTES};
+
+use super::connection::CONNECTION_BYTES;
+use super::security::{Security, controller_listener, inter_broker_listener, text};
+use super::{Endpoint, PeerConnection, PeerError, within};
+use crate::plan::Memory;
+use crate::runtime::lease_or_retry;
+
+const SETUP_TIMEOUT: &str = "socket.connection.setup.timeout.ms";
+
+/// Clones share the credentials.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialer {
+    shared: Arc<Shared>,
+    client_id: Arc<str>,
+    /// Requests and decoded responses are leased from this.
+    messages: Budget,
+}
+
+#[derive(Debug)]
+struct Shared {
+    node_id: i32,
+    security: Security,
+    timeout: Duration,
+    connections: Budget,
+    windows: Budget,
+    chunks: ChunkPool,
+    sockets: Option<Arc<SocketBuffers>>,
+}
+
+impl Dialer {
+    /// For the inter-broker listener. It reads the TLS stores, which blocks. An error names the property to change.
+    pub(crate) fn inter_broker(
+        config: &BrokerConfig,
+        memory: &Memory,
+        sockets: &Arc<SocketBuffers>,
+    ) -> Result<Self, String> {
+        let tls = memory.tls.as_ref().map(|it| (it, memory.peers.clone(), memory.replication.clone()));
+        let listener = inter_broker_listener(config)?;
+        let security = Security::load(config, listener, "sasl.mechanism.inter.broker.protocol", tls)?;
+        Ok(Self::new(config, memory, security, &memory.peers, &memory.replication, Some(Arc::clone(sockets))))
+    }
+
+    /// For the first of `controller.listener.names`; otherwise like [`Dialer::inter_broker`].
+    pub(crate) fn controller(config: &BrokerConfig, memory: &Memory) -> Result<Self, String> {
+        let link = &memory.controller_link;
+        let tls = memory.tls.as_ref().map(|it| (it, link.clone(), link.clone()));
+        let security =
+            Security::load(config, controller_listener(config)?, "sasl.mechanism.controller.protocol", tls)?;
+        Ok(Self::new(config, memory, security, link, &memory.controller, None))
+    }
+
+    fn new(
+        config: &BrokerConfig,
+        memory: &Memory,
+        security: Security,
+        connections: &Budget,
+        messages: &Budget,
+        sockets: Option<Arc<SocketBuffers>>,
+    ) -> Self {
+        let shared = Shared {
+            node_id: config.node_id(),
+            security,
+            timeout: Duration::from_millis(text(config, SETUP_TIMEOUT).parse().unwrap_or(0).max(1)),
+            connections: connections.clone(),
+            windows: messages.clone(),
+            chunks: ChunkPool::cached(WINDOW_BYTES, &memory.pool, &memory.cache),
+            sockets,
+        };
+        let client_id = format!("broker-{}", shared.node_id).into();
+        Self { shared: Arc::new(shared), client_id, messages: messages.clone() }
+    }
+
+    /// Its connections have the client id `broker-<node.id>-<purpose>`.
+    pub(crate) fn named(&self, purpose: &str) -> Self {
+        Self { client_id: format!("broker-{}-{purpose:.64}", self.shared.node_id).into(), ..self.clone() }
+    }
+
+    /// Its connections lease their messages from `budget`. Requests on behalf of clients must not use a reserve.
+    pub(crate) fn charging(&self, budget: &Budget) -> Self {
+        Self { messages: budget.clone(), ..self.clone() }
+    }
+
+    /// In upper case.
+    pub(crate) fn listener_name(&self) -> &str {
+        &self.shared.security.listener
+    }
+
+    /// Loads the stores and credentials again if they have changed, for new connections. It blocks.
+    pub(crate) fn reload(&self, config: &BrokerConfig) {
+        self.shared.security.reload(config);
+    }
+
+    /// Connects, negotiates versions and logs in, within `socket.connection.setup.timeout.ms`.
+    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<PeerConnection, PeerError> {
+        let shared = &*self.shared;
+        let open = async {
+            let holder = Holder::new("peer connection", endpoint.node_id.max(0) as u64);
+            let lease = lease_or_retry(&shared.connections, CONNECTION_BYTES, holder).await?;
+            let tls = shared.security.tls();
+            let options = Options {
+                client_id: &self.client_id,
+                tls: tls.as_ref(),
+                windows: &shared.windows,
+                chunks: &shared.chunks,
+                responses: &self.messages,
+                sockets: shared.sockets.as_ref(),
+            };
+            let mut raw = RawConnection::open(&endpoint.host, endpoint.port, options).await?;
+            self.log_in(&mut raw).await?;
+            Ok(PeerConnection::new(raw, self.clone(), endpoint.clone(), lease))
+        };
+        Box::pin(within(shared.timeout, open)).await
+    }
+
+    pub(super) async fn log_in(&self, raw: &mut RawConnection) -> Result<(), PeerError> {
+        match self.shared.security.login() {
+            Some(login) => Ok(raw.log_in(&login).await?),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn messages(&self) -> &Budget {
+        &self.messages
+    }
+}

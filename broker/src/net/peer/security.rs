@@ -1,0 +1,199 @@
+//! The TLS stores and SASL credentials with which this broker connects to a listener of other nodes.
+//!
+//! As in Kafka, they are those of the broker's own listener of that name: `listener.name.<name>.*`, then the plain
+//! properties, then the JAAS file's sections `<name>.KafkaServer` and `KafkaServer`.
+
+use std::fmt;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use weir_budget::{Budget, Lease};
+use weir_metadata::properties::{BrokerConfig, ListenerSetting, SecurityProtocol};
+use weir_net::sasl::client::{Login, Settings};
+use weir_net::tls::{ClientTls, TlsMemory, TlsSettings};
+
+use crate::net::tls_source::Source;
+use crate::plan::TlsBudgets;
+
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const JAAS: &str = "sasl.jaas.config";
+/// The broker properties that a login reads.
+const LOGIN_PROPERTIES: [&str; 14] = [
+    JAAS,
+    "sasl.client.callback.handler.class",
+    "sasl.jaas.config.file",
+    "sasl.kerberos.service.name",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    "sasl.login.connect.timeout.ms",
+    "sasl.login.read.timeout.ms",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.jwt.retriever.class",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.token.endpoint.url",
+];
+/// A parsed key and rustls's own structures.
+const TLS_CONFIG_BYTES: u64 = 16 * 1024;
+
+/// The effective value of a property; empty if it has none.
+pub(super) fn text(config: &BrokerConfig, property: &str) -> String {
+    config.value(property).map(ToString::to_string).unwrap_or_default()
+}
+
+/// The name and the protocol of the listener on which controllers are reached.
+pub(crate) fn controller_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
+    use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
+    let names = text(config, "controller.listener.names").to_ascii_uppercase();
+    let name = names.split(',').map(str::trim).find(|name| !name.is_empty());
+    let name = name.ok_or("controller.listener.names is empty; name the controllers' listener")?;
+    let map = text(config, PROTOCOL_MAP).to_ascii_uppercase();
+    let mapped = map.split(',').filter_map(|entry| entry.split_once(':')).find(|(key, _)| key.trim() == name);
+    let protocol = match mapped {
+        Some((_, value)) => {
+            [Plaintext, Ssl, SaslPlaintext, SaslSsl].into_iter().find(|it| it.name() == value.trim())
+        }
+        None => config.written().get(PROTOCOL_MAP).is_none().then_some(Plaintext),
+    };
+    let protocol =
+        protocol.ok_or_else(|| format!("{PROTOCOL_MAP} has no entry for the controller listener {name}"))?;
+    Ok((name.to_owned(), protocol))
+}
+
+pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
+    let listeners = config.listeners();
+    let found = listeners.advertised.iter().find(|listener| listener.name == listeners.inter_broker);
+    let found = found.ok_or("no listener is the inter-broker listener; set inter.broker.listener.name")?;
+    Ok((found.name.clone(), found.security_protocol))
+}
+
+/// Invariant: it has what the listener's protocol needs. What fails to reload leaves the previous state in use.
+pub(super) struct Security {
+    pub(super) listener: String,
+    mechanism_property: &'static str,
+    /// With the budget for the stores.
+    tls_memory: Option<(TlsMemory, Budget)>,
+    tls: Mutex<Option<(Source, ClientTls, Lease)>>,
+    login: Mutex<Option<(LoginSource, Arc<Login>)>>,
+}
+
+/// The mechanism, and the values of [`LOGIN_PROPERTIES`].
+type LoginSource = (String, Vec<(&'static str, ListenerSetting)>);
+
+impl Security {
+    /// `tls` has the server's budgets, and those for this listener's sessions and records.
+    pub(super) fn load(
+        config: &BrokerConfig,
+        (listener, protocol): (String, SecurityProtocol),
+        mechanism_property: &'static str,
+        tls: Option<(&TlsBudgets, Budget, Budget)>,
+    ) -> Result<Self, String> {
+        let tls_memory = tls.map(|(all, sessions, records)| {
+            (all.memory.with_budgets(sessions, records), all.sessions.clone())
+        });
+        let security =
+            Self { listener, mechanism_property, tls_memory, tls: Mutex::default(), login: Mutex::default() };
+        if protocol.uses_tls() {
+            let source = security.tls_source(config);
+            let (tls, lease) = security.load_tls(&source)?;
+            *security.tls.lock() = Some((source, tls, lease));
+        }
+        if protocol.uses_sasl() {
+            let source = security.login_source(config);
+            let login = security.load_login(&source)?;
+            *security.login.lock() = Some((source, login));
+        }
+        Ok(security)
+    }
+
+    pub(super) fn tls(&self) -> Option<ClientTls> {
+        self.tls.lock().as_ref().map(|(_, tls, _)| tls.clone())
+    }
+
+    pub(super) fn login(&self) -> Option<Arc<Login>> {
+        self.login.lock().as_ref().map(|(_, login)| Arc::clone(login))
+    }
+
+    pub(super) fn reload(&self, config: &BrokerConfig) {
+        let keep = |error: String| tracing::warn!("keeping the previous credentials for {error}");
+        let source = self.tls_source(config);
+        if self.tls.lock().as_ref().is_some_and(|(current, ..)| *current != source) {
+            let loaded = self.load_tls(&source).map_err(keep);
+            if let Some(current) = &mut *self.tls.lock() {
+                current.0 = source;
+                if let Ok(loaded) = loaded {
+                    (current.1, current.2) = loaded;
+                }
+            }
+        }
+        let source = self.login_source(config);
+        if let Some(current) = self.login.lock().as_mut().filter(|(current, _)| *current != source) {
+            if let Ok(login) = self.load_login(&source).map_err(keep) {
+                current.1 = login;
+            }
+            current.0 = source;
+        }
+    }
+
+    fn about(&self, what: impl fmt::Display) -> String {
+        format!("connections to listener {}: {what}", self.listener)
+    }
+
+    fn tls_source(&self, config: &BrokerConfig) -> Source {
+        let mut settings = TlsSettings::default();
+        for property in TlsSettings::PROPERTIES.into_iter().chain(["ssl.endpoint.identification.algorithm"]) {
+            if let Some(setting) = config.listener_setting(&self.listener, None, property) {
+                settings.set(property, &setting.name, &setting.value);
+            }
+        }
+        Source::of(settings)
+    }
+
+    fn load_tls(&self, source: &Source) -> Result<(ClientTls, Lease), String> {
+        let (memory, stores) =
+            self.tls_memory.as_ref().ok_or_else(|| self.about("the memory plan lacks TLS"))?;
+        let heap_bytes = |_: &ClientTls| TLS_CONFIG_BYTES + 4 * source.file_bytes();
+        let (tls, lease) =
+            source.load(stores, ClientTls::load, heap_bytes).map_err(|error| self.about(error))?;
+        Ok((tls.with_memory(memory.clone()), lease))
+    }
+
+    fn login_source(&self, config: &BrokerConfig) -> LoginSource {
+        let mechanism = text(config, self.mechanism_property);
+        let jaas_name = self.jaas_property(&mechanism);
+        let setting = |property| {
+            let setting = config.listener_setting(&self.listener, Some(&mechanism), property)?;
+            // Kafka reads a broker's module only under the prefix of listener and mechanism.
+            (!setting.is_default && (property != JAAS || setting.name == jaas_name))
+                .then_some((property, setting))
+        };
+        let settings = LOGIN_PROPERTIES.into_iter().filter_map(setting).collect();
+        (mechanism, settings)
+    }
+
+    fn jaas_property(&self, mechanism: &str) -> String {
+        format!("listener.name.{}.{mechanism}.{JAAS}", self.listener).to_lowercase()
+    }
+
+    fn load_login(&self, (mechanism, values): &LoginSource) -> Result<Arc<Login>, String> {
+        let mut settings = Settings::default();
+        settings.set("sasl.mechanism", mechanism);
+        for (property, setting) in values {
+            settings.set(property, &setting.value);
+        }
+        let own_section = format!("{}.KafkaServer", self.listener.to_lowercase());
+        Login::with_sections(&settings, &[&own_section, "KafkaServer"]).map(Arc::new).map_err(|error| {
+            let (property, jaas) = (self.mechanism_property, self.jaas_property(mechanism));
+            self.about(format_args!(
+                "{error} ({property} is {mechanism:?}; its login module belongs in {jaas})"
+            ))
+        })
+    }
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Security").field("listener", &self.listener).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,45 @@
+//! What a TLS configuration is loaded from, and the memory for loading it.
+
+use std::os::unix::fs::MetadataExt;
+
+use weir_budget::{Budget, Holder, Lease};
+use weir_net::tls::{TlsConfigError, TlsSettings};
+
+/// The copies of a store while it is decoded.
+const LOADING_BYTES_PER_BYTE: u64 = 8;
+
+/// Settings and their files. Files are told apart by inode, size and change time, so links may be replaced.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Source {
+    pub(crate) settings: TlsSettings,
+    files: Vec<Option<(u64, u64, i64, i64)>>,
+}
+
+impl Source {
+    pub(crate) fn of(settings: TlsSettings) -> Self {
+        let stamp =
+            |path| std::fs::metadata(path).ok().map(|it| (it.len(), it.ino(), it.ctime(), it.ctime_nsec()));
+        Source { files: settings.files().map(stamp).collect(), settings }
+    }
+
+    /// The size of the stores. A file is refused beyond 1 MiB.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.files.iter().flatten().map(|(size, ..)| (*size).min(1 << 20)).sum()
+    }
+
+    /// Reads the stores, which blocks. The lease covers `heap_bytes` of the result.
+    pub(crate) fn load<T>(
+        &self,
+        budget: &Budget,
+        load: impl FnOnce(&TlsSettings) -> Result<T, TlsConfigError>,
+        heap_bytes: impl FnOnce(&T) -> u64,
+    ) -> Result<(T, Lease), String> {
+        let no_memory = |error| format!("no memory for its stores: {error}; raise memory.budget.bytes");
+        let holder = Holder::new("tls stores", 0);
+        let mut lease =
+            budget.try_lease(LOADING_BYTES_PER_BYTE * self.file_bytes(), holder).map_err(no_memory)?;
+        let loaded = load(&self.settings).map_err(|error| error.to_string())?;
+        lease.try_resize(heap_bytes(&loaded)).map_err(no_memory)?;
+        Ok((loaded, lease))
+    }
+}
