@@ -5,6 +5,7 @@ pub(crate) mod cleaner;
 pub(crate) mod errors;
 pub(crate) mod fetch_sessions;
 pub(crate) mod jobs;
+pub(crate) mod leader;
 pub(crate) mod lookup;
 mod partition;
 pub(crate) mod read;

@@ -1,7 +1,7 @@
 //! One partition: the only access to its log. It owns the leadership, the high watermark and the source of records.
 
 use std::io::IoSlice;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use weir_storage::{
 };
 
 use super::Watch;
+use super::leader::Replication;
 use super::remote::{RemoteLog, RemoteLogManager, RemoteRecords, protected_config};
 use super::replay::{self, ReplayError, StoredBatch};
 use super::transactions::Guards;
@@ -30,7 +31,7 @@ use crate::telemetry::metrics::Traffic;
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This broker's role for a partition, according to the metadata.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) is_leader: bool,
     pub(crate) epoch: i32,
@@ -80,13 +81,13 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     pub(super) guards: Guards,
-    /// Appends leave the high watermark to replication.
-    pub(crate) has_followers: AtomicBool,
+    /// `None` on a standalone server, where an append moves the high watermark.
+    pub(super) replication: Option<Box<Replication>>,
     log: Arc<Log>,
     /// Set once its topic is tiered.
     remote: OnceLock<Arc<RemoteLog>>,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
-    leadership: RwLock<Leadership>,
+    pub(super) leadership: RwLock<Leadership>,
     /// Write-locked while a spool is copied, so that other appends wait here and not on a network thread.
     copying: AsyncRwLock<()>,
     /// Held during the sync of a produced batch, so that the other producers wait without a thread.
@@ -94,17 +95,31 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
+    /// A partition of a standalone server.
     pub(crate) fn new(log: Arc<Log>, traffic: Arc<Traffic>, leadership: Leadership) -> Self {
-        if let Err(error) = log.begin_leader_epoch(leadership.epoch) {
-            tracing::error!("cannot note the leader epoch of {}: {error}", log.topic_partition());
-        }
+        let partition = Self::with(log, traffic, leadership, None);
+        partition.begin_leader_epoch(leadership.epoch);
+        partition
+    }
+
+    /// A replica on a cluster member. It has no role until [`Partition::apply_state`].
+    pub(crate) fn replica(log: Arc<Log>, traffic: Arc<Traffic>) -> Self {
+        Self::with(log, traffic, Leadership { is_leader: false, epoch: -1 }, Some(Box::default()))
+    }
+
+    fn with(
+        log: Arc<Log>,
+        traffic: Arc<Traffic>,
+        leadership: Leadership,
+        replication: Option<Box<Replication>>,
+    ) -> Self {
         log.set_manual_high_watermark(true);
         log.set_config(protected_config(log.topic_partition().topic(), log.config()));
         Partition {
             traffic,
             watchers: Watchers::default(),
             guards: Guards::default(),
-            has_followers: AtomicBool::new(false),
+            replication,
             log,
             remote: OnceLock::new(),
             leadership: RwLock::new(leadership),
@@ -121,27 +136,62 @@ impl Partition {
         self.leadership.read().epoch
     }
 
-    /// Takes effect once the appends in progress have finished.
-    pub(crate) fn set_leadership(&self, leadership: Leadership) {
+    pub(super) fn begin_leader_epoch(&self, epoch: i32) {
+        if let Err(error) = self.log.begin_leader_epoch(epoch) {
+            tracing::error!("cannot note the leader epoch of {}: {error}", self.name());
+        }
+    }
+
+    /// Changes a standalone partition's role, once the appends in progress have finished.
+    pub(super) fn set_leadership(&self, leadership: Leadership) {
         *self.leadership.write() = leadership;
         self.wake();
     }
 
-    /// Checks that this broker leads the partition under the epoch that the client knows (-1: any).
+    /// This broker's role, if the client knows the current leader epoch (-1: any).
     ///
     /// # Errors
-    /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH (KIP-320) or NOT_LEADER_OR_FOLLOWER.
-    pub(crate) fn check_leader(&self, client_epoch: i32) -> Result<(), ErrorCode> {
-        let Leadership { is_leader, epoch } = *self.leadership.read();
-        if client_epoch > epoch {
+    /// FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH (KIP-320).
+    pub(crate) fn role(&self, client_epoch: i32) -> Result<Leadership, ErrorCode> {
+        let role = *self.leadership.read();
+        if client_epoch > role.epoch {
             Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
-        } else if client_epoch != -1 && client_epoch < epoch {
+        } else if client_epoch != -1 && client_epoch < role.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
-        } else if is_leader {
-            Ok(())
         } else {
-            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            Ok(role)
         }
+    }
+
+    /// The epoch under which this broker leads the partition.
+    ///
+    /// # Errors
+    /// Those of [`Partition::role`], and NOT_LEADER_OR_FOLLOWER.
+    pub(crate) fn leading_epoch(&self, client_epoch: i32) -> Result<i32, ErrorCode> {
+        let role = self.role(client_epoch)?;
+        if role.is_leader { Ok(role.epoch) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// Checks that this broker leads the partition; see [`Partition::leading_epoch`].
+    pub(crate) fn check_leader(&self, client_epoch: i32) -> Result<(), ErrorCode> {
+        self.leading_epoch(client_epoch).map(drop)
+    }
+
+    /// Runs `write` if this broker follows under `epoch`, and keeps that role meanwhile. Wakes the consumers that it
+    /// concerns. `write` must not ask this partition for its role or epoch.
+    pub(crate) fn with_follower_role<R>(&self, epoch: i32, write: impl FnOnce(&Arc<Log>) -> R) -> Option<R> {
+        let role = self.leadership.read();
+        if *role != (Leadership { is_leader: false, epoch }) {
+            return None;
+        }
+        let visible = || (self.high_watermark().get(), self.log_start_offset().get());
+        let before = visible();
+        let result = write(&self.log);
+        drop(role);
+        if visible() != before {
+            self.watchers.wake();
+        }
+        Some(result)
     }
 
     /// Appends one validated batch.
@@ -186,7 +236,7 @@ impl Partition {
         })
     }
 
-    /// Runs `write` while this broker leads the partition, then wakes delayed fetches.
+    /// Runs `write` while this broker leads the partition, then wakes the fetches that can see the batch.
     fn append_as_leader(
         &self,
         origin: AppendOrigin,
@@ -198,11 +248,11 @@ impl Partition {
             return Err(StorageError::Closed { topic_partition: self.name().clone() });
         }
         let appended = write(&AppendOptions { leader_epoch: leadership.epoch, origin, now_ms })?;
-        if !self.has_followers.load(Ordering::Relaxed) {
-            self.log.advance_high_watermark(appended.last_offset + 1);
-        }
+        let is_visible = self.replicate(appended.last_offset + 1);
         drop(leadership);
-        self.wake();
+        if is_visible {
+            self.watchers.wake();
+        }
         Ok(appended)
     }
 
@@ -253,8 +303,9 @@ impl Partition {
         self.sync_if_needed(appended, now_ms)
     }
 
-    /// Wakes delayed fetches.
+    /// Wakes the delayed fetches of consumers and followers.
     pub(crate) fn wake(&self) {
+        self.wake_followers();
         self.watchers.wake();
     }
 

@@ -213,6 +213,7 @@ impl Broker {
                 partition.set_tiering(remote, tiering);
             }
             partition.set_config(Arc::clone(&settings.log_config));
+            partition.set_min_insync_replicas(settings.config.min_insync_replicas);
         }
         topic.settings.store(Arc::new(settings));
         if name == OFFSETS_TOPIC {
@@ -313,7 +314,7 @@ impl Broker {
         let Some(topic) = self.topics.by_id(topic_id) else { return };
         let Some(state) = image.topics().partition(topic_id, index) else { return };
         let Some(partition) = topic.partition(index) else { return };
-        partition.set_leadership(self.leadership(state.leader, state.leader_epoch));
+        partition.apply_state(self.node_id, state, topic.settings.load().config.min_insync_replicas);
         self.groups.follow(&partition);
         self.transactions.follow(&partition);
     }

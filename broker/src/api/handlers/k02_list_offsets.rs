@@ -37,6 +37,8 @@ const NONE: i64 = -1;
 const NO_EPOCH: i32 = -1;
 /// `replica_id` of a client; a replica, or a tool that plays one, sees up to the log end.
 const CONSUMER: i32 = -1;
+/// `replica_id` of a tool that compares replicas; followers answer it too.
+const DEBUGGER: i32 = -2;
 const READ_COMMITTED: i8 = 1;
 
 /// What is found for one partition.
@@ -154,6 +156,10 @@ async fn list_segments(
         Ok(partition) => partition,
         Err(code) => return response(code, Vec::new()),
     };
+    if asked.replica_id == CONSUMER && wanted.timestamp != EARLIEST && !partition.has_current_high_watermark()
+    {
+        return response(try_again(request.version), Vec::new());
+    }
     let start = partition.log_start_offset().get();
     let end = if asked.replica_id == CONSUMER {
         partition.high_watermark().get()
@@ -211,17 +217,22 @@ async fn answer(
     if first_version(wanted.timestamp).is_none_or(|first| request.version < first) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    let partition =
-        request.broker.topics.led_partition(topic, wanted.partition_index, wanted.current_leader_epoch)?;
+    let topic = request.broker.topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let partition = topic.served(wanted.partition_index)?;
+    let role = partition.role(wanted.current_leader_epoch)?;
+    if !(role.is_leader || (asked.replica_id == DEBUGGER && partition.is_replicated())) {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    // Offsets must not go back after an election (KIP-207). Asked before the high watermark is read.
+    let is_behind = asked.replica_id == CONSUMER && !partition.has_current_high_watermark();
     let last_fetchable = match (asked.replica_id, asked.isolation_level) {
         (CONSUMER, READ_COMMITTED) => partition.last_stable_offset().get(),
         (CONSUMER, _) => partition.high_watermark().get(),
         _ => partition.log_end_offset().get(),
     };
     match wanted.timestamp {
-        LATEST => {
-            Ok(Found { offset: last_fetchable, timestamp: NONE, leader_epoch: partition.leader_epoch() })
-        }
+        LATEST if is_behind => Err(try_again(request.version)),
+        LATEST => Ok(Found { offset: last_fetchable, timestamp: NONE, leader_epoch: role.epoch }),
         EARLIEST => {
             let start = partition.log_start_offset().get();
             let epoch = partition.leader_epochs().earliest().filter(|entry| entry.start_offset <= start);
@@ -242,6 +253,7 @@ async fn answer(
                 Some((found, leader_epoch)) if found.offset < last_fetchable => {
                     Found { offset: found.offset, timestamp: found.timestamp, leader_epoch }
                 }
+                _ if is_behind => return Err(try_again(request.version)),
                 _ => Found::NOTHING,
             })
         }

@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 
 use weir_coordinator::CoordinatorRecord;
+use weir_replication::leader::PartitionState;
 use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
 
@@ -75,9 +76,19 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     let logs =
         LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
     let log = logs.get_or_create(&TopicPartition::new("counts", 0), None, None, Arc::default(), 0).unwrap();
-    let leader = |epoch| Leadership { is_leader: true, epoch };
-    let partition = Arc::new(Partition::new(Arc::clone(&log), Arc::default(), leader(0)));
-    partition.has_followers.store(true, Ordering::Relaxed);
+    let partition = Arc::new(Partition::replica(Arc::clone(&log), Arc::default()));
+    let elect = |is_leader, epoch| {
+        let (replicas, is_recovering) = (&[1, 2], false);
+        let state = PartitionState {
+            leader_epoch: epoch,
+            partition_epoch: epoch,
+            replicas,
+            isr: replicas,
+            is_recovering,
+        };
+        partition.apply(1, Leadership { is_leader, epoch }, state, 1);
+    };
+    elect(true, 0);
     let replicate = || {
         log.advance_high_watermark(i64::MAX);
         partition.wake();
@@ -103,14 +114,14 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     assert_eq!(waiting.reply().await, Ok(1));
 
     let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
-    partition.set_leadership(Leadership { is_leader: false, epoch: 1 });
+    elect(false, 1);
     replicate();
     assert!(!partition.is_committed(1, 0), "a follower's high watermark confirms nothing");
     runtime.follow(&partition);
     assert_eq!(waiting.reply().await, Err(ErrorCode::NOT_COORDINATOR));
     assert!(runtime.slot(0).is_err());
 
-    partition.set_leadership(leader(2));
+    elect(true, 2);
     runtime.follow(&partition);
     assert_eq!(runtime.request(&slot, BatchKind::Plain, count).1, Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     let slot = active(&runtime).await;

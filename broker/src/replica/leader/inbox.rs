@@ -1,0 +1,80 @@
+//! The partitions of a follower's fetch session that have changed, so that a fetch need not look at the others.
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// What has changed in a partition, by urgency.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum News {
+    /// Nothing; the partition is only to be looked at again.
+    #[default]
+    None,
+    /// The high watermark or the log start offset.
+    Offsets,
+    /// Records were appended, or the leadership has ended.
+    Urgent,
+}
+
+#[derive(Debug)]
+struct Posts {
+    is_posted: Box<[bool]>,
+    /// Each slot at most once, so it never outgrows its capacity.
+    slots: Vec<u32>,
+    most_urgent: News,
+    /// What the waiting fetch wants to be woken for.
+    awaited: Option<News>,
+}
+
+/// Partitions are known by their slots: their positions in the session.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    posts: Mutex<Posts>,
+    notify: Notify,
+}
+
+impl Inbox {
+    pub(crate) fn new(slot_count: usize) -> Self {
+        let posts = Posts {
+            is_posted: vec![false; slot_count].into(),
+            slots: Vec::with_capacity(slot_count),
+            most_urgent: News::None,
+            awaited: None,
+        };
+        Inbox { posts: Mutex::new(posts), notify: Notify::new() }
+    }
+
+    pub(crate) fn post(&self, slot: u32, news: News) {
+        let mut posts = self.posts.lock();
+        if !std::mem::replace(&mut posts.is_posted[slot as usize], true) {
+            posts.slots.push(slot);
+        }
+        posts.most_urgent = posts.most_urgent.max(news);
+        let wakes = posts.awaited.take_if(|awaited| news >= *awaited).is_some();
+        drop(posts);
+        if wakes {
+            self.notify.notify_one();
+        }
+    }
+
+    /// Empties it, oldest first.
+    pub(crate) fn drain(&self, mut each: impl FnMut(u32)) {
+        let posts = &mut *self.posts.lock();
+        (posts.most_urgent, posts.awaited) = (News::None, None);
+        for slot in posts.slots.drain(..) {
+            posts.is_posted[slot as usize] = false;
+            each(slot);
+        }
+    }
+
+    /// Waits until it holds news that are at least as urgent as `awaited`. May return early.
+    pub(crate) async fn wait(&self, awaited: News) {
+        {
+            let mut posts = self.posts.lock();
+            if posts.most_urgent >= awaited {
+                return;
+            }
+            posts.awaited = Some(awaited);
+        }
+        self.notify.notified().await;
+    }
+}

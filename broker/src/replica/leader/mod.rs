@@ -1,0 +1,321 @@
+//! A partition's replication state on a cluster member: it follows the metadata, and runs [`Leader`] while this broker leads.
+//!
+//! Locks are taken in the order: the partition's leadership, [`Replication`], the log. The high watermark is published under
+//! the second, so a deposed leader cannot move it.
+
+mod inbox;
+
+use std::sync::{Arc, LazyLock, Weak};
+use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
+use weir_metadata::image::{MetadataImage, Partition as PartitionImage};
+use weir_protocol::messages::ErrorCode;
+use weir_replication::leader::{
+    Committed, Leader, Moment, PartitionState, Position, Proposal, effective_min_isr,
+};
+
+pub(crate) use self::inbox::{Inbox, News};
+use super::{Leadership, Partition};
+
+/// The ISR of a partition as this broker knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplicationStatus {
+    pub(crate) is_leader: bool,
+    pub(crate) isr_size: usize,
+    pub(crate) replica_count: usize,
+    /// `min.insync.replicas`, at most `replica_count`.
+    pub(crate) min_isr: usize,
+}
+
+/// A follower's fetch session, and this partition's position in it.
+#[derive(Debug)]
+struct Subscription {
+    replica_id: i32,
+    slot: u32,
+    inbox: Weak<Inbox>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Set while this broker leads.
+    leader: Option<Leader>,
+    /// At most one for each follower.
+    subscriptions: Vec<Subscription>,
+    min_insync_replicas: i32,
+    /// This and the following are the metadata's. A leader may know a later ISR.
+    replica_count: u16,
+    isr_size: u16,
+    is_in_isr: bool,
+}
+
+impl State {
+    fn tell_followers(&self, news: News) {
+        for subscription in &self.subscriptions {
+            if let Some(inbox) = subscription.inbox.upgrade() {
+                inbox.post(subscription.slot, news);
+            }
+        }
+    }
+
+    /// Their fetches are answered with an error.
+    fn dismiss_followers(&mut self) {
+        self.tell_followers(News::Urgent);
+        self.subscriptions = Vec::new();
+    }
+
+    fn subscribe(&mut self, replica_id: i32, inbox: &Arc<Inbox>, slot: u32) {
+        let new = || Subscription { replica_id, slot, inbox: Arc::downgrade(inbox) };
+        match self.subscriptions.iter_mut().find(|it| it.replica_id == replica_id) {
+            Some(known) if known.slot == slot && known.inbox.as_ptr() == Arc::as_ptr(inbox) => {}
+            Some(known) => *known = new(),
+            None => {
+                self.subscriptions.reserve_exact(1);
+                self.subscriptions.push(new());
+            }
+        }
+    }
+}
+
+/// What a replica has beyond a standalone partition.
+#[derive(Debug, Default)]
+pub(super) struct Replication(Mutex<State>);
+
+/// The monotonic clock of all leaders.
+fn clock_ms() -> i64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed().as_millis() as i64
+}
+
+/// The epoch of a broker that may enter an ISR.
+fn active_epoch(image: &MetadataImage, broker_id: i32) -> Option<i64> {
+    let cluster = image.cluster();
+    cluster.broker(broker_id).filter(|_| cluster.is_active(broker_id)).map(|broker| broker.broker_epoch)
+}
+
+impl Partition {
+    fn state(&self) -> Option<MutexGuard<'_, State>> {
+        self.replication.as_ref().map(|replication| replication.0.lock())
+    }
+
+    /// Whether this is a replica on a cluster member.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.replication.is_some()
+    }
+
+    /// Applies the metadata's state of this partition. A new leader epoch waits for the appends in progress.
+    pub(crate) fn apply_state(&self, node_id: i32, image: &PartitionImage, min_insync_replicas: i32) {
+        let leadership = Leadership { is_leader: image.leader == node_id, epoch: image.leader_epoch };
+        let state = PartitionState {
+            leader_epoch: image.leader_epoch,
+            partition_epoch: image.partition_epoch,
+            replicas: &image.replicas,
+            isr: &image.isr,
+            is_recovering: image.leader_recovery_state != 0,
+        };
+        self.apply(node_id, leadership, state, min_insync_replicas);
+    }
+
+    /// As [`Partition::apply_state`], without the metadata's types.
+    pub(crate) fn apply(
+        &self,
+        node_id: i32,
+        leadership: Leadership,
+        new: PartitionState<'_>,
+        min_insync_replicas: i32,
+    ) {
+        let Some(replication) = &self.replication else { return self.set_leadership(leadership) };
+        let is_new = *self.leadership.read() != leadership;
+        let mut role = is_new.then(|| self.leadership.write());
+        let mut state = replication.0.lock();
+        let count = |ids: &[i32]| u16::try_from(ids.len()).unwrap_or(u16::MAX);
+        (state.replica_count, state.isr_size) = (count(new.replicas), count(new.isr));
+        (state.is_in_isr, state.min_insync_replicas) = (new.isr.contains(&node_id), min_insync_replicas);
+        if let Some(role) = &mut role {
+            **role = leadership;
+            state.dismiss_followers();
+            state.leader = leadership.is_leader.then(|| {
+                self.begin_leader_epoch(leadership.epoch);
+                let (log_end, high_watermark) = (self.log_end_offset().get(), self.high_watermark().get());
+                Leader::new(node_id, new, min_insync_replicas, log_end, high_watermark, clock_ms())
+            });
+        } else if let Some(leader) = &mut state.leader {
+            leader.set_min_insync_replicas(min_insync_replicas);
+            leader.update(new, clock_ms());
+            state.subscriptions.retain(|it| new.replicas.contains(&it.replica_id));
+        }
+        self.advance(&mut state);
+        drop((state, role));
+        self.watchers.wake();
+    }
+
+    /// Ends both roles of a replica that leaves this broker, so that nothing waits for it any longer.
+    pub(crate) fn resign(&self) {
+        let mut role = self.leadership.write();
+        role.is_leader = false;
+        if let Some(mut state) = self.state() {
+            state.dismiss_followers();
+            (state.leader, state.is_in_isr) = (None, false);
+        }
+        drop(role);
+        self.watchers.wake();
+    }
+
+    /// Applies its topic's `min.insync.replicas`.
+    pub(crate) fn set_min_insync_replicas(&self, min_insync_replicas: i32) {
+        if let Some(mut state) = self.state() {
+            state.min_insync_replicas = min_insync_replicas;
+        }
+        self.change_leader(|leader| leader.set_min_insync_replicas(min_insync_replicas));
+    }
+
+    /// Publishes the leader's high watermark, and returns whether it has moved. The caller wakes the watchers.
+    fn advance(&self, state: &mut State) -> bool {
+        let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log_end_offset().get()));
+        if let Some(high_watermark) = moved {
+            self.log().advance_high_watermark(high_watermark);
+            state.tell_followers(News::Offsets);
+        }
+        moved.is_some()
+    }
+
+    /// Runs `change` if this broker leads a replicated partition, and publishes its effect on the high watermark.
+    fn change_leader<R>(&self, change: impl FnOnce(&mut Leader) -> R) -> Option<R> {
+        let mut state = self.state()?;
+        let result = change(state.leader.as_mut()?);
+        let has_moved = self.advance(&mut state);
+        drop(state);
+        if has_moved {
+            self.watchers.wake();
+        }
+        Some(result)
+    }
+
+    fn look_at_leader<R>(&self, look: impl FnOnce(&Leader) -> R) -> Option<R> {
+        self.state()?.leader.as_ref().map(look)
+    }
+
+    /// Follows an append as the leader, up to `next_offset`. Returns whether the high watermark may have moved.
+    pub(super) fn replicate(&self, next_offset: i64) -> bool {
+        let Some(mut state) = self.state() else {
+            self.log().advance_high_watermark(next_offset);
+            return true;
+        };
+        state.tell_followers(News::Urgent);
+        self.advance(&mut state)
+    }
+
+    /// Makes the followers' sessions look at this partition.
+    pub(super) fn wake_followers(&self) {
+        if let Some(state) = self.state() {
+            state.tell_followers(News::Offsets);
+        }
+    }
+
+    /// Checks that the ISR is large enough for `acks=all`.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS; on a follower NOT_LEADER_OR_FOLLOWER.
+    pub(crate) fn check_min_isr(&self, min_insync_replicas: i32) -> Result<(), ErrorCode> {
+        if !self.is_replicated() {
+            return Ok(());
+        }
+        let ReplicationStatus { is_leader, isr_size, replica_count, .. } = self.replication_status();
+        if !is_leader {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else if isr_size < effective_min_isr(min_insync_replicas, replica_count) {
+            Err(ErrorCode::NOT_ENOUGH_REPLICAS)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn replication_status(&self) -> ReplicationStatus {
+        let Some(state) = self.state() else {
+            let is_leader = self.leadership.read().is_leader;
+            return ReplicationStatus { is_leader, isr_size: 1, replica_count: 1, min_isr: 1 };
+        };
+        let replica_count = state.replica_count.into();
+        ReplicationStatus {
+            is_leader: state.leader.is_some(),
+            isr_size: state.leader.as_ref().map_or(state.isr_size.into(), Leader::isr_size),
+            replica_count,
+            min_isr: effective_min_isr(state.min_insync_replicas, replica_count),
+        }
+    }
+
+    /// Whether the metadata lists this broker in the ISR.
+    pub(crate) fn is_in_isr(&self) -> bool {
+        self.state().is_none_or(|state| state.is_in_isr)
+    }
+
+    /// The lowest log start offset of all unfenced replicas; -1 until each has fetched. When a follower's moves, a
+    /// [`super::Watch`] is woken.
+    pub(crate) fn low_watermark(&self, image: &MetadataImage) -> i64 {
+        let log_start = self.log_start_offset().get();
+        let is_alive = |id| image.cluster().broker(id).is_some_and(|broker| !broker.fenced);
+        self.look_at_leader(|leader| leader.low_watermark(log_start, is_alive)).unwrap_or(log_start)
+    }
+
+    /// False while a new leader's high watermark may be below its predecessor's.
+    pub(crate) fn has_current_high_watermark(&self) -> bool {
+        self.look_at_leader(Leader::has_current_high_watermark).unwrap_or(true)
+    }
+
+    /// The follower that a consumer should read `offset` from.
+    pub(super) fn read_replica(&self, offset: i64, is_near: impl Fn(i32) -> bool) -> Option<i32> {
+        self.look_at_leader(|leader| leader.read_replica(offset, is_near)).flatten()
+    }
+
+    fn moment(&self, now_ms: i64, max_lag_ms: i64) -> Moment {
+        Moment { log_end: self.log_end_offset().get(), now_ms, max_lag_ms }
+    }
+
+    /// Records the position of a follower that fetches under `epoch`, and subscribes its session. Returns whether an ISR
+    /// change was proposed.
+    fn follower_fetched(
+        &self,
+        epoch: i32,
+        position: Position,
+        at: Moment,
+        (inbox, slot): (&Arc<Inbox>, u32),
+        active_epoch: impl FnOnce() -> Option<i64>,
+    ) -> Result<bool, ErrorCode> {
+        let mut state = self.state().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let leader = state.leader.as_mut().filter(|leader| leader.epoch() == epoch);
+        let leader = leader.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let old_start = leader.follower(position.replica_id).map(|follower| follower.log_start_offset());
+        let has_proposed = leader.fetched(position, at, active_epoch)?;
+        state.subscribe(position.replica_id, inbox, slot);
+        let has_moved = self.advance(&mut state);
+        drop(state);
+        if has_moved || old_start != Some(position.log_start_offset) {
+            self.watchers.wake();
+        }
+        Ok(has_proposed)
+    }
+
+    fn has_in_sync(&self, replica_id: i32) -> bool {
+        self.look_at_leader(|leader| leader.follower(replica_id).is_some_and(|it| it.is_in_isr()))
+            == Some(true)
+    }
+
+    /// Proposes to remove the followers that lag by more than `max_lag_ms` from the ISR.
+    pub(crate) fn check_lag(&self, image: &MetadataImage, max_lag_ms: i64) {
+        self.change_leader(|leader| {
+            leader.check_lag(self.moment(clock_ms(), max_lag_ms), |id| active_epoch(image, id));
+        });
+    }
+
+    /// The ISR change to send to the controller.
+    pub(crate) fn isr_proposal(&self) -> Option<Proposal> {
+        self.look_at_leader(|leader| leader.proposal().cloned()).flatten()
+    }
+
+    /// Applies the controller's response to `sent`.
+    pub(crate) fn resolve_isr_proposal(&self, sent: &Proposal, response: Result<Committed<'_>, ErrorCode>) {
+        self.change_leader(|leader| leader.resolve(sent, response, clock_ms()));
+        // Those that wait for the high watermark may now be below the minimum ISR.
+        self.watchers.wake();
+    }
+}

@@ -1,0 +1,117 @@
+//! A follower's decisions: where to truncate, which batches to append, and how far its offsets may advance.
+//!
+//! They apply to a response only while the leader epoch and the log end are those of its request. A request's
+//! `LastFetchedEpoch` is the epoch of the last batch in the log: an epoch that this replica led without an append does not
+//! count, or the leader would report a divergence that no truncation removes.
+
+use crate::EpochEnd;
+
+/// The offset to truncate to after a response with the `DivergingEpoch` `leader` (KIP-595).
+///
+/// `own` is the end of `leader.epoch` in the follower's log. The next fetch may report an earlier divergence.
+pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, high_watermark: i64) -> i64 {
+    if leader.end_offset < 0 {
+        return high_watermark.min(log_end);
+    }
+    let own_end = own.filter(|_| leader.epoch >= 0).map_or(log_end, |own| own.end_offset);
+    leader.end_offset.min(own_end).min(log_end)
+}
+
+/// What to do with a fetched batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Append it. Its base offset may lie above the log end, where the leader has compacted.
+    Append,
+    /// It is from a later leader than the one that was asked, so it was not checked for divergence (KAFKA-18723). Drop it,
+    /// the rest of the partition's records, and the response's high watermark.
+    LaterEpoch,
+    /// It begins below the log end. Unless the log is empty and can restart at its base offset, this is an error.
+    Overlaps,
+}
+
+/// Judges a batch of a response to a request whose `CurrentLeaderEpoch` was `request_epoch`.
+pub fn check_batch(request_epoch: i32, log_end: i64, batch_epoch: i32, base_offset: i64) -> Verdict {
+    if batch_epoch > request_epoch {
+        Verdict::LaterEpoch
+    } else if base_offset < log_end {
+        Verdict::Overlaps
+    } else {
+        Verdict::Append
+    }
+}
+
+/// The follower's high watermark after the appends of a response without an error or a divergence.
+///
+/// It never falls, although a new leader's may be lower for a while: only truncation lowers it.
+pub fn high_watermark(current: i64, leader_high_watermark: i64, log_end: i64) -> i64 {
+    current.max(leader_high_watermark).min(log_end)
+}
+
+/// The follower's log start offset after such a response. It never passes the follower's high watermark.
+pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64) -> i64 {
+    current.max(leader_log_start.min(high_watermark))
+}
+
+/// How to go on after OFFSET_OUT_OF_RANGE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reset {
+    /// The follower is ahead of the leader, after an unclean election: truncate to this offset.
+    Truncate(i64),
+    /// The leader has deleted the follower's next record: empty the log and start at this offset.
+    Restart(i64),
+    /// The offset is in range by now.
+    Retry,
+}
+
+/// Decides from the leader's earliest and latest offsets.
+pub fn out_of_range(log_end: i64, leader_log_start: i64, leader_log_end: i64) -> Reset {
+    if leader_log_end < log_end {
+        Reset::Truncate(leader_log_end)
+    } else if leader_log_start > log_end {
+        Reset::Restart(leader_log_start)
+    } else {
+        Reset::Retry
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn end(epoch: i32, end_offset: i64) -> EpochEnd {
+        EpochEnd { epoch, end_offset }
+    }
+
+    #[test]
+    fn truncation_goes_to_the_earlier_end_of_the_common_epoch() {
+        assert_eq!(truncation_offset(end(3, 50), Some(end(3, 70)), 90, 10), 50);
+        assert_eq!(truncation_offset(end(3, 80), Some(end(3, 70)), 90, 10), 70);
+        assert_eq!(truncation_offset(end(3, 80), Some(end(1, 20)), 90, 10), 20);
+        assert_eq!(truncation_offset(end(3, 99), None, 90, 10), 90);
+        assert_eq!(truncation_offset(end(-1, 40), Some(end(0, 5)), 90, 10), 40);
+        assert_eq!(truncation_offset(end(-1, -1), None, 90, 10), 10);
+    }
+
+    #[test]
+    fn only_batches_up_to_the_epoch_of_the_request_and_from_the_log_end_are_appended() {
+        assert_eq!(check_batch(4, 10, 4, 10), Verdict::Append);
+        assert_eq!(check_batch(4, 10, 2, 15), Verdict::Append);
+        assert_eq!(check_batch(4, 10, 5, 10), Verdict::LaterEpoch);
+        assert_eq!(check_batch(4, 10, 4, 9), Verdict::Overlaps);
+    }
+
+    #[test]
+    fn offsets_follow_the_leader_within_the_own_log() {
+        assert_eq!(
+            [(5, 8, 10), (5, 20, 10), (5, 2, 10)].map(|(a, b, c)| high_watermark(a, b, c)),
+            [8, 10, 5]
+        );
+        assert_eq!(
+            [(5, 8, 10), (5, 20, 10), (5, 2, 10)].map(|(a, b, c)| log_start_offset(a, b, c)),
+            [8, 10, 5]
+        );
+        assert_eq!(out_of_range(10, 0, 7), Reset::Truncate(7));
+        assert_eq!(out_of_range(10, 12, 20), Reset::Restart(12));
+        assert_eq!(out_of_range(10, 10, 10), Reset::Retry);
+    }
+}

@@ -1,0 +1,103 @@
+//! A leader's one pending ISR change, from its proposal to the controller's decision (AlterPartition, KIP-497).
+//!
+//! As in Kafka, the controller is assumed not to process an abandoned request after it has answered a later one.
+
+use weir_protocol::messages::ErrorCode;
+
+use super::{Follower, Leader};
+
+/// The purpose of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Adds a follower that has caught up.
+    Expand,
+    /// Removes followers that lag.
+    Shrink,
+    /// Only reports the recovery after an unclean election.
+    Recover,
+}
+
+/// One partition of an AlterPartition request. Its `LeaderRecoveryState` is always RECOVERED.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    /// Its purpose.
+    pub change: Change,
+    /// The leader's epoch.
+    pub leader_epoch: i32,
+    /// The partition epoch that it is based on.
+    pub partition_epoch: i32,
+    /// The new ISR without the leader: broker ids, and broker epochs or -1.
+    pub followers: Vec<(i32, i64)>,
+}
+
+/// The state with which the controller accepts a proposal.
+#[derive(Clone, Copy, Debug)]
+pub struct Committed<'a> {
+    /// The leader epoch, which the change may have raised.
+    pub leader_epoch: i32,
+    /// The new partition epoch.
+    pub partition_epoch: i32,
+    /// The new ISR.
+    pub isr: &'a [i32],
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pending {
+    proposal: Proposal,
+    /// The response left open whether it was committed; the metadata log will tell.
+    awaits_metadata: bool,
+}
+
+impl Pending {
+    pub(super) fn includes(&self, id: i32) -> bool {
+        self.proposal.followers.iter().any(|(member, _)| *member == id)
+    }
+}
+
+impl Leader {
+    /// Proposes the in-sync followers for which `stays` holds, and `added`.
+    pub(super) fn propose(
+        &mut self,
+        change: Change,
+        stays: impl Fn(&Follower) -> bool,
+        added: Option<(i32, i64)>,
+    ) {
+        let staying = self.followers.iter().filter(|it| it.is_in_isr && stays(it));
+        let followers = staying.map(|it| (it.id, it.broker_epoch)).chain(added).collect();
+        let (leader_epoch, partition_epoch) = (self.leader_epoch, self.partition_epoch);
+        let proposal = Proposal { change, leader_epoch, partition_epoch, followers };
+        self.pending = Some(Box::new(Pending { proposal, awaits_metadata: false }));
+    }
+
+    /// What to send to the controller, again and again until [`Leader::resolve`] or [`Leader::update`] settles it.
+    pub fn proposal(&self) -> Option<&Proposal> {
+        self.pending.as_ref().filter(|pending| !pending.awaits_metadata).map(|pending| &pending.proposal)
+    }
+
+    /// Applies the controller's response to the latest request, which carried `sent`.
+    pub fn resolve(&mut self, sent: &Proposal, response: Result<Committed<'_>, ErrorCode>, now_ms: i64) {
+        let Some(pending) = self.pending.as_mut().filter(|pending| pending.proposal == *sent) else { return };
+        match response {
+            Ok(new)
+                if new.leader_epoch == sent.leader_epoch && new.partition_epoch >= sent.partition_epoch =>
+            {
+                self.commit(new.partition_epoch, new.isr, now_ms);
+            }
+            // The controller checks the partition epoch first, so no earlier attempt was committed either.
+            Err(ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED) => {
+                self.pending = None;
+                self.followers.iter_mut().for_each(|follower| follower.is_joining = false);
+            }
+            Ok(_)
+            | Err(
+                ErrorCode::FENCED_LEADER_EPOCH
+                | ErrorCode::INVALID_UPDATE_VERSION
+                | ErrorCode::INVALID_REQUEST
+                | ErrorCode::NEW_LEADER_ELECTED
+                | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            ) => pending.awaits_metadata = true,
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The rules of Kafka's partition replication. Time, offsets and the state of other brokers are arguments.
+//!
+//! [`leader`] is the state machine of a partition's leader, and [`follower`] has the decisions of a replica fetcher.
+//! Together they keep one invariant: every replica that the controller may elect has every record below the high
+//! watermark.
+
+pub mod follower;
+pub mod leader;
+
+/// Where a leader epoch ends in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEnd {
+    /// The largest epoch of the log that is not above the requested one; -1 if unknown.
+    pub epoch: i32,
+    /// The start offset of the next epoch, or the log end offset; -1 if unknown.
+    pub end_offset: i64,
+}
