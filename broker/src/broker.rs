@@ -29,6 +29,7 @@ use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
+use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::executor::Executor;
 use crate::runtime::failure::Failure;
 use crate::security::authorizer::Authorizer;
@@ -65,6 +66,7 @@ pub(crate) struct Broker {
     pub(crate) registry: Arc<Registry>,
     pub(crate) authorizer: Authorizer,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) throttles: ReplicationThrottles,
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,

@@ -11,6 +11,7 @@ mod partition;
 pub(crate) mod read;
 pub(crate) mod remote;
 pub(crate) mod replay;
+pub(crate) mod throttle;
 mod topics;
 mod transactions;
 mod watch;

@@ -57,6 +57,7 @@ use crate::replica::append::Appender;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
+use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::executor::Executor;
 use crate::runtime::now_ms;
 use crate::security::authorizer::Authorizer;
@@ -177,6 +178,7 @@ impl Server {
             ),
             authorizer: Authorizer::new(&config, &image, &telemetry),
             quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
+            throttles: ReplicationThrottles::new(&config, &budgets.metadata),
             executor,
             fetch_sessions: FetchSessions::new(
                 config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,

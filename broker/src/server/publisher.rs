@@ -89,6 +89,7 @@ impl Broker {
         if delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
         }
+        self.throttles.follow(&delta, new, &self.config.load());
         for deleted in &delta.topics_deleted {
             self.drop_topic(deleted.id);
             if *deleted.name == *OFFSETS_TOPIC {

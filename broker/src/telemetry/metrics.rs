@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use weir_protocol::messages::api_key::VersionRange;
 use weir_protocol::messages::{ApiKey, ErrorCode};
 
+use super::replication::ReplicationMetrics;
+
 /// A number that only grows.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
@@ -94,6 +96,7 @@ pub(crate) struct Metrics {
     pub(crate) expired_fetches: Counter,
     /// Fetch requests that wait now.
     pub(crate) waiting_fetches: AtomicU64,
+    pub(crate) replication: ReplicationMetrics,
     /// Most anonymous memory seen by a sample, bytes.
     peak_rss_anon: AtomicU64,
     /// Requests by API.

@@ -1,7 +1,9 @@
 //! Metrics and rate-limited logging, shared by every layer.
 
 mod log_limiter;
+pub(crate) mod meter;
 pub(crate) mod metrics;
+pub(crate) mod replication;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -3,7 +3,6 @@
 //! Meters are leased from the budget of sessions and expire once they are idle. Those whose number clients control get a
 //! quarter of it; beyond that, new client ids share one meter, so rotating ids gains neither memory nor quota.
 
-mod meter;
 mod rules;
 
 #[cfg(test)]
@@ -25,9 +24,9 @@ use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Key, keys};
 use weir_net::ConnectionState;
 
-use self::meter::{Meter, Sample, Windows};
 use self::rules::{ABSENT, DEFAULT, Names, Rule, Rules};
 use crate::telemetry::Telemetry;
+use crate::telemetry::meter::{Meter, Sample, Windows};
 use crate::telemetry::metrics::Counter;
 
 /// Client ids are told apart by this many bytes, which is what a streamed request keeps of them.

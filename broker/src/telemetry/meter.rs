@@ -4,38 +4,38 @@ use std::collections::VecDeque;
 
 /// `quota.window.num` samples of `quota.window.size.seconds`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Windows {
-    pub(super) count: u64,
-    pub(super) size_ms: u64,
+pub(crate) struct Windows {
+    pub(crate) count: u64,
+    pub(crate) size_ms: u64,
 }
 
 impl Windows {
-    pub(super) fn span_ms(self) -> u64 {
+    pub(crate) fn span_ms(self) -> u64 {
         self.count.saturating_mul(self.size_ms)
     }
 
     /// The shortest time that a rate is averaged over, so that a new client may use that much of its quota at once.
-    pub(super) fn least_ms(self) -> u64 {
+    pub(crate) fn least_ms(self) -> u64 {
         (self.count - 1).max(1).saturating_mul(self.size_ms)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     start_ms: u64,
     sum: f64,
 }
 
 /// What one client used recently. Quotas are amounts per second.
 #[derive(Debug, Default)]
-pub(super) struct Meter {
+pub(crate) struct Meter {
     /// Oldest first. They start at least a window apart, so at most `Windows::count` are live.
     samples: VecDeque<Sample>,
     /// Of a token bucket: the tokens missing from a full one, as of `spent_at_ms`.
     spent: f64,
     spent_at_ms: u64,
     /// From this time on it says the same as a new meter.
-    pub(super) expires_ms: u64,
+    pub(crate) expires_ms: u64,
 }
 
 impl Meter {
@@ -45,7 +45,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn record(&mut self, amount: f64, windows: Windows, now_ms: u64) {
+    pub(crate) fn record(&mut self, amount: f64, windows: Windows, now_ms: u64) {
         self.purge(windows, now_ms);
         match self.samples.back_mut() {
             Some(newest) if now_ms - newest.start_ms < windows.size_ms => newest.sum += amount,
@@ -58,13 +58,20 @@ impl Meter {
     }
 
     /// The amount in the live samples.
-    pub(super) fn sum(&mut self, windows: Windows, now_ms: u64) -> f64 {
+    pub(crate) fn sum(&mut self, windows: Windows, now_ms: u64) -> f64 {
         self.purge(windows, now_ms);
         self.samples.iter().map(|sample| sample.sum).sum()
     }
 
+    /// The amount per second since the oldest live sample began, over at least one window: Kafka's `SimpleRate`.
+    pub(crate) fn rate(&mut self, windows: Windows, now_ms: u64) -> f64 {
+        let sum = self.sum(windows, now_ms);
+        let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
+        sum * 1000.0 / age_ms.max(windows.size_ms) as f64
+    }
+
     /// How long the client would have to pause, after `more`, for its rate to fall to `quota`.
-    pub(super) fn delay_ms(&mut self, more: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
+    pub(crate) fn delay_ms(&mut self, more: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
         let sum = self.sum(windows, now_ms) + more;
         let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
         let padded_ms = age_ms.max(windows.least_ms().saturating_add(age_ms % windows.size_ms));
@@ -73,7 +80,7 @@ impl Meter {
 
     /// Takes `amount` tokens from a bucket of `quota` × the windows' span, which may go into debt. Returns how long the debt
     /// lasts.
-    pub(super) fn spend(&mut self, amount: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
+    pub(crate) fn spend(&mut self, amount: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
         let refilled = (now_ms - self.spent_at_ms) as f64 / 1000.0 * quota;
         (self.spent, self.spent_at_ms) = ((self.spent - refilled).max(0.0) + amount, now_ms);
         let refill_ms = self.spent / quota * 1000.0;
@@ -98,6 +105,16 @@ mod tests {
         assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 0), 15_000.0);
         assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 3500), 14_500.0);
         assert_eq!(meter.delay_ms(0.0, 1e5, WINDOWS, 11_000), 0.0);
+    }
+
+    #[test]
+    fn a_rate_falls_with_the_age_of_its_samples() {
+        let mut meter = Meter::default();
+        meter.record(4000.0, WINDOWS, 0);
+        assert_eq!(
+            [0, 1000, 4000, 11_000].map(|now_ms| meter.rate(WINDOWS, now_ms)),
+            [4000.0, 4000.0, 1000.0, 0.0]
+        );
     }
 
     #[test]
