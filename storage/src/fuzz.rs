@@ -132,12 +132,13 @@ pub fn fuzz_partition_directory(data: &[u8]) {
         Ok(())
     });
     if made.is_ok() {
-        check_directory(&root, &dir);
+        check_directory(&root, &dir, rest);
     }
     let _ = std::fs::remove_dir_all(&root);
 }
 
-fn check_directory(root: &Path, dir: &Path) {
+/// The second startup is followed by a follower's append of `fetched`.
+fn check_directory(root: &Path, dir: &Path, fetched: &[u8]) {
     let disk = Disk::new();
     let Ok(log_dir) = LogDir::lock(&disk, root) else { return };
     let log_dir = Arc::new(log_dir);
@@ -175,6 +176,12 @@ fn check_directory(root: &Path, dir: &Path) {
             }
         }
         ends.push(end);
+        if ends.len() == 2
+            && log.truncate_fully_and_start_at(0, 0).is_ok()
+            && let Ok(appended) = log.append_replicated(fetched, i32::MAX, 0)
+        {
+            assert_eq!(log.size_bytes(), appended.size_bytes as u64);
+        }
     }
     assert_eq!(ends.first(), ends.last(), "the second start finds another log end");
 }

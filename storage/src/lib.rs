@@ -41,6 +41,7 @@ pub use log::append::{AppendInfo, AppendOptions};
 pub use log::cleaner::{CleanerBacklog, CleanerConfig, CleanerError, CleanerStats};
 pub use log::maintenance::{MovedLogStart, Retained};
 pub use log::read::{FileRange, Isolation, LogRead};
+pub use log::replicated::{Replicated, batch_size_bytes};
 pub use log::scrub::{ScrubReport, Scrubber};
 pub use log::tiered::{SealedSegment, Tiering};
 pub use log::time::{BatchRange, in_memory};

@@ -224,6 +224,8 @@ pub struct LogDir {
     id: OnceLock<Uuid>,
     starts: Mutex<LogStarts>,
     starts_file: Mutex<u64>,
+    /// Held from collecting the offsets of a checkpoint until they are written.
+    pub(crate) checkpointing: Mutex<()>,
 }
 
 /// Log start offsets that the base offset of the first segment does not tell.
@@ -347,6 +349,7 @@ impl LogDir {
             id: OnceLock::new(),
             starts: Mutex::default(),
             starts_file: Mutex::new(0),
+            checkpointing: Mutex::default(),
         }
     }
 
@@ -476,6 +479,24 @@ impl LogDir {
         let path = self.path.join(name);
         let _lock = self.hold_lock(&path)?;
         checkpoint::write_offsets(&self.disk, &path, offsets)
+    }
+
+    /// Lowers a partition's entry in the offset checkpoint `name` to `offset`, durably. The log's own value comes first.
+    pub(crate) fn lower_checkpoint(
+        &self,
+        name: &str,
+        partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), StorageError> {
+        let _turn = self.checkpointing.lock();
+        let mut offsets = match checkpoint::read_offsets(&self.disk, &self.path.join(name)) {
+            // A startup ignores it.
+            Err(StorageError::CorruptFile { .. }) => return Ok(()),
+            other => other?,
+        };
+        let Some(entry) = offsets.get_mut(partition).filter(|entry| **entry > offset) else { return Ok(()) };
+        *entry = offset;
+        self.write_checkpoint(name, offsets.iter().map(|(name, offset)| (name, *offset)))
     }
 
     /// Keeps the lock of the directory from being given back while something is written: after that it may be another

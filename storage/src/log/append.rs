@@ -144,7 +144,7 @@ impl Log {
         self.append_locked(&mut writer, header, body, size_bytes, marker.as_ref(), now_ms, &config)
     }
 
-    fn invalid(&self, reason: String) -> StorageError {
+    pub(super) fn invalid(&self, reason: String) -> StorageError {
         StorageError::InvalidBatch { topic_partition: self.topic_partition.clone(), reason }
     }
 
@@ -186,7 +186,7 @@ impl Log {
     }
 
     #[expect(clippy::too_many_arguments, reason = "the parts of one append, passed through once")]
-    fn append_locked(
+    pub(super) fn append_locked(
         &self,
         writer: &mut Writer,
         header: &BatchHeader,
@@ -206,10 +206,34 @@ impl Log {
         let last_offset = next_offset - 1;
         self.roll_before_append(writer, header, now_ms, config)?;
         let segment = Arc::clone(&writer.active);
-        let position = segment.size_bytes();
-        self.write_batch(writer, &segment, header, body, position, config)
+        self.write_at_end(writer, &segment, &header.to_bytes(), body, config)
             .map_err(|error| self.note_failure(writer, "append", error, now_ms))?;
+        self.publish_batch(writer, header, size_bytes, marker, now_ms, config);
+        let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
+        Ok(AppendInfo {
+            first_offset,
+            last_offset,
+            log_append_time_ms: if append_time { header.max_timestamp } else { -1 },
+            log_start_offset: self.log_start_offset(),
+            duplicate: false,
+            needs_flush: self.is_flush_needed(config),
+        })
+    }
 
+    /// Makes the batch that was written at the end of the active segment part of the log.
+    pub(super) fn publish_batch(
+        &self,
+        writer: &mut Writer,
+        header: &BatchHeader,
+        size_bytes: u64,
+        marker: Option<&ControlMarker>,
+        now_ms: i64,
+        config: &LogConfig,
+    ) {
+        let (first_offset, last_offset, next_offset) =
+            (header.base_offset, header.last_offset(), header.next_offset());
+        let segment = &*writer.active;
+        let position = segment.size_bytes();
         self.written_end.store(next_offset, Ordering::Release);
         segment.set_size_bytes(position + size_bytes);
         writer.touched = true;
@@ -224,7 +248,7 @@ impl Log {
         });
         let place = self.place(segment.base_offset);
         let indexed =
-            writer.index.add(&segment, place, header, position, size_bytes, config.index_interval_bytes);
+            writer.index.add(segment, place, header, position, size_bytes, config.index_interval_bytes);
         segment.set_max_timestamp(writer.index.largest);
         let was_read_only = writer.read_only.take().is_some();
         if let Some(completed) = writer.producers.apply(header, marker, now_ms)
@@ -245,36 +269,27 @@ impl Log {
         self.last_append_ms.store(now_ms, Ordering::Relaxed);
         if let Err(error) = indexed {
             // The batch stands; its index entry is still in memory and is written by the next successful append.
-            let error = self.io_error("index", segment.base_offset, error);
+            let error = self.io_error("index", place.base_offset, error);
             self.note_failure(writer, "index", error, now_ms);
         }
         if was_read_only && writer.read_only.is_none() {
             self.take_writes_again(writer);
         }
-        let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
-        Ok(AppendInfo {
-            first_offset,
-            last_offset,
-            log_append_time_ms: if append_time { header.max_timestamp } else { -1 },
-            log_start_offset: self.log_start_offset(),
-            duplicate: false,
-            needs_flush: self.is_flush_needed(config),
-        })
     }
 
     /// Whether as many records as `flush.messages` are not synced yet.
-    fn is_flush_needed(&self, config: &LogConfig) -> bool {
+    pub(super) fn is_flush_needed(&self, config: &LogConfig) -> bool {
         let unflushed = self.log_end.load(Ordering::Relaxed) - self.recovery_point.load(Ordering::Relaxed);
         unflushed > 0 && unflushed >= config.flush_messages
     }
 
-    fn write_batch(
+    /// Writes `prefix` and `body` after the last batch of the active segment.
+    pub(super) fn write_at_end(
         &self,
         writer: &mut Writer,
         segment: &Segment,
-        header: &BatchHeader,
+        prefix: &[u8],
         body: Body<'_>,
-        position: u64,
         config: &LogConfig,
     ) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
@@ -284,10 +299,11 @@ impl Log {
         if writer.torn {
             self.cut_behind_end(writer)?;
         }
-        let end = position + header.size_bytes() as u64;
+        let position = segment.size_bytes();
+        let end = position + prefix.len() as u64 + body.size_bytes();
         let most = u64::from(config.segment_bytes);
         writer.room.make(disk, (handle.file(), handle.path()), (position, end), most);
-        body.write(disk, &handle, &header.to_bytes(), position).map_err(|error| {
+        body.write(disk, &handle, prefix, position).map_err(|error| {
             // Nothing torn may stay: a later, shorter batch would not cover it.
             writer.torn = disk.set_length(handle.file(), handle.path(), position).is_err();
             writer.room.forget();
@@ -333,6 +349,7 @@ impl Log {
                 reason: reason.into(),
             });
         }
+        self.ensure_not_truncating(writer)?;
         let Some(read_only) = &mut writer.read_only else { return Ok(()) };
         let waited = now_ms.saturating_sub(read_only.last_probe_ms);
         if (0..self.shared.probe_interval_ms).contains(&waited) {

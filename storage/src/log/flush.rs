@@ -68,6 +68,7 @@ impl Log {
         let (target, segments) = {
             let mut writer = self.writer.lock();
             self.ensure_in_service(&writer)?;
+            self.ensure_not_truncating(&writer)?;
             if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
                 // No more often than an append does: all who wait for a sync come here when one has failed.
                 self.ensure_writable(&mut writer, now_ms)?;
@@ -93,7 +94,8 @@ impl Log {
             let recovery_point = self.recovery_point.load(Ordering::Acquire);
             let first =
                 segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1);
-            (self.log_end.load(Ordering::Acquire), segments.get(first..).unwrap_or_default().to_vec())
+            writer.syncing_to = self.log_end.load(Ordering::Acquire);
+            (writer.syncing_to, segments.get(first..).unwrap_or_default().to_vec())
         };
         if !wait {
             return Ok(RecoveryPoint(target));
@@ -103,7 +105,8 @@ impl Log {
             Ok(()) => {
                 count(&self.shared.counters.flushes, 1);
                 self.shared.counters.flush_times.note(began.elapsed());
-                self.mark_flushed(target, now_ms);
+                let writer = self.writer.lock();
+                self.mark_flushed(writer.syncing_to, now_ms);
                 Ok(self.recovery_point())
             }
             Err(error) => {
@@ -307,6 +310,7 @@ impl Log {
             if writer.closed {
                 return Ok(());
             }
+            self.ensure_not_truncating(&writer)?;
             if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
                 self.rewrite_unflushed(&mut writer)?;
             }

@@ -152,7 +152,7 @@ impl Log {
         may_roll: bool,
     ) -> Result<bool, StorageError> {
         let mut writer = self.writer.lock();
-        if writer.closed {
+        if writer.closed || writer.truncation.is_some() {
             return Ok(false);
         }
         // Under the lock: local retention must not be applied to a log whose tiering was turned off meanwhile.
@@ -262,6 +262,7 @@ impl Log {
 
     /// Reads what is not known yet of the ages of old segments, or finds it again in them: not under the writer's lock.
     fn learn_ages(&self, config: &LogConfig, now_ms: i64) {
+        let _no_truncation = self.truncations.read();
         let _no_swap = self.pin_files();
         let segments = self.all_segments();
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);

@@ -16,6 +16,7 @@ pub(crate) mod maintenance;
 pub(crate) mod read;
 mod recent;
 pub(crate) mod recovery;
+pub(crate) mod replicated;
 mod roll;
 pub(crate) mod scrub;
 mod spooled;
@@ -29,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex, RecursiveRwLock, RwLock};
 use weir_protocol::wire::Uuid;
 
 use crate::config::LogConfig;
@@ -178,6 +179,10 @@ pub(crate) struct Writer {
     closed: bool,
     /// Something was written since the log was opened.
     touched: bool,
+    /// What the sync in progress makes durable; a truncation lowers it.
+    syncing_to: i64,
+    /// A truncation that failed halfway. The log takes no writes until it is finished.
+    truncation: Option<truncate::Truncation>,
 }
 
 /// Offsets of a batch that is known to be damaged.
@@ -237,6 +242,8 @@ pub struct Log {
     segments: RwLock<Vec<Arc<Segment>>>,
     /// How often segments were taken out of the list; changes under its lock.
     removals: AtomicU64,
+    /// Counts truncations. Lookups hold it shared and a truncation exclusively; it is taken before every other lock.
+    truncations: RecursiveRwLock<u64>,
     writer: Mutex<Writer>,
     epochs: Mutex<LeaderEpochs>,
     recent: Mutex<RecentBatches>,
@@ -521,6 +528,7 @@ impl Log {
         &self,
         mut lookup: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
+        let _no_truncation = self.truncations.read();
         let _no_swap = self.pin_files();
         loop {
             let seen = self.removals.load(Ordering::Acquire);

@@ -156,7 +156,9 @@ impl Log {
         let size = segment.size_bytes();
         let segment_end = next_base.unwrap_or(log_end_offset.get());
         let end = if bound < segment_end {
-            self.position_of(&segment, bound, size)?
+            // Under replication the bound is usually a few batches before the end.
+            let recent = self.recent.lock().find(bound).filter(|_| next_base.is_none());
+            recent.map_or_else(|| self.position_of(&segment, bound, size), |it| Ok(it.position.into()))?
         } else if next_base.is_none() && self.has_hidden_appends(bound, isolation) {
             self.end_of_batch(&segment, bound - 1, size)?
         } else {
@@ -474,6 +476,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]; a damaged transaction index is rebuilt first.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
+        let _no_truncation = self.truncations.read();
         let _no_swap = self.pin_files();
         self.aborted_transactions_at_most(from, to, usize::MAX)
     }

@@ -59,6 +59,22 @@ impl Log {
         })
     }
 
+    /// Whether a batch certainly needs no roll after `unwritten_bytes` more have gone into the active segment.
+    pub(super) fn can_follow_unwritten(
+        &self,
+        writer: &mut Writer,
+        unwritten_bytes: u64,
+        header: &BatchHeader,
+        now_ms: i64,
+        config: &LogConfig,
+    ) -> bool {
+        let (size, more_bytes) = (writer.active.size_bytes(), unwritten_bytes + header.size_bytes() as u64);
+        size > 0
+            && !may_fill_index(size + unwritten_bytes, config)
+            && self.fits_active(&writer.active, more_bytes, header.last_offset())
+            && !self.should_roll(writer, config, more_bytes, header.max_timestamp, now_ms)
+    }
+
     /// [`RollReason::Retention`] once the active segment holds records that should be deleted.
     fn roll_reason(&self, writer: &mut Writer, config: &LogConfig, now_ms: i64) -> RollReason {
         let too_large =
@@ -148,9 +164,7 @@ impl Log {
             return true;
         }
         // An index is asked only when the segment is large enough for it to be full.
-        let interval = u64::from(config.index_interval_bytes).max(1);
-        let fullest = (size / interval + 1) * 12;
-        if fullest < u64::from(config.segment_index_bytes) {
+        if !may_fill_index(size, config) {
             return false;
         }
         let place = self.place(segment.base_offset);
@@ -259,6 +273,11 @@ impl Log {
         writer.snapshots.push(offset);
         Ok(())
     }
+}
+
+fn may_fill_index(segment_bytes: u64, config: &LogConfig) -> bool {
+    let interval = u64::from(config.index_interval_bytes).max(1);
+    (segment_bytes / interval + 1) * 12 >= u64::from(config.segment_index_bytes)
 }
 
 /// How much earlier than `segment.ms` a segment rolls: spread evenly over the partitions and segments, and the same

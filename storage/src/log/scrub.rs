@@ -61,6 +61,8 @@ struct Cursor {
     largest_timestamp: i64,
     index_is_bad: bool,
     saw_marker: bool,
+    /// Of the log, when `end` was taken.
+    truncations: u64,
     /// A part of the segment was stepped over: what its indexes should say is not known.
     stepped_over: bool,
 }
@@ -69,9 +71,16 @@ impl Cursor {
     /// Before the first segment of a log, or of all.
     fn before(log: Option<&Arc<Log>>) -> Self {
         let Some(log) = log else { return Cursor::default() };
+        let truncations = *log.truncations.read();
         let end =
             log.segments.read().last().map_or((0, 0), |active| (active.base_offset, active.size_bytes()));
-        Cursor { log: Some(log.topic_partition().clone()), end, base_offset: i64::MIN, ..Cursor::default() }
+        Cursor {
+            log: Some(log.topic_partition().clone()),
+            end,
+            truncations,
+            base_offset: i64::MIN,
+            ..Cursor::default()
+        }
     }
 }
 
@@ -135,6 +144,11 @@ impl Scrubber {
         max_bytes: u64,
         report: &mut ScrubReport,
     ) -> Result<bool, StorageError> {
+        let truncations = log.truncations.read();
+        if *truncations != self.cursor.truncations {
+            // The cursor may point into the middle of a newer batch. The next pass reads this log.
+            return Ok(true);
+        }
         let _no_swap = log.pin_files();
         let segments: Vec<Arc<Segment>> = {
             let all = log.segments.read();
@@ -172,6 +186,7 @@ impl Scrubber {
         self.cursor = Cursor {
             log: self.cursor.log.take(),
             end: self.cursor.end,
+            truncations: self.cursor.truncations,
             base_offset: segment.base_offset,
             segment: AssertUnwindSafe(Arc::downgrade(segment)),
             expected: segment.base_offset,

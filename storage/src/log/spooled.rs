@@ -58,7 +58,7 @@ impl Log {
     }
 
     /// Copies queue here, not on the writer lock, and yield that lock to the appends already waiting for it.
-    fn spool_turn(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn spool_turn(&self) -> MutexGuard<'_, ()> {
         let turn = self.spool_copy.lock();
         MutexGuard::unlock_fair(self.writer.lock());
         turn

@@ -1,71 +1,193 @@
 //! Takes records back: truncation to an offset, and a log that begins anew.
+//!
+//! Lookups wait while files are cut. A file range that was handed out before may end early or, as in Kafka, show newer
+//! batches; its reader has the CRCs and the leader epochs. Checkpoints above the new end are lowered first, or a recovery
+//! would trust what is appended next. A truncation that fails halfway keeps the log read-only until it is repeated.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::error::{IoContext, StorageError};
+use crate::dir::checkpoint::{
+    CLEANER_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
+};
+use crate::error::StorageError;
 use crate::fs::file_handles::Access;
 use crate::log::roll::jitter;
 use crate::log::{Log, Writer};
 use crate::producer::loader::ProducerLoader;
-use crate::producer::snapshot;
 use crate::segment::scan::LOOKUP_WINDOW_BYTES;
 use crate::segment::time_index::TimestampOffset;
 use crate::segment::transaction_index;
-use crate::segment::{Find, IndexBuilder, Segment};
+use crate::segment::{Find, FindError, IndexBuilder, Segment};
+
+/// A truncation that has begun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Truncation {
+    To(i64),
+    /// Everything goes, and the log begins at this offset.
+    Full(i64),
+}
 
 impl Log {
     /// Removes everything from the batch that holds `offset` on. Returns the new log end offset, which is `offset` or,
-    /// when that lies inside of a batch, the beginning of the batch.
+    /// when that lies inside of a batch, the beginning of the batch. At or above the log end, it only forgets a leader
+    /// epoch that has no batch.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] below the log start; [`StorageError::Io`].
     pub fn truncate_to(&self, offset: i64, now_ms: i64) -> Result<i64, StorageError> {
-        let _no_swap = self.interrupt_cleaning(offset);
-        let mut writer = self.writer.lock();
-        if writer.closed {
-            return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
+        self.finish_truncation(now_ms)?;
+        {
+            let mut writer = self.writer.lock();
+            self.ensure_in_service(&writer)?;
+            let (start, end) = (self.local_start_offset(), self.log_end_offset().get());
+            if offset >= end {
+                return self.truncate_epochs(&mut writer, end).map(|()| end);
+            }
+            if offset < start {
+                let topic_partition = self.topic_partition.clone();
+                return Err(StorageError::OffsetOutOfRange { topic_partition, offset, start, end });
+            }
         }
-        let log_end = self.log_end.load(Ordering::Relaxed);
-        if offset >= log_end {
-            return Ok(log_end);
-        }
-        let log_start = self.local_start_offset();
-        if offset < log_start {
-            return Err(StorageError::OffsetOutOfRange {
+        self.truncate(Some(Truncation::To(offset)), now_ms).map(|()| self.log_end_offset().get())
+    }
+
+    /// Removes all records and lets the log begin at `offset`: for a replica that is too far behind, and for a
+    /// metadata log that continues from a snapshot.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`], [`StorageError::Closed`].
+    pub fn truncate_fully_and_start_at(&self, offset: i64, now_ms: i64) -> Result<(), StorageError> {
+        self.truncate(Some(Truncation::Full(offset)), now_ms)
+    }
+
+    /// Repeats a truncation that failed halfway, if there is one.
+    pub(crate) fn finish_truncation(&self, now_ms: i64) -> Result<(), StorageError> {
+        if self.is_read_only() { self.truncate(None, now_ms) } else { Ok(()) }
+    }
+
+    pub(super) fn ensure_not_truncating(&self, writer: &Writer) -> Result<(), StorageError> {
+        match writer.truncation {
+            None => Ok(()),
+            Some(_) => Err(StorageError::ReadOnly {
                 topic_partition: self.topic_partition.clone(),
-                offset,
-                start: log_start,
-                end: log_end,
-            });
+                reason: "a truncation failed and is not finished yet".into(),
+            }),
+        }
+    }
+
+    /// Does what is `wanted`, or with `None` what is unfinished.
+    fn truncate(&self, wanted: Option<Truncation>, now_ms: i64) -> Result<(), StorageError> {
+        if wanted.is_none() && self.writer.lock().truncation.is_none() {
+            return Ok(());
+        }
+        let mut no_lookups = self.truncations.write();
+        let unfinished = self.writer.lock().truncation;
+        let Some(wanted) = wanted.or(unfinished) else { return Ok(()) };
+        *no_lookups += 1;
+        let cleaned = self.cleaner_checkpoint().unwrap_or(-1);
+        let _no_swap = self.interrupt_cleaning(match wanted {
+            Truncation::To(offset) => offset,
+            Truncation::Full(_) => -1,
+        });
+        // Before the writer's lock, which the repair of an index takes.
+        let (truncation, position) = match wanted {
+            Truncation::To(offset) => self.find_cut(offset)?,
+            full => (full, 0),
+        };
+        let mut writer = self.writer.lock();
+        self.ensure_in_service(&writer)?;
+        (writer.truncation, writer.touched) = (Some(truncation), true);
+        let (Truncation::To(end_offset) | Truncation::Full(end_offset)) = truncation;
+        let done = self.lower_checkpoints(&mut writer, end_offset, unfinished.is_none().then_some(cleaned));
+        let done = done.and_then(|()| match truncation {
+            // Retention may have taken the segment since it was looked up.
+            Truncation::To(_) if end_offset >= self.segment_for(end_offset).0.base_offset => {
+                self.cut(&mut writer, end_offset, position, now_ms)?;
+                drop(no_lookups);
+                self.truncate_epochs(&mut writer, end_offset)?;
+                self.reload_producers(&mut writer, end_offset, now_ms)
+            }
+            _ => self.start_anew(&mut writer, end_offset, now_ms),
+        });
+        self.dir_unsynced.store(true, Ordering::Relaxed);
+        done.map_err(|error| self.note_failure(&mut writer, "truncate", error, now_ms))?;
+        writer.truncation = None;
+        Ok(())
+    }
+
+    /// The truncation to the first batch that ends at or after `offset`, and that batch's position in its segment.
+    fn find_cut(&self, offset: i64) -> Result<(Truncation, u64), StorageError> {
+        let segment = self.segment_for(offset).0;
+        let (place, size) = (self.place(segment.base_offset), segment.size_bytes());
+        let mut window = [0; LOOKUP_WINDOW_BYTES];
+        Ok(
+            match self.with_index(&segment, offset, size, || {
+                segment.find(place, offset, size, false, &mut window)
+            })? {
+                Find::Found(batch) => (Truncation::To(batch.header.base_offset.min(offset)), batch.position),
+                Find::Hole { .. } | Find::PastEnd { .. } => (Truncation::To(offset), size),
+            },
+        )
+    }
+
+    /// `cleaned` is the cleaner's former checkpoint; `None` when an earlier attempt has lowered the offsets in memory.
+    fn lower_checkpoints(
+        &self,
+        writer: &mut Writer,
+        end_offset: i64,
+        cleaned: Option<i64>,
+    ) -> Result<(), StorageError> {
+        writer.syncing_to = writer.syncing_to.min(end_offset);
+        let recovery_point = self.recovery_point.fetch_min(end_offset, Ordering::AcqRel);
+        let high_watermark = self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
+        for (name, before, now) in [
+            (RECOVERY_POINT_CHECKPOINT, recovery_point, end_offset),
+            (REPLICATION_OFFSET_CHECKPOINT, high_watermark, end_offset),
+            (CLEANER_OFFSET_CHECKPOINT, cleaned.unwrap_or(-1), self.cleaner_checkpoint().unwrap_or(0)),
+        ] {
+            if before > end_offset || cleaned.is_none() {
+                self.log_dir.lower_checkpoint(name, &self.topic_partition, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the log at `end_offset`, which is at `position` of its segment.
+    fn cut(
+        &self,
+        writer: &mut Writer,
+        end_offset: i64,
+        position: u64,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        while let Some(later) = writer.snapshots.last().copied().filter(|offset| *offset > end_offset) {
+            self.remove_snapshot(writer, later)?;
         }
         self.recent.lock().clear();
-        let removed = self.take_out(|segments| {
-            let keep = segments.partition_point(|segment| segment.base_offset <= offset).max(1);
-            segments.split_off(keep)
-        });
-        for segment in removed.iter().rev() {
-            self.delete_segment_files(segment)?;
+        let segment = self.segment_for(end_offset).0;
+        // Newest first, so that a crash leaves a prefix of the log.
+        for later in self.all_segments().iter().rev().take_while(|it| it.base_offset > segment.base_offset) {
+            self.delete_segment_files(later)?;
+            self.take_out(|segments| segments.pop().into_iter().collect());
         }
-        let segment = self.segment_for(offset).0;
-        let place = self.place(segment.base_offset);
-        let mut window = [0; LOOKUP_WINDOW_BYTES];
-        let size = segment.size_bytes();
-        let found = segment
-            .find(place, offset, size, self.is_contiguous(), &mut window)
-            .map_err(|error| self.find_error(&segment, offset, error))?;
-        let (position, end_offset) = match found {
-            Find::Found(batch) => (batch.position, batch.header.base_offset.min(offset)),
-            Find::Hole { .. } | Find::PastEnd { .. } => (size, offset),
-        };
-        let disk = self.shared.handles.disk();
+        writer.active = Arc::clone(&segment);
+        let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
         let failed = |error: io::Error| self.io_error("truncate", segment.base_offset, error);
         let handle = segment.handle(place, Access::Write).map_err(failed)?;
         disk.set_length(handle.file(), handle.path(), position).map_err(failed)?;
         segment.set_size_bytes(position);
+        self.publish_truncation(end_offset);
+        if end_offset < self.log_start_offset().get() {
+            self.log_start.store(end_offset, Ordering::Release);
+            self.log_dir.persist_log_starts(self.note_log_start(writer))?;
+        }
         writer.torn = false;
         writer.room.forget();
+        self.damages
+            .lock()
+            .retain(|it| it.segment_base_offset != segment.base_offset || it.position < position);
         segment.offset_index.truncate_to_position(place, position).map_err(failed)?;
         segment.time_index.truncate_to_offset(place, end_offset).map_err(failed)?;
         self.truncate_transaction_index(&segment, end_offset)?;
@@ -76,34 +198,27 @@ impl Log {
             .last(place)
             .map_err(failed)?
             .unwrap_or(TimestampOffset { timestamp: -1, offset: -1 });
-        let end = segment
-            .find_end(place, position, self.is_contiguous(), &mut window)
-            .map_err(|error| self.find_error(&segment, offset, error))?;
-        if end.largest.timestamp > writer.index.largest.timestamp {
-            writer.index.largest = end.largest;
+        match segment.find_end(place, position, false, &mut [0; LOOKUP_WINDOW_BYTES]) {
+            Ok(end) if end.largest.timestamp > writer.index.largest.timestamp => {
+                writer.index.largest = end.largest
+            }
+            Err(FindError::Io(error)) => return Err(failed(error)),
+            // Corruption before the cut is for reads to report.
+            _ => {}
         }
         writer.index.bytes_since_entry = self.bytes_since_last_entry(&segment);
         segment.set_max_timestamp(writer.index.largest);
         writer.first_timestamp = None;
         writer.segment_created_ms = now_ms;
-        writer.active = Arc::clone(&segment);
-        writer.touched = true;
+        Ok(())
+    }
 
-        self.publish_truncation(end_offset);
-        self.recovery_point.fetch_min(end_offset, Ordering::AcqRel);
-        {
-            let mut epochs = self.epochs.lock();
-            epochs.truncate_from_end(end_offset);
-            writer.current_epoch = epochs.latest().map_or(-1, |entry| entry.epoch);
-            epochs.write_if_behind(disk, &self.dir, end_offset)?;
-        }
-        let later: Vec<i64> =
-            writer.snapshots.iter().copied().filter(|snapshot| *snapshot > end_offset).collect();
-        for snapshot in later {
-            self.remove_snapshot(&mut writer, snapshot)?;
-        }
-        self.reload_producers(&mut writer, end_offset, now_ms)?;
-        Ok(end_offset)
+    /// Forgets the epochs that begin at `end_offset` or later, in the file too: a recovery only adds newer ones to it.
+    pub(super) fn truncate_epochs(&self, writer: &mut Writer, end_offset: i64) -> Result<(), StorageError> {
+        let mut epochs = self.epochs.lock();
+        epochs.truncate_from_end(end_offset);
+        writer.current_epoch = epochs.latest().map_or(-1, |entry| entry.epoch);
+        epochs.write_if_behind(self.shared.handles.disk(), &self.dir, end_offset)
     }
 
     fn truncate_transaction_index(&self, segment: &Segment, end_offset: i64) -> Result<(), StorageError> {
@@ -119,7 +234,7 @@ impl Log {
         }
     }
 
-    fn reload_producers(
+    pub(super) fn reload_producers(
         &self,
         writer: &mut Writer,
         end_offset: i64,
@@ -139,24 +254,13 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all records and lets the log begin at `offset`: for a replica that is too far behind, and for a
-    /// metadata log that continues from a snapshot.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], [`StorageError::Closed`].
-    pub fn truncate_fully_and_start_at(&self, offset: i64, now_ms: i64) -> Result<(), StorageError> {
+    fn start_anew(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), StorageError> {
         let config = self.config();
-        let _no_swap = self.interrupt_cleaning(-1);
-        let mut writer = self.writer.lock();
-        if writer.closed {
-            return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
-        }
-        let old = self.all_segments();
+        let (old, old_start) = (self.all_segments(), self.log_start_offset().get());
         writer.active.offset_index.0.flush_tail(self.place(writer.active.base_offset)).ok();
         self.recent.lock().clear();
-        for snapshot in std::mem::take(&mut writer.snapshots) {
-            let path = snapshot::path(&self.dir, snapshot);
-            self.shared.handles.disk().remove_file(&path).context("remove", &path)?;
+        while let Some(snapshot) = writer.snapshots.last().copied() {
+            self.remove_snapshot(writer, snapshot)?;
         }
         for segment in &old {
             self.delete_segment_files(segment)?;
@@ -173,7 +277,6 @@ impl Log {
         writer.jitter_ms = jitter(&config, offset, &self.topic_partition);
         writer.torn = false;
         writer.room.forget();
-        writer.touched = true;
         writer.current_epoch = -1;
         writer.producers.clear(offset);
         self.publish_truncation(offset);
@@ -190,8 +293,7 @@ impl Log {
         epochs.clear();
         epochs.write_if_behind(self.shared.handles.disk(), &self.dir, offset)?;
         drop(epochs);
-        self.note_log_start(&writer);
-        self.dir_unsynced.store(true, Ordering::Relaxed);
-        Ok(())
+        let version = self.note_log_start(writer);
+        if offset < old_start { self.log_dir.persist_log_starts(version) } else { Ok(()) }
     }
 }

@@ -9,7 +9,7 @@ use crate::log::{Log, Writer};
 
 impl Log {
     /// With `manual`, appends leave the high watermark to [`Self::advance_high_watermark`]. Off by default. A log
-    /// opens with its high watermark at the log end.
+    /// opens with its high watermark at the log end, unless its manager has replication enabled.
     pub fn set_manual_high_watermark(&self, manual: bool) {
         self.manual_high_watermark.store(manual, Ordering::Release);
     }

@@ -13,7 +13,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -184,6 +184,7 @@ pub struct LogManager {
     unopened_tiered: Mutex<HashSet<TopicPartition>>,
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
+    is_replicated: AtomicBool,
 }
 
 impl LogManager {
@@ -252,7 +253,14 @@ impl LogManager {
             unopened_tiered: Mutex::default(),
             recovery_threads: config.recovery_threads.max(1),
             metadata_dir: config.metadata_dir.clone(),
+            is_replicated: AtomicBool::new(false),
         })
+    }
+
+    /// For a member of a cluster, before [`Self::load`]: a log opens with the high watermark of its checkpoint, or at
+    /// its start without one, and only [`Log::advance_high_watermark`] moves it.
+    pub fn enable_replication(&self) {
+        self.is_replicated.store(true, Ordering::Relaxed);
     }
 
     /// The directories, in the order of `log.dirs`.
@@ -318,6 +326,12 @@ impl LogManager {
             self.plan_dir(dir, topics, now_ms, &mut summary, &mut jobs)?;
         }
         self.note_gone(topics, &jobs, &mut summary);
+        let is_replicated = self.is_replicated.load(Ordering::Relaxed);
+        let high_watermarks: HashMap<&Path, OffsetMap> = self
+            .partition_dirs()
+            .filter(|dir| is_replicated && dir.is_online())
+            .map(|dir| (dir.path(), dir.read_checkpoint(REPLICATION_OFFSET_CHECKPOINT)))
+            .collect();
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
@@ -325,14 +339,15 @@ impl LogManager {
         on_threads(self.recovery_threads.min(jobs.len()), || {
             while let Some((dir, options)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let is_tiered = topics.is_tiered(&options.topic_partition);
-                match Log::open_as(Arc::clone(&self.shared), Arc::clone(dir), options.clone(), is_tiered) {
+                let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
+                match self.open_log(dir, options, is_tiered, known.copied().unwrap_or(0)) {
                     Ok(log) => opened.lock().push(log),
                     Err(error) => failed.lock().push((Arc::clone(dir), options.clone(), error)),
                 }
                 progress(done.fetch_add(1, Ordering::Relaxed) + 1, jobs.len());
             }
         });
-        drop(jobs);
+        drop((jobs, high_watermarks));
         self.shared.segments.end_reservation();
         let opened = opened.into_inner();
         summary.opened = opened.len();
@@ -364,6 +379,17 @@ impl LogManager {
             tracing::warn!(%error, "cannot write the checkpoints after the start");
         }
         Ok(summary)
+    }
+
+    fn open_log(
+        &self,
+        dir: &Arc<LogDir>,
+        options: &LogOptions,
+        is_tiered: bool,
+        high_watermark: i64,
+    ) -> Result<Arc<Log>, StorageError> {
+        let high_watermark = self.is_replicated.load(Ordering::Relaxed).then_some(high_watermark);
+        Log::open_as(Arc::clone(&self.shared), Arc::clone(dir), options.clone(), is_tiered, high_watermark)
     }
 
     fn plan_dir(
@@ -536,10 +562,10 @@ impl LogManager {
         };
         let path = options.dir.clone();
         let is_tiered = self.unopened_tiered.lock().contains(name);
-        let log = match Log::open_as(Arc::clone(&self.shared), Arc::clone(&dir), options.clone(), is_tiered) {
+        let log = match self.open_log(&dir, &options, is_tiered, 0) {
             Err(StorageError::TopicIdMismatch { .. }) => {
                 self.rename_stray(&path, name)?;
-                Log::open(Arc::clone(&self.shared), dir, options)?
+                self.open_log(&dir, &options, false, 0)?
             }
             other => other?,
         };
@@ -784,6 +810,8 @@ impl LogManager {
             log.retry_deferred_roll(now_ms);
             log.shrink_if_idle(now_ms, IDLE_MS);
             if log.is_read_only() {
+                // Its first failure was logged, and the probe fails while it is unfinished.
+                let _ = log.finish_truncation(now_ms);
                 log.probe(now_ms);
             }
         }
@@ -832,6 +860,7 @@ impl LogManager {
         ];
         // One after the other: with very many partitions each takes its memory.
         for (name, of_log, of_unopened, seen) in checkpoints {
+            let _no_truncation = dir.checkpointing.lock();
             let mut offsets: OffsetMap = {
                 let logs = self.logs.read();
                 let here = logs.values().filter(|log| Arc::ptr_eq(log.log_dir(), dir));

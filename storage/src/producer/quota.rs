@@ -150,6 +150,15 @@ impl ProducerIdQuota {
         inner.release_unused();
     }
 
+    /// Makes room under the cap after an append that could not be refused.
+    pub(crate) fn evict_above_cap(&self, now_ms: i64) {
+        if self.limit < usize::MAX {
+            let mut inner = self.lock();
+            while inner.table.len() > self.limit && inner.evict(0, now_ms) {}
+            inner.release_unused();
+        }
+    }
+
     pub(super) fn register_log(&self) -> u64 {
         self.next_log.fetch_add(1, Ordering::Relaxed)
     }

@@ -219,7 +219,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// A message of magic 0 or 1: {offset, size, crc, magic, attributes, [timestamp], ...}.
-fn parse_old(bytes: &[u8]) -> Option<(BatchHeader, u64)> {
+pub(crate) fn parse_old(bytes: &[u8]) -> Option<(BatchHeader, u64)> {
     let base_offset = i64::from_be_bytes(bytes.get(0..8)?.try_into().ok()?);
     let length = i32::from_be_bytes(bytes.get(8..12)?.try_into().ok()?);
     let crc = u32::from_be_bytes(bytes.get(12..16)?.try_into().ok()?);

@@ -4,7 +4,7 @@ use weir_storage::{Isolation, Scrubber, StorageError};
 
 use crate::common::{Batch, Home, NOW, flip, read_all};
 
-fn message(offset: i64, magic: u8) -> Vec<u8> {
+pub(crate) fn message(offset: i64, magic: u8) -> Vec<u8> {
     let timestamp = &NOW.to_be_bytes()[..8 * usize::from(magic)];
     let body = [&[magic, 0], timestamp, &[0xff; 4], &70_000i32.to_be_bytes(), &[7; 70_000]].concat();
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &body) as u32;

@@ -13,6 +13,7 @@ mod manager;
 mod ports;
 mod producer_quota;
 mod recovery;
+mod replicated;
 mod room;
 mod segment_quota;
 #[path = "../../../tests/support/skip.rs"]

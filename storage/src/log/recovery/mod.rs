@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock, RwLock};
 
 use crate::counters::count;
 use crate::dir::log_dir::LogDir;
@@ -48,21 +48,24 @@ impl Log {
         log_dir: Arc<LogDir>,
         options: LogOptions,
     ) -> Result<Arc<Self>, StorageError> {
-        Self::open_as(shared, log_dir, options, false)
+        Self::open_as(shared, log_dir, options, false, None)
     }
 
-    /// As [`Self::open`]. A tiered log keeps its checkpointed start, and its epochs, below the first local segment.
+    /// As [`Self::open`]. A tiered log keeps its checkpointed start, and its epochs, below the first local segment. A
+    /// replicated log has the `high_watermark` of its checkpoint, which appends do not move.
     pub(crate) fn open_as(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
         options: LogOptions,
         is_tiered: bool,
+        high_watermark: Option<i64>,
     ) -> Result<Arc<Self>, StorageError> {
         let segment_account = shared.segments.open_account();
         let loader = Loader {
             shared: &shared,
             options: &options,
             is_tiered,
+            high_watermark: high_watermark.unwrap_or(i64::MAX),
             segment_account: &segment_account,
             compacted: Cell::new(options.compacted || options.config.compact),
         };
@@ -82,7 +85,9 @@ impl Log {
             &options.topic_partition,
             (is_tiered || loaded.log_start > first_base).then_some(loaded.log_start),
         );
-        loaded.producers.on_high_watermark(loaded.log_end);
+        let is_replicated = high_watermark.is_some();
+        let high_watermark = loader.high_watermark.max(loaded.log_start).max(first_base).min(loaded.log_end);
+        loaded.producers.on_high_watermark(high_watermark);
         let first_unstable = loaded.producers.first_unstable_offset().unwrap_or(i64::MAX);
         let writer = Writer {
             active,
@@ -97,6 +102,8 @@ impl Log {
             room: Room::new(&shared.room),
             closed: false,
             touched: loaded.touched,
+            syncing_to: 0,
+            truncation: None,
             producers: loaded.producers,
         };
         Ok(Arc::new(Self {
@@ -111,6 +118,7 @@ impl Log {
             dir: options.dir,
             segments: RwLock::new(loaded.segments),
             removals: AtomicU64::new(0),
+            truncations: RecursiveRwLock::default(),
             writer: Mutex::new(writer),
             epochs: Mutex::new(loaded.epochs),
             recent: Mutex::new(RecentBatches::default()),
@@ -123,10 +131,10 @@ impl Log {
             tier: TierState::new(is_tiered, first_base),
             log_end: AtomicI64::new(loaded.log_end),
             written_end: AtomicI64::new(loaded.log_end),
-            manual_high_watermark: AtomicBool::new(false),
+            manual_high_watermark: AtomicBool::new(is_replicated),
             watermark_update: Mutex::default(),
             spool_copy: Mutex::default(),
-            high_watermark: AtomicI64::new(loaded.log_end),
+            high_watermark: AtomicI64::new(high_watermark),
             first_unstable: AtomicI64::new(first_unstable),
             may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
             recovery_point: AtomicI64::new(loaded.recovery_point),
@@ -166,6 +174,7 @@ pub(crate) struct Loader<'a> {
     pub(crate) options: &'a LogOptions,
     pub(super) compacted: Cell<bool>,
     is_tiered: bool,
+    high_watermark: i64,
     segment_account: &'a Arc<SegmentAccount>,
 }
 
@@ -492,7 +501,7 @@ impl<'a> Loader<'a> {
             dir: &self.options.dir,
             segments,
             now_ms: self.options.now_ms,
-            high_watermark: log_end,
+            high_watermark: self.high_watermark.min(log_end),
         };
         let first_checked =
             segments.partition_point(|segment| segment.base_offset <= checked_from).saturating_sub(1);
