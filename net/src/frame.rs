@@ -95,7 +95,8 @@ impl<'a> Frame<'a> {
         self.array(what).await
     }
 
-    async fn uvarint(&mut self, what: &'static str) -> Result<u32, FrameError> {
+    /// An unsigned varint.
+    pub async fn uvarint(&mut self, what: &'static str) -> Result<u32, FrameError> {
         let mut value = 0_u32;
         for shift in (0..35).step_by(7) {
             let [byte] = self.array(what).await?;

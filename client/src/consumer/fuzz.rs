@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_budget::{Budget, ChunkPool};
-use weir_net::{ConnectionState, Frame, Receiver, Transport, WINDOW_BYTES};
+use weir_net::{ConnectionState, Frame, FrameError, Receiver, Transport, WINDOW_BYTES};
 use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES, InflateLimits, RecordCursor, Scratch};
 
 use super::decode::{Chunk, Decoder, Outcome, Position, Sink};
 use super::fetch::response::ResponseParser;
 use super::fetch::session::Wanted;
+use super::fetch::stream::ResponseStream;
 use super::fetch::watchdog::Watchdog;
 use super::poll::Poller;
 use super::record::Span;
@@ -73,7 +74,7 @@ pub fn fuzz_batch(bytes: &[u8]) {
 }
 
 /// A byte that selects the version, then the body of a Fetch response for partitions 0 and 1 of topic `t`. Offsets only grow,
-/// and no memory stays charged.
+/// and no memory stays charged. The body is also decoded as a response to a replica.
 pub fn fuzz_fetch_response(bytes: &[u8]) {
     let Some((version, body)) = bytes.split_first().filter(|_| bytes.len() <= MAX_INPUT_BYTES) else {
         return;
@@ -122,7 +123,20 @@ pub fn fuzz_fetch_response(bytes: &[u8]) {
         }
         shared.close();
         assert_eq!(shared.account.pool.metrics().used_bytes, 0);
+
+        let (_peer, mut receiver) = receiver_of(body).await.expect("a loopback connection");
+        let _ = skip_response(&mut Frame::new(&mut receiver, body.len()), 18).await;
+        let _ = receiver.transport.reset_on_close();
     });
+}
+
+async fn skip_response(frame: &mut Frame<'_>, version: i16) -> Result<(), FrameError> {
+    let mut stream = ResponseStream::begin(frame, version).await?;
+    while stream.next_partition(frame, 0).await?.is_some() {
+        stream.end_partition(frame, &Watchdog::default()).await?;
+    }
+    assert_eq!(frame.remaining(), 0);
+    Ok(())
 }
 
 async fn receiver_of(bytes: &[u8]) -> std::io::Result<(std::net::TcpStream, Receiver)> {

@@ -8,7 +8,7 @@ mod config;
 mod decode;
 mod delivery;
 mod driver;
-mod fetch;
+pub(crate) mod fetch;
 pub(crate) mod fuzz;
 mod handle;
 mod listener;

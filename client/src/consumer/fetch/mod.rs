@@ -3,15 +3,16 @@
 mod aborted;
 mod batches;
 pub(super) mod response;
-pub(super) mod session;
-pub(super) mod watchdog;
+pub(crate) mod session;
+pub(crate) mod stream;
+pub(crate) mod watchdog;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
-use weir_protocol::messages::{ErrorCode, FetchRequest};
+use weir_protocol::messages::FetchRequest;
 
 use self::response::{ResponseParser, Summary};
 use self::session::{Session, Wanted};
@@ -187,16 +188,8 @@ impl Fetcher<'_> {
             () = watchdog.expired(timeout) => return Err(Error::timeout(format!("Fetch from {}", self.address), timeout, None)),
         };
         self.connection = Some(connection);
-        match summary.error {
-            ErrorCode::FETCH_SESSION_ID_NOT_FOUND => self.session.advance(0),
-            ErrorCode::INVALID_FETCH_SESSION_EPOCH | ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR => {
-                self.session.restart()
-            }
-            code => {
-                check(code, || format!("fetching from {}", self.address))?;
-                self.session.advance(summary.session_id);
-            }
-        }
+        let code = self.session.epoch.advance(summary.error, summary.session_id);
+        check(code, || format!("fetching from {}", self.address))?;
         Ok(summary)
     }
 
@@ -204,7 +197,7 @@ impl Fetcher<'_> {
         if is_first {
             tracing::warn!(broker = self.broker, %error, "a fetch failed; retrying");
         }
-        self.session.restart();
+        self.session.epoch.restart();
         self.shared.update(|assignment| {
             self.session
                 .partitions

@@ -1,14 +1,14 @@
-//! Parses a Fetch response of version 4 to 12 as it arrives. Input is untrusted.
+//! Applies a Fetch response of version 4 to 12 to the consumer as it arrives. Input is untrusted.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use weir_net::{Frame, FrameError};
-use weir_protocol::messages::{ApiKey, ErrorCode};
+use weir_protocol::messages::ErrorCode;
 
 use super::aborted::{Aborted, MAX_ABORTED};
 use super::batches::BatchReader;
 use super::session::Wanted;
+use super::stream::{PartitionHeader, ResponseStream};
 use super::watchdog::Watchdog;
 use crate::consumer::memory::Grant;
 use crate::consumer::partition::Stop;
@@ -32,84 +32,27 @@ pub(in crate::consumer) struct ResponseParser<'a, 'g> {
     pub(in crate::consumer) version: i16,
 }
 
-struct PartitionHeader {
-    error: ErrorCode,
-    end_offset: i64,
-    /// `None` if there are too many.
-    aborted: Option<Aborted>,
-    preferred_replica: i32,
-    records_bytes: usize,
-}
-
 impl ResponseParser<'_, '_> {
     pub(in crate::consumer) async fn parse(mut self, frame: &mut Frame<'_>) -> Result<Summary, FrameError> {
-        let flexible = ApiKey::Fetch.is_flexible(self.version);
-        let mut summary =
-            Summary { throttle_time_ms: frame.i32("throttle time").await?, ..Summary::default() };
-        if self.version >= 7 {
-            summary.error = ErrorCode(frame.i16("error code").await?);
-            summary.session_id = frame.i32("session id").await?;
-        }
+        let mut stream = ResponseStream::begin(frame, self.version).await?;
+        let ResponseStream { throttle_time_ms, error, session_id, .. } = stream;
+        let mut summary = Summary { throttle_time_ms, error, session_id, has_progress: false };
+        let max_aborted = if self.is_committed() { MAX_ABORTED } else { 0 };
         let mut has_records = false;
-        for _ in 0..frame.array_length("topics", flexible).await? {
-            let topic: Arc<str> = frame.string("topic", flexible).await?.unwrap_or_default().into();
-            for _ in 0..frame.array_length("partitions", flexible).await? {
-                self.watchdog.progress();
-                let id = TopicPartition::new(topic.clone(), frame.i32("partition").await?);
-                let header = self.partition_header(frame, flexible).await?;
-                let after = frame.remaining() - header.records_bytes;
-                let is_first = !has_records;
-                has_records |= header.records_bytes > 0;
-                if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
-                    summary.has_progress |= self.partition(frame, id, wanted, header, is_first).await?;
-                }
-                while frame.remaining() > after {
-                    frame.skip((frame.remaining() - after).min(weir_net::WINDOW_BYTES)).await?;
-                    self.watchdog.progress();
-                }
-                frame.skip_tags(flexible).await?;
+        while let Some(header) = stream.next_partition(frame, max_aborted).await? {
+            let id = TopicPartition::new(stream.topic.clone().unwrap_or_default(), header.index);
+            let is_first = !has_records;
+            has_records |= header.records_bytes > 0;
+            if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
+                summary.has_progress |= self.partition(frame, id, wanted, header, is_first).await?;
             }
-            frame.skip_tags(flexible).await?;
+            stream.end_partition(frame, self.watchdog).await?;
         }
-        frame.skip_tags(flexible).await?;
-        frame.finish()?;
-        frame.receiver().release_if_empty();
         Ok(summary)
     }
 
-    async fn partition_header(
-        &self,
-        frame: &mut Frame<'_>,
-        flexible: bool,
-    ) -> Result<PartitionHeader, FrameError> {
-        let is_committed = self.shared.config.isolation_level == IsolationLevel::ReadCommitted;
-        let error = ErrorCode(frame.i16("error code").await?);
-        let high_watermark = frame.i64("high watermark").await?;
-        let last_stable_offset = frame.i64("last stable offset").await?;
-        if self.version >= 5 {
-            frame.i64("log start offset").await?;
-        }
-        let count = frame.array_length("aborted transactions", flexible).await?;
-        let mut aborted = Vec::new();
-        for _ in 0..count {
-            let (producer_id, first_offset) =
-                (frame.i64("producer id").await?, frame.i64("first offset").await?);
-            frame.skip_tags(flexible).await?;
-            if is_committed && count <= MAX_ABORTED {
-                aborted.push((first_offset, producer_id));
-            }
-        }
-        Ok(PartitionHeader {
-            error,
-            end_offset: if is_committed { last_stable_offset } else { high_watermark },
-            aborted: (!is_committed || count <= MAX_ABORTED).then(|| Aborted::new(aborted)),
-            preferred_replica: if self.version >= 11 {
-                frame.i32("preferred read replica").await?
-            } else {
-                -1
-            },
-            records_bytes: frame.bytes_length("records", flexible).await?.unwrap_or(0),
-        })
+    fn is_committed(&self) -> bool {
+        self.shared.config.isolation_level == IsolationLevel::ReadCommitted
     }
 
     /// Returns whether the partition's fetch offset advanced. It may leave records unread.
@@ -124,8 +67,9 @@ impl ResponseParser<'_, '_> {
         if !self.accept(id, wanted, &header) || header.records_bytes == 0 {
             return Ok(false);
         }
+        let aborted = if self.is_committed() { header.aborted } else { Some(Vec::new()) };
         let mut reader = BatchReader::new(self.shared, id, wanted, self.grant, self.watchdog);
-        match header.aborted {
+        match aborted.map(Aborted::new) {
             Some(aborted) => reader.read(frame, header.records_bytes, aborted, is_first).await,
             None => {
                 let reason = format!(
@@ -150,8 +94,9 @@ impl ResponseParser<'_, '_> {
         let is_redirected = header.preferred_replica >= 0 && header.preferred_replica != partition.source();
         if header.error.is_ok() {
             partition.succeeded();
-            partition.end_offset =
-                (header.end_offset >= 0).then_some(header.end_offset).or(partition.end_offset);
+            let end_offset =
+                if self.is_committed() { header.last_stable_offset } else { header.high_watermark };
+            partition.end_offset = (end_offset >= 0).then_some(end_offset).or(partition.end_offset);
             if !is_redirected {
                 return true;
             }

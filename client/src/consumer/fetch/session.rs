@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use weir_protocol::messages::{FetchPartition, FetchRequest, FetchRequestForgottenTopic, FetchTopic};
+use weir_protocol::messages::{
+    ErrorCode, FetchPartition, FetchRequest, FetchRequestForgottenTopic, FetchTopic,
+};
 
 use crate::TopicPartition;
 use crate::partition::by_topic;
@@ -16,12 +18,44 @@ pub(in crate::consumer) struct Wanted {
     pub(in crate::consumer) version: u64,
 }
 
-/// The default value has no session, so its next request is a full one.
+/// The id and the epoch of the next request. The default value has no session.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct SessionEpoch {
+    /// 0 for none.
+    pub id: i32,
+    /// 0 asks for a new session.
+    pub epoch: i32,
+}
+
+impl SessionEpoch {
+    /// Whether the next request must list every partition.
+    pub fn is_full(self) -> bool {
+        self.epoch == 0
+    }
+
+    /// Applies a response. Returns its error, unless that only concerns the session.
+    pub fn advance(&mut self, error: ErrorCode, id: i32) -> ErrorCode {
+        match error {
+            ErrorCode::NONE if id != 0 => *self = Self { id, epoch: self.epoch.checked_add(1).unwrap_or(1) },
+            ErrorCode::NONE | ErrorCode::FETCH_SESSION_ID_NOT_FOUND => *self = Self::default(),
+            ErrorCode::INVALID_FETCH_SESSION_EPOCH | ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR => {
+                self.restart()
+            }
+            _ => return error,
+        }
+        ErrorCode::NONE
+    }
+
+    /// The broker's state is unknown. The next request is a full one, which also closes the old session.
+    pub fn restart(&mut self) {
+        self.epoch = 0;
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    id: i32,
-    epoch: i32,
-    /// The partitions of the request in flight. While `epoch` is not 0, the broker has them too.
+    pub(super) epoch: SessionEpoch,
+    /// The partitions of the request in flight. Unless the next request is a full one, the broker has them too.
     pub(super) partitions: BTreeMap<TopicPartition, Wanted>,
 }
 
@@ -33,7 +67,7 @@ impl Session {
         partition_max_bytes: i32,
     ) -> FetchRequest {
         let mut known = std::mem::take(&mut self.partitions);
-        if self.epoch == 0 {
+        if self.epoch.is_full() {
             known.clear();
         }
         // Only adjacent partitions share a topic entry, because the order decides who is served first.
@@ -67,22 +101,11 @@ impl Session {
             .map(|(topic, partitions)| FetchRequestForgottenTopic { topic, partitions, ..Default::default() })
             .collect();
         FetchRequest {
-            session_id: self.id,
-            session_epoch: self.epoch,
+            session_id: self.epoch.id,
+            session_epoch: self.epoch.epoch,
             topics,
             forgotten_topics_data,
             ..Default::default()
         }
-    }
-
-    /// The request succeeded. A session id of 0 means that the broker keeps no session.
-    pub(super) fn advance(&mut self, id: i32) {
-        self.epoch = if id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
-        self.id = id;
-    }
-
-    /// The broker's state is unknown. The next request is a full one, which also closes the old session.
-    pub(super) fn restart(&mut self) {
-        self.epoch = 0;
     }
 }

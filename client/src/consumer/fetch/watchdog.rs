@@ -6,13 +6,15 @@ use std::time::Duration;
 
 const CHECKS: u32 = 4;
 
+/// Watches one fetch.
 #[derive(Debug, Default)]
-pub(in crate::consumer) struct Watchdog {
+pub struct Watchdog {
     has_progress: AtomicBool,
     is_stopped: AtomicBool,
 }
 
-pub(super) struct Stopped<'a>(&'a Watchdog);
+#[derive(Debug)]
+struct Stopped<'a>(&'a Watchdog);
 
 impl Drop for Stopped<'_> {
     fn drop(&mut self) {
@@ -22,17 +24,19 @@ impl Drop for Stopped<'_> {
 }
 
 impl Watchdog {
-    pub(super) fn progress(&self) {
+    /// Bytes have arrived.
+    pub fn progress(&self) {
         self.has_progress.store(true, Relaxed);
     }
 
-    pub(super) fn stop(&self) -> Stopped<'_> {
+    /// Time does not count until the result is dropped.
+    pub fn stop(&self) -> impl Send {
         self.is_stopped.store(true, Relaxed);
         Stopped(self)
     }
 
     /// Completes after `timeout` without progress.
-    pub(super) async fn expired(&self, timeout: Duration) {
+    pub async fn expired(&self, timeout: Duration) {
         let mut silent = 0;
         while silent < CHECKS {
             tokio::time::sleep(timeout / CHECKS).await;

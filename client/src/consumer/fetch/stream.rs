@@ -1,0 +1,147 @@
+//! Decodes a Fetch response of version 4 to 18 as it arrives, and leaves the records to the caller. Input is untrusted.
+
+use std::sync::Arc;
+
+use weir_net::{Frame, FrameError, WINDOW_BYTES};
+use weir_protocol::messages::{ApiKey, ErrorCode};
+use weir_protocol::wire::Uuid;
+
+use super::watchdog::Watchdog;
+
+const DIVERGING_EPOCH_TAG: u32 = 0;
+
+/// A response whose header has been read. Call [`ResponseStream::next_partition`], read any part of that partition's records
+/// from the frame, call [`ResponseStream::end_partition`], and repeat.
+#[derive(Debug, Default)]
+pub struct ResponseStream {
+    /// How long the broker wants the client to pause.
+    pub throttle_time_ms: i32,
+    /// An error of the whole request or its session.
+    pub error: ErrorCode,
+    /// 0 if the broker keeps no session.
+    pub session_id: i32,
+    /// The current partition's topic, up to version 12.
+    pub topic: Option<Arc<str>>,
+    /// The current partition's topic, from version 13.
+    pub topic_id: Uuid,
+    version: i16,
+    is_flexible: bool,
+    topics_left: usize,
+    /// `None` before the first topic.
+    partitions_left: Option<usize>,
+    /// Bytes of the frame after the current partition's records.
+    after_records: usize,
+}
+
+/// What precedes a partition's records.
+#[derive(Debug)]
+pub struct PartitionHeader {
+    /// Its number in the topic.
+    pub index: i32,
+    /// Its error.
+    pub error: ErrorCode,
+    /// -1 if unknown.
+    pub high_watermark: i64,
+    /// -1 if unknown.
+    pub last_stable_offset: i64,
+    /// -1 if unknown.
+    pub log_start_offset: i64,
+    /// First offsets and producer ids of aborted transactions; `None` if there are more than were asked for.
+    pub aborted: Option<Vec<(i64, i64)>>,
+    /// -1 for none.
+    pub preferred_replica: i32,
+    /// The size of the records, which come next in the frame. The last batch may be partial.
+    pub records_bytes: usize,
+}
+
+impl ResponseStream {
+    /// Reads the fields before the first topic.
+    pub async fn begin(frame: &mut Frame<'_>, version: i16) -> Result<Self, FrameError> {
+        let mut stream = Self { version, is_flexible: ApiKey::Fetch.is_flexible(version), ..Self::default() };
+        stream.throttle_time_ms = frame.i32("throttle time").await?;
+        if version >= 7 {
+            stream.error = ErrorCode(frame.i16("error code").await?);
+            stream.session_id = frame.i32("session id").await?;
+        }
+        stream.topics_left = frame.array_length("topics", stream.is_flexible).await?;
+        Ok(stream)
+    }
+
+    /// Reads up to the next partition's records, or to the end of the response.
+    pub async fn next_partition(
+        &mut self,
+        frame: &mut Frame<'_>,
+        max_aborted: usize,
+    ) -> Result<Option<PartitionHeader>, FrameError> {
+        let (version, flexible) = (self.version, self.is_flexible);
+        while matches!(self.partitions_left, None | Some(0)) {
+            frame.skip_tags(flexible && self.partitions_left.is_some()).await?;
+            if self.topics_left == 0 {
+                frame.skip_tags(flexible).await?;
+                frame.finish()?;
+                frame.receiver().release_if_empty();
+                return Ok(None);
+            }
+            self.topics_left -= 1;
+            if version >= 13 {
+                self.topic_id = Uuid(frame.uuid("topic id").await?);
+            } else {
+                self.topic = frame.string("topic", flexible).await?.map(Arc::from);
+            }
+            self.partitions_left = Some(frame.array_length("partitions", flexible).await?);
+        }
+        self.partitions_left = self.partitions_left.map(|left| left - 1);
+        let index = frame.i32("partition").await?;
+        let error = ErrorCode(frame.i16("error code").await?);
+        let high_watermark = frame.i64("high watermark").await?;
+        let last_stable_offset = frame.i64("last stable offset").await?;
+        let log_start_offset = if version >= 5 { frame.i64("log start offset").await? } else { -1 };
+        let count = frame.array_length("aborted transactions", flexible).await?;
+        let mut aborted = (count <= max_aborted).then(Vec::new);
+        for _ in 0..count {
+            let (producer_id, first_offset) =
+                (frame.i64("producer id").await?, frame.i64("first offset").await?);
+            frame.skip_tags(flexible).await?;
+            if let Some(aborted) = &mut aborted {
+                aborted.push((first_offset, producer_id));
+            }
+        }
+        let preferred_replica = if version >= 11 { frame.i32("preferred read replica").await? } else { -1 };
+        let records_bytes = frame.bytes_length("records", flexible).await?.unwrap_or(0);
+        self.after_records = frame.remaining() - records_bytes;
+        Ok(Some(PartitionHeader {
+            index,
+            error,
+            high_watermark,
+            last_stable_offset,
+            log_start_offset,
+            aborted,
+            preferred_replica,
+            records_bytes,
+        }))
+    }
+
+    /// Skips the partition's unread records. Returns the epoch and the end offset of its `DivergingEpoch`, if it has one.
+    pub async fn end_partition(
+        &self,
+        frame: &mut Frame<'_>,
+        watchdog: &Watchdog,
+    ) -> Result<Option<(i32, i64)>, FrameError> {
+        while frame.remaining() > self.after_records {
+            frame.skip((frame.remaining() - self.after_records).min(WINDOW_BYTES)).await?;
+            watchdog.progress();
+        }
+        watchdog.progress();
+        let mut diverging = None;
+        for _ in 0..if self.is_flexible { frame.uvarint("number of tagged fields").await? } else { 0 } {
+            let tag = frame.uvarint("tag").await?;
+            let mut size = frame.uvarint("size of tagged field").await? as usize;
+            if tag == DIVERGING_EPOCH_TAG && size >= 12 {
+                diverging = Some((frame.i32("diverging epoch").await?, frame.i64("its end offset").await?));
+                size -= 12;
+            }
+            frame.skip(size).await?;
+        }
+        Ok(diverging.filter(|found| *found != (-1, -1)))
+    }
+}
