@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use weir_protocol::records::{BatchHeader, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION};
+use weir_replication::follower::{Verdict, check_batch};
 
 use crate::config::LogConfig;
 use crate::error::StorageError;
@@ -64,15 +65,13 @@ fn has_right_crc(header: &BatchHeader, batch: &[u8]) -> bool {
 fn check_header(header: &BatchHeader, next_offset: i64, leader_epoch: i32) -> Result<(), String> {
     let (offset, delta, epoch) =
         (header.base_offset, header.last_offset_delta, header.partition_leader_epoch);
-    if offset < next_offset || delta < 0 || offset.checked_add(i64::from(delta) + 1).is_none() {
-        return Err(format!("its base offset is {offset} and its last offset delta {delta}"));
+    match check_batch(leader_epoch, next_offset, epoch, offset) {
+        Verdict::Append if delta >= 0 && offset.checked_add(i64::from(delta) + 1).is_some() => Ok(()),
+        Verdict::LaterEpoch => {
+            Err(format!("offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"))
+        }
+        _ => Err(format!("its base offset is {offset} and its last offset delta {delta}")),
     }
-    if epoch > leader_epoch {
-        return Err(format!(
-            "offset {offset} has leader epoch {epoch}, but was fetched under {leader_epoch}"
-        ));
-    }
-    Ok(())
 }
 
 impl Log {
