@@ -6,16 +6,17 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weir_budget::ChunkPool;
-use weir_metadata::image::MetadataImage;
+use weir_budget::{ChunkPool, Lease};
+use weir_metadata::image::{MetadataImage, Partition};
 use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_net::SocketBuffers;
-use weir_protocol::messages::ApiKey;
 use weir_protocol::messages::api_key::VersionRange;
+use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::Uuid;
 use weir_storage::{Log, LogManager};
 
 use crate::cluster::Assignment;
+use crate::cluster::member::Member;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::quorum::ControllerHandle;
 use crate::cluster::topic_creation::TopicCreator;
@@ -70,7 +71,12 @@ pub(crate) struct Broker {
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,
+    /// The controller in this process. A cluster member has none, and every command fails.
     pub(crate) controller: ControllerHandle,
+    /// `None` on a standalone server.
+    pub(crate) member: Option<Arc<Member>>,
+    /// Covers a cluster member's replicas. On a standalone server, the controller charges them as it creates them.
+    pub(crate) replica_charge: Mutex<Lease>,
     pub(crate) broker_epoch: i64,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<Groups>,
@@ -138,6 +144,59 @@ impl Broker {
             Some(listener) => (listener.host.clone(), i32::from(listener.port)),
             None => (String::new(), -1),
         }
+    }
+
+    /// Host and port of a broker for a client of the listener with this index; `None` while it is fenced or lacks that
+    /// listener. A standalone server knows only itself.
+    pub(crate) fn address_of<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        node_id: i32,
+        listener: usize,
+    ) -> Option<(&'a str, i32)> {
+        let own = self.listeners.get(listener)?;
+        let registered = image.cluster().broker(node_id).filter(|it| !it.fenced);
+        if node_id == self.node_id && (self.member.is_none() || registered.is_some()) {
+            return Some((&own.host, own.port.into()));
+        }
+        let found =
+            registered.filter(|_| self.member.is_some())?.end_points.iter().find(|it| it.name == own.name)?;
+        Some((&found.host, found.port.into()))
+    }
+
+    /// The replicas that a client of this listener is told are offline.
+    pub(crate) fn offline_replicas(
+        &self,
+        image: &MetadataImage,
+        partition: &Partition,
+        listener: usize,
+    ) -> Vec<i32> {
+        let is_online = |id| {
+            self.address_of(image, id, listener).is_some() && image.cluster().has_directory(id, partition)
+        };
+        partition.replicas.iter().copied().filter(|id| !is_online(*id)).collect()
+    }
+
+    /// The leader that a client of this listener is told, or why it is told none.
+    pub(crate) fn leader_of(
+        &self,
+        image: &MetadataImage,
+        partition: &Partition,
+        listener: usize,
+    ) -> Result<i32, ErrorCode> {
+        match self.address_of(image, partition.leader, listener) {
+            Some(_) => Ok(partition.leader),
+            None if image.cluster().broker(partition.leader).is_some_and(|it| !it.fenced) => {
+                Err(ErrorCode::LISTENER_NOT_FOUND)
+            }
+            None => Err(ErrorCode::LEADER_NOT_AVAILABLE),
+        }
+    }
+
+    /// The broker to which a client sends admin requests. Any will do, since each forwards them.
+    pub(crate) fn controller_id(&self, image: &MetadataImage, listener: usize) -> i32 {
+        let mut ids = std::iter::once(self.node_id).chain(image.cluster().brokers().keys().copied());
+        ids.find(|id| self.address_of(image, *id, listener).is_some()).unwrap_or(-1)
     }
 
     /// A number that nobody can guess cheaply, for session ids.

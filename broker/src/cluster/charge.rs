@@ -1,10 +1,12 @@
 //! Charges partitions and the metadata image to the pool.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use weir_budget::{Budget, Holder, Lease};
+use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_metadata::controller::MetadataMemory;
 use weir_metadata::image::MetadataImage;
+use weir_protocol::wire::Uuid;
 
 use crate::plan::PARTITION_BYTES;
 
@@ -35,5 +37,88 @@ impl MetadataCharge {
 impl MetadataMemory for MetadataCharge {
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool {
         self.apply(partitions, image_bytes, |lease, bytes| lease.try_cover(bytes).is_ok())
+    }
+}
+
+/// The stacks of the observer's and the heartbeats' threads, their runtimes, and the observer's buffer.
+const MEMBER_BYTES: u64 = 256 * 1024;
+/// A topic in the broker's table, with its settings and counters. It is there also without a local replica.
+const TOPIC_BYTES: u64 = 1024;
+/// The image's lease stays this far ahead, so that it covers the next record before that is applied.
+const HEADROOM_BYTES: u64 = 64 * 1024;
+const RETRY_EVERY: Duration = Duration::from_millis(5);
+
+/// The leases of a cluster member's image. It cannot refuse metadata, so it blocks until it has the memory.
+pub(crate) struct ImageCharge {
+    image: Lease,
+    /// The parts of older images that the newest no longer shares.
+    copies: Lease,
+    buffers: Lease,
+    /// Is told how long memory has been short, and says whether to wait on.
+    keeps_waiting: Box<dyn Fn(Duration) -> bool + Send>,
+}
+
+impl ImageCharge {
+    pub(crate) fn new(
+        image: &Budget,
+        transient: &Budget,
+        keeps_waiting: impl Fn(Duration) -> bool + Send + 'static,
+    ) -> Self {
+        let [image, copies, buffers] =
+            [image, transient, transient].map(|budget| budget.empty_lease(Holder::new("metadata", 0)));
+        Self { image, copies, buffers, keeps_waiting: Box::new(keeps_waiting) }
+    }
+
+    pub(crate) fn cover(&mut self, image: &MetadataImage) -> Result<(), BudgetError> {
+        let bytes = Self::bytes_of(image);
+        if self.image.bytes() >= bytes + HEADROOM_BYTES {
+            return Ok(());
+        }
+        cover(&mut self.image, bytes + 2 * HEADROOM_BYTES, &self.keeps_waiting)
+    }
+
+    /// Call it before a topic of `image` changes, which copies its partitions.
+    pub(crate) fn cover_copy_of(&mut self, image: &MetadataImage, topic_id: Uuid) -> Result<(), BudgetError> {
+        let (topics, all) = (image.topics(), image.memory_bytes() as u64);
+        let partitions = topics.by_id(topic_id).map_or(0, |topic| topic.partitions().len()) as u64;
+        let bytes = self.copies.bytes() + all * partitions / topics.partition_count().max(1) as u64;
+        cover(&mut self.copies, bytes.min(all), &self.keeps_waiting)
+    }
+
+    /// Call it before a snapshot replaces `image`.
+    pub(crate) fn cover_replaced(&mut self, image: &MetadataImage) -> Result<(), BudgetError> {
+        cover(&mut self.copies, image.memory_bytes() as u64, &self.keeps_waiting)
+    }
+
+    pub(crate) fn cover_buffers(&mut self, bytes: u64) -> Result<(), BudgetError> {
+        cover(&mut self.buffers, bytes, &self.keeps_waiting)
+    }
+
+    pub(crate) fn release_buffers(&mut self) {
+        self.buffers.shrink_to(0);
+    }
+
+    /// Call it when `image` is the only one in use.
+    pub(crate) fn settle(&mut self, image: &MetadataImage) {
+        self.copies.shrink_to(0);
+        self.image.shrink_to(self.image.bytes().min(Self::bytes_of(image) + 2 * HEADROOM_BYTES));
+    }
+
+    fn bytes_of(image: &MetadataImage) -> u64 {
+        MEMBER_BYTES + image.memory_bytes() as u64 + image.topics().len() as u64 * TOPIC_BYTES
+    }
+}
+
+fn cover(lease: &mut Lease, bytes: u64, keeps_waiting: &dyn Fn(Duration) -> bool) -> Result<(), BudgetError> {
+    let mut short_since = None;
+    loop {
+        match lease.try_cover(bytes) {
+            Err(BudgetError::Exhausted { .. })
+                if keeps_waiting(short_since.get_or_insert_with(Instant::now).elapsed()) =>
+            {
+                std::thread::sleep(RETRY_EVERY);
+            }
+            outcome => return outcome,
+        }
     }
 }

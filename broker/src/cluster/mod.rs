@@ -3,6 +3,7 @@
 pub(crate) mod charge;
 pub(crate) mod errors;
 pub(crate) mod link;
+pub(crate) mod member;
 pub(crate) mod producer_ids;
 pub(crate) mod quorum;
 pub(crate) mod topic_creation;

@@ -1,4 +1,4 @@
-//! `/health`: 200 while the server can do its work, 503 when it cannot write metadata or lost a log directory.
+//! `/health`: 200 while the server can do its work, 503 when it cannot write metadata, lost a log directory, or is fenced.
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -36,8 +36,12 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         }
     }
     let part = broker.failure.part();
-    let failed =
-        part.is_some() || metadata.is_some() || broker.logs.dirs().iter().any(|dir| !dir.is_online());
+    let is_fenced = broker.member.as_ref().is_some_and(|member| member.is_fenced(&broker.image()));
+    let lost_controller = broker.member.as_ref().and_then(|member| member.lost_controller());
+    let failed = is_fenced
+        || part.is_some()
+        || metadata.is_some()
+        || broker.logs.dirs().iter().any(|dir| !dir.is_online());
     let refusals = broker.telemetry.recent_refusals();
     let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
     let [_, _, unloaded] = broker.groups.partitions_by_state();
@@ -51,7 +55,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         reasons.map(|(name, reason)| json!({ "partition": name.to_string(), "reason": reason })).collect();
     let status = match (failed, count + unloaded + uncleanable + failing + failed_transaction_partitions) {
         (true, _) => "failed",
-        (false, 0) if refusals.is_empty() && !defers_rolls => "ok",
+        (false, 0) if refusals.is_empty() && !defers_rolls && lost_controller.is_none() => "ok",
         (false, _) => "degraded",
     };
     let mut health = json!({
@@ -70,6 +74,16 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
         "uncleanable_logs": { "count": uncleanable, "first": reasons },
         "read_only_logs": { "count": count, "first": named },
     });
+    if let Some(member) = &broker.member {
+        health["cluster"] = json!({
+            "fenced": is_fenced,
+            "shutting_down": member.is_shutting_down(),
+            "broker_epoch": member.broker_epoch(),
+            "active_controller": member.status().leader_id,
+            "lost_controller": lost_controller,
+            "metadata_offset": broker.image().last_offset(),
+        });
+    }
     if let Some((count, named)) = remote {
         let first: Vec<_> =
             named.iter().map(|(name, reason)| json!({ "partition": name, "reason": reason })).collect();

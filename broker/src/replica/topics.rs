@@ -48,67 +48,89 @@ pub(crate) struct Topic {
     pub(crate) settings: ArcSwap<TopicSettings>,
     /// What went in and out.
     pub(crate) traffic: Arc<Traffic>,
-    partitions: RwLock<Vec<Option<Arc<Partition>>>>,
+    partitions: RwLock<Partitions>,
+}
+
+/// The partitions of other brokers take no space here.
+#[derive(Debug, Default)]
+struct Partitions {
+    /// On all brokers.
+    count: usize,
+    /// This broker's replicas, ascending by index; `None` for one whose log is not open.
+    local: Vec<(i32, Option<Arc<Partition>>)>,
+}
+
+impl Partitions {
+    fn position(&self, index: i32) -> Result<usize, usize> {
+        // Where all are local, the index is the position.
+        match self.local.get(index as usize) {
+            Some((found, _)) if *found == index => Ok(index as usize),
+            _ => self.local.binary_search_by_key(&index, |(index, _)| *index),
+        }
+    }
 }
 
 impl Topic {
     /// A topic without partitions yet.
     pub(crate) fn new(name: Arc<str>, id: Uuid, internal: bool, config: TopicConfig) -> Self {
         let settings = ArcSwap::from_pointee(TopicSettings::new(config));
-        Topic { name, id, internal, settings, traffic: Arc::default(), partitions: RwLock::new(Vec::new()) }
+        Topic { name, id, internal, settings, traffic: Arc::default(), partitions: RwLock::default() }
     }
 
     /// The partition with this index, if it is here.
     pub(crate) fn partition(&self, index: i32) -> Option<Arc<Partition>> {
-        let index = usize::try_from(index).ok()?;
-        self.partitions.read().get(index).cloned().flatten()
+        self.served(index).ok()
     }
 
     /// The partition with this index, for a client.
     ///
     /// # Errors
-    /// UNKNOWN_TOPIC_OR_PARTITION, and KAFKA_STORAGE_ERROR where there is one whose log is not open.
+    /// UNKNOWN_TOPIC_OR_PARTITION; NOT_LEADER_OR_FOLLOWER for one without a replica here; KAFKA_STORAGE_ERROR for one
+    /// whose log is not open.
     pub(crate) fn served(&self, index: i32) -> Result<Arc<Partition>, ErrorCode> {
-        let position = usize::try_from(index).map_err(|_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        match self.partitions.read().get(position) {
-            Some(Some(partition)) => Ok(Arc::clone(partition)),
-            Some(None) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        let partitions = self.partitions.read();
+        match partitions.position(index) {
+            Ok(position) => partitions.local[position].1.clone().ok_or(ErrorCode::KAFKA_STORAGE_ERROR),
+            Err(_) if (index as usize) < partitions.count => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Err(_) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }
 
-    /// Numbers of the partitions whose log is not open.
+    /// Numbers of the local partitions whose log is not open.
     pub(crate) fn without_log(&self) -> Vec<i32> {
-        let partitions = self.partitions.read();
-        (0..)
-            .zip(partitions.iter())
-            .filter(|(_, partition)| partition.is_none())
-            .map(|(index, _)| index)
-            .collect()
+        self.partitions.read().local.iter().filter(|(_, it)| it.is_none()).map(|(index, _)| *index).collect()
     }
 
-    /// Number of partitions, those whose log could not be opened included.
+    /// Number of partitions on all brokers.
     pub(crate) fn partition_count(&self) -> usize {
-        self.partitions.read().len()
+        self.partitions.read().count
     }
 
     /// Number of partitions whose log could not be opened.
     fn offline_count(&self) -> usize {
-        self.partitions.read().iter().filter(|partition| partition.is_none()).count()
+        self.partitions.read().local.iter().filter(|(_, partition)| partition.is_none()).count()
     }
 
     /// All partitions that are here.
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
-        self.partitions.read().iter().flatten().cloned().collect()
+        self.partitions.read().local.iter().filter_map(|(_, partition)| partition.clone()).collect()
     }
 
-    /// Adds or replaces a partition; `None` for one whose log could not be opened.
+    /// Adds or replaces a local partition; `None` for one whose log could not be opened.
     pub(crate) fn put(&self, index: usize, partition: Option<Arc<Partition>>) {
         let mut partitions = self.partitions.write();
-        if partitions.len() <= index {
-            partitions.resize(index + 1, None);
+        partitions.count = partitions.count.max(index + 1);
+        match partitions.position(index as i32) {
+            Ok(position) => partitions.local[position].1 = partition,
+            Err(position) => partitions.local.insert(position, (index as i32, partition)),
         }
-        partitions[index] = partition;
+    }
+
+    /// Notes a partition that only other brokers have. Returns whether it was local.
+    pub(crate) fn put_elsewhere(&self, index: i32) -> bool {
+        let mut partitions = self.partitions.write();
+        partitions.count = partitions.count.max(index as usize + 1);
+        partitions.position(index).map(|position| partitions.local.remove(position)).is_ok()
     }
 }
 
@@ -177,9 +199,9 @@ impl Topics {
         self.tables.read().by_id.values().map(|topic| topic.offline_count()).sum()
     }
 
-    /// Number of partitions of all topics, those whose log could not be opened included.
+    /// Number of this broker's replicas, those whose log could not be opened included.
     pub(crate) fn partition_count(&self) -> usize {
-        self.tables.read().by_id.values().map(|topic| topic.partition_count()).sum()
+        self.tables.read().by_id.values().map(|topic| topic.partitions.read().local.len()).sum()
     }
 }
 

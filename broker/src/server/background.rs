@@ -164,7 +164,7 @@ async fn look_after_logs(broker: Arc<Broker>) {
         match round.await {
             Ok(back) => {
                 schedule = back;
-                if !broker.to_assign.lock().is_empty() {
+                if broker.member.is_none() && !broker.to_assign.lock().is_empty() {
                     // The controller looks for them after each command.
                     let nothing = broker.controller.run(|_| ControllerResult::without_records(()));
                     if let Err(error) = nothing.await {
@@ -201,6 +201,9 @@ fn one_round(broker: &Broker, schedule: &mut Schedule) {
     }
     if now >= schedule.checkpoint {
         let every = config.get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS).max(1) as u64;
+        let of_high_watermarks =
+            config.get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS).max(1) as u64;
+        let every = if broker.member.is_some() { every.min(of_high_watermarks) } else { every };
         schedule.checkpoint = now + Duration::from_millis(every);
         // Said by the manager; the next round tries again.
         let _ = logs.checkpoint();

@@ -33,7 +33,7 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
     };
     let mut features = super::tiering::features(config);
-    let is_member = config.get(keys::PROCESS_ROLES) == ["broker"];
+    let is_member = config.is_cluster_member();
     if is_member {
         features.push(Feature::Cluster);
     }

@@ -23,6 +23,8 @@ use crate::runtime::now_ms;
 
 /// Partitions of a missing directory that are named; the rest are counted.
 const MAX_NAMED: usize = 5;
+/// In `meta.properties` until [`confirm_format`] has passed.
+const UNCONFIRMED: &str = "weir.format.unconfirmed";
 
 /// Whose directories they are.
 pub(crate) struct Identity {
@@ -80,6 +82,16 @@ pub(crate) fn refuse_doubtful_first_start(
 /// # Errors
 /// When they are of another node or of several clusters, and when the metadata log is missing while there is more.
 pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Identity, ServerError> {
+    let configured = config.get(keys::CLUSTER_ID);
+    identify_as(logs, config, configured.as_deref().map(|id| (id, "the property cluster.id names")))
+}
+
+/// As [`identify`]. `expected` is the id that the cluster must have, with the words that say who names it.
+pub(super) fn identify_as(
+    logs: &LogManager,
+    config: &BrokerConfig,
+    expected: Option<(&str, &str)>,
+) -> Result<Identity, ServerError> {
     let node_id = config.node_id();
     let metadata_dir = metadata_dir(logs, config);
     let mut cluster: Option<(String, &Arc<LogDir>)> = None;
@@ -104,6 +116,12 @@ pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Ident
                 "{path} belongs to node {found}, and node.id is {node_id}"
             )));
         }
+        if let Some((id, source)) = expected.filter(|(id, _)| *id != properties.cluster_id) {
+            return Err(ServerError::Identity(format!(
+                "{path} belongs to cluster {}, and {source} cluster {id}; correct log.dirs or the cluster's properties",
+                properties.cluster_id
+            )));
+        }
         match &cluster {
             Some((id, other)) if *id != properties.cluster_id => {
                 return Err(ServerError::Identity(format!(
@@ -126,11 +144,15 @@ pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Ident
         )));
     }
     let Some((cluster_id, other)) = cluster else {
-        let cluster_id = random_uuid().to_string();
+        let cluster_id = expected.map_or_else(|| random_uuid().to_string(), |(id, _)| id.to_owned());
+        let other = match config.is_cluster_member() {
+            true => BTreeMap::from([(UNCONFIRMED.to_owned(), "true".to_owned())]),
+            false => BTreeMap::new(),
+        };
         // The one with the metadata log first: a crash in between leaves nothing that looks as if it were lost.
         let others = logs.dirs().iter().filter(|dir| !Arc::ptr_eq(dir, metadata_dir));
         for dir in std::iter::once(metadata_dir).chain(others) {
-            format(dir, &cluster_id, config)?;
+            format(dir, &cluster_id, config, other.clone())?;
         }
         return Ok(Identity { cluster_id, is_new: true });
     };
@@ -143,7 +165,10 @@ pub(crate) fn identify(logs: &LogManager, config: &BrokerConfig) -> Result<Ident
             other.path().display()
         )));
     }
-    refuse_lost_metadata(logs, metadata_dir)?;
+    // A cluster member fetches it again.
+    if !config.is_cluster_member() {
+        refuse_lost_metadata(logs, metadata_dir)?;
+    }
     // Nothing is written before all of them are known to be this node's.
     for (dir, properties) in without_id {
         dir.write_meta_properties(&MetaProperties { directory_id: Some(random_uuid()), ..properties })?;
@@ -194,16 +219,62 @@ fn refuse_lost_metadata(logs: &LogManager, metadata_dir: &Arc<LogDir>) -> Result
     Ok(())
 }
 
-fn format(dir: &LogDir, cluster_id: &str, config: &BrokerConfig) -> Result<(), ServerError> {
+fn format(
+    dir: &LogDir,
+    cluster_id: &str,
+    config: &BrokerConfig,
+    other: BTreeMap<String, String>,
+) -> Result<(), ServerError> {
     dir.write_meta_properties(&MetaProperties {
         cluster_id: cluster_id.to_owned(),
         node_id: config.node_id(),
         directory_id: Some(random_uuid()),
-        other: BTreeMap::new(),
+        other,
     })?;
+    if config.is_cluster_member() {
+        return Ok(());
+    }
     let bootstrap = new_cluster_records(config);
     quorum::write_bootstrap(dir.disk(), dir.path(), &bootstrap, now_ms())
         .map_err(|error| ServerError::System { what: "cannot write bootstrap.checkpoint", error })
+}
+
+/// Refuses directories that a cluster member formatted by itself if the cluster has records nowhere but on this broker: it
+/// would lead those partitions with empty logs, and their other replicas would truncate theirs.
+pub(super) fn confirm_format(
+    logs: &LogManager,
+    image: &MetadataImage,
+    config: &BrokerConfig,
+) -> Result<(), ServerError> {
+    let node_id = config.node_id();
+    let property = keys::LOG_DIRS_AUTO_FORMAT.name;
+    for dir in logs.dirs().iter().filter(|dir| dir.is_online()) {
+        let Some(mut properties) = dir.meta_properties()? else { continue };
+        if properties.other.remove(UNCONFIRMED).is_none() {
+            continue;
+        }
+        let (mut count, mut names) = (0, Vec::new());
+        for_each_partition(image, node_id, |topic, partition| {
+            let mut complete = partition.isr.iter().chain(&partition.eligible_leader_replicas);
+            if complete.all(|id| *id == node_id) {
+                count += 1;
+                names.extend(
+                    (count <= MAX_NAMED).then(|| format!("{}-{}", topic.name(), partition.partition_id)),
+                );
+            }
+        });
+        let is_wanted = config.written().get(property).is_some() && config.get(keys::LOG_DIRS_AUTO_FORMAT);
+        if count > 0 && !is_wanted {
+            return Err(ServerError::Identity(format!(
+                "{} was empty, but broker {node_id} has the only in-sync replica of {count} partitions ({} among them): \
+                 mount or restore its disk; to give their records up, start once with --override {property}=true",
+                dir.path().display(),
+                names.join(", ")
+            )));
+        }
+        dir.write_meta_properties(&properties)?;
+    }
+    Ok(())
 }
 
 /// What is there, once the metadata is known.
@@ -244,7 +315,18 @@ pub(crate) fn settle(
         });
     }
     let missing = missing(image, node_id, &known, &moved);
+    let is_replaced =
+        config.is_cluster_member() && logs.partition_dirs().all(|dir| dir.is_online() && dir.id().is_some());
     for (id, (count, names)) in &missing {
+        if is_replaced {
+            tracing::warn!(
+                directory = %id,
+                partitions = count,
+                "a log directory was removed or replaced: its replicas start empty, {} among them",
+                names.join(", ")
+            );
+            continue;
+        }
         tracing::error!(
             directory = %id,
             partitions = count,
@@ -267,7 +349,7 @@ pub(crate) fn settle(
             match dir
                 .bring_in()
                 .map_err(ServerError::from)
-                .and_then(|()| format(dir, &identity.cluster_id, config))
+                .and_then(|()| format(dir, &identity.cluster_id, config, BTreeMap::new()))
             {
                 Ok(()) => tracing::info!(dir = %dir.path().display(), "formatted a new log directory"),
                 // As with one that is there and cannot be used: the others serve.

@@ -28,6 +28,12 @@ pub enum ServerError {
     /// The metadata log cannot be used.
     #[error("{0}")]
     Metadata(String),
+    /// This broker cannot join its cluster, or cannot stay in it.
+    #[error("{0}")]
+    Cluster(String),
+    /// Startup was ended on request while it waited for the controllers.
+    #[error("startup was interrupted")]
+    Interrupted,
     /// Tiered storage is misconfigured, or the directory has remote segments that could not be read.
     #[error("{0}")]
     RemoteStorage(String),

@@ -1,6 +1,10 @@
 //! Binds the configured listeners.
 
+use std::time::Duration;
+
 use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 
 use super::error::ServerError;
@@ -38,4 +42,48 @@ pub(super) async fn bind_http(config: &BrokerConfig) -> Result<Option<TcpListene
     let Some((host, port)) = config.http_listener() else { return Ok(None) };
     let bound = http::open(&host, port).await;
     bound.map(Some).map_err(|error| ServerError::HttpListener { address: format!("{host}:{port}"), error })
+}
+
+/// A listener during startup.
+pub(super) enum HeldListener {
+    /// Connections wait in the kernel.
+    Queueing(TcpListener),
+    /// A task closes new connections, so that clients try another broker at once, until the sender is dropped.
+    Refusing(oneshot::Sender<()>, JoinHandle<TcpListener>),
+}
+
+impl HeldListener {
+    pub(super) fn new(socket: TcpListener, refuses: bool) -> Self {
+        if !refuses {
+            return Self::Queueing(socket);
+        }
+        let (release, released) = oneshot::channel();
+        let holder = tokio::spawn(async move {
+            let refuse = async {
+                loop {
+                    if socket.accept().await.is_err() {
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                }
+            };
+            tokio::select! {
+                _ = released => {}
+                () = refuse => {}
+            }
+            socket
+        });
+        Self::Refusing(release, holder)
+    }
+
+    pub(super) async fn release(self) -> Result<TcpListener, ServerError> {
+        match self {
+            Self::Queueing(socket) => Ok(socket),
+            Self::Refusing(release, holder) => {
+                drop(release);
+                holder
+                    .await
+                    .map_err(|error| ServerError::System { what: "a listener is lost", error: error.into() })
+            }
+        }
+    }
 }

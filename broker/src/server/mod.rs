@@ -15,11 +15,13 @@ mod directories;
 mod error;
 mod listeners;
 mod machine;
+mod membership;
 mod offline;
 mod pressure;
 mod publisher;
 mod recovery;
-mod registration;
+mod source;
+mod standalone;
 mod tiering;
 mod tls;
 
@@ -41,15 +43,13 @@ use weir_storage::{LogManager, LogManagerConfig};
 use self::acceptor::accept_all;
 use self::config::{connection_limits, log_manager_config, written_connections};
 use self::descriptors::Descriptors;
-use self::listeners::{bind_http, bind_listeners};
-use self::publisher::ServerPublisher;
+use self::listeners::{HeldListener, bind_http, bind_listeners};
 use self::recovery::load_logs;
-use self::registration::{check_fits, lead, open_metadata_log, register};
+use self::source::{MetadataSource, RunningSource};
 use crate::api::table;
 use crate::broker::{AdvertisedListener, Broker};
-use crate::cluster::charge::MetadataCharge;
 use crate::cluster::producer_ids::ProducerIds;
-use crate::cluster::quorum::{self, SnapshotPolicy};
+use crate::cluster::quorum;
 use crate::http;
 use crate::net::registry::Registry;
 use crate::replica::Topics;
@@ -93,7 +93,7 @@ pub struct Server {
     broker: Arc<Broker>,
     tasks: Vec<JoinHandle<()>>,
     http_address: Option<SocketAddr>,
-    controller: std::thread::JoinHandle<()>,
+    source: RunningSource,
     addresses: Vec<SocketAddr>,
 }
 
@@ -103,6 +103,19 @@ impl Server {
     /// # Errors
     /// Whatever keeps it from serving, with the property or file to look at.
     pub async fn start(config: BrokerConfig) -> Result<Server, ServerError> {
+        Self::start_unless(config, std::future::pending()).await
+    }
+
+    /// As [`Server::start`], but a cluster member stops waiting for its controllers when `interrupted` completes. If its
+    /// logs are open by then, the server is returned, to be stopped.
+    ///
+    /// # Errors
+    /// As [`Server::start`], and [`ServerError::Interrupted`].
+    pub async fn start_unless(
+        config: BrokerConfig,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Server, ServerError> {
+        tokio::pin!(interrupted);
         let began = Instant::now();
         let mut layout = plan_of(&config)?;
         tracing::info!("memory plan:\n{}", layout.plan);
@@ -139,22 +152,25 @@ impl Server {
         .map_err(ServerError::LogDirs)?;
         // Before a new directory is formatted: a start that cannot listen leaves none behind.
         let (sockets, listeners) = bind_listeners(&config).await?;
+        let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
+        let held: Vec<_> =
+            sockets.into_iter().map(|it| HeldListener::new(it, config.is_cluster_member())).collect();
         let http_socket = bind_http(&config).await?;
         logs.check_segments_fit()?;
-        let identity = directories::identify(&logs, &config)?;
-        let was_clean = logs.dirs().iter().filter(|dir| dir.is_online()).all(|dir| dir.had_clean_shutdown());
-        let mut metadata_log = open_metadata_log(&logs, &config, &identity, was_clean)?;
-        let charge = MetadataCharge::new(&budgets.partitions, &budgets.metadata);
-        check_fits(&layout, metadata_log.image(), &charge)?;
-        let (tls, config) = tls::load(config, metadata_log.image(), &layout, &budgets)?;
-        let remote = tiering::open(&config, &logs, metadata_log.image(), &budgets, descriptor_limit).await?;
-        // From here on the directories are this server's.
-        logs.begin_writing()?;
-        lead(&mut metadata_log, &logs, &config)?;
-        let settled = directories::settle(&logs, metadata_log.image(), &identity, &config)?;
-        let broker_epoch = register(&mut metadata_log, &config, &settled, &listeners, was_clean)?;
-        let image = metadata_log.image().clone();
-        load_logs(&logs, &config, &image, metadata_log.take_removed_topics())?;
+        let socket_buffers = SocketBuffers::new(
+            layout.socket_buffer_bytes,
+            config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
+            config.get(keys::SOCKET_SEND_BUFFER_BYTES),
+        );
+        let opened = MetadataSource::open(&config, &logs, &layout, &budgets, &socket_buffers);
+        let (mut source, identity) = unless(&mut interrupted, opened).await?;
+        let (tls, config) = tls::load(config, source.image(), &layout, &budgets)?;
+        let remote = tiering::open(&config, &logs, source.image(), &budgets, descriptor_limit).await?;
+        let broker_epoch =
+            unless(&mut interrupted, source.register(&config, &logs, &identity, &listeners)).await?;
+        let image = source.image().clone();
+        let replica_charge = source.charge_replicas(&config, &layout, &budgets)?;
+        load_logs(&logs, &config, &image, source.take_removed_topics())?;
 
         let (controller_handle, queue) = quorum::channel();
         let registry = Registry::new(connection_limits(&config, &layout), &budgets.connections);
@@ -171,11 +187,7 @@ impl Server {
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,
-            socket_buffers: SocketBuffers::new(
-                layout.socket_buffer_bytes,
-                config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
-                config.get(keys::SOCKET_SEND_BUFFER_BYTES),
-            ),
+            socket_buffers,
             authorizer: Authorizer::new(&config, &image, &telemetry),
             quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
             throttles: ReplicationThrottles::new(&config, &budgets.metadata),
@@ -224,12 +236,14 @@ impl Server {
             tls,
             topics,
             controller: controller_handle,
+            member: source.member(),
+            replica_charge: replica_charge.into(),
             broker_epoch,
             producer_ids: ProducerIds::default(),
             logs,
-            metadata_log: Arc::clone(metadata_log.log()),
-            metadata_epoch: metadata_log.epoch(),
-            voter_directory_id: metadata_log.voter_directory_id(),
+            metadata_log: source.log(),
+            metadata_epoch: source.epoch(),
+            voter_directory_id: source.voter_directory_id(),
             telemetry,
             image: published,
             apis: table::advertised().collect(),
@@ -242,22 +256,12 @@ impl Server {
             failure: Arc::default(),
         });
         broker.follow(&MetadataImage::empty(), &image);
-        broker.transactions.survey(&broker.topics);
-        let policy = SnapshotPolicy {
-            max_bytes: config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS).max(1) as u64,
-            max_interval: match config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS) {
-                interval_ms if interval_ms > 0 => Some(Duration::from_millis(interval_ms as u64)),
-                _ => None,
-            },
-        };
-        let publisher = ServerPublisher(Arc::clone(&broker));
-        let controller = std::thread::Builder::new()
-            .name("weir-controller".to_string())
-            .spawn(move || quorum::run(metadata_log, queue, publisher, policy, &charge))
-            .map_err(|error| ServerError::System { what: "cannot start the controller's thread", error })?;
+        let has_users = !image.security().credentials().is_empty();
+        drop(image);
+        let source = source.run(&broker, queue)?;
         let http_address = http_socket.as_ref().and_then(|socket| socket.local_addr().ok());
         let mut tasks = background::start(&broker);
-        broker.sasl.review(&broker.config.load(), !image.security().credentials().is_empty());
+        broker.sasl.review(&broker.config.load(), has_users);
         tasks.extend(
             broker.sasl.refreshers().map(|task| broker.failure.watch("the refresh of OAuth keys", task)),
         );
@@ -265,10 +269,25 @@ impl Server {
             tasks.push(broker.failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
         }
         tasks.extend(tiering::start(&broker));
-        let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         if let Some(socket) = http_socket {
             tracing::info!(address = %display_address(&socket), "serving /, /metrics, /memory and /health");
             tasks.push(broker.failure.watch("http.listener", http::serve(Arc::clone(&broker), socket)));
+        }
+        // Before the broker is unfenced and others name it to their clients.
+        let mut sockets = Vec::new();
+        for listener in held {
+            sockets.push(listener.release().await?);
+        }
+        if let Some(member) = &broker.member {
+            tasks.push(
+                broker
+                    .failure
+                    .watch(membership::PART, membership::watch(Arc::clone(&broker), Arc::clone(member))),
+            );
+            if unless(&mut interrupted, membership::unfence(&broker, member)).await.is_err() {
+                // The caller learns of a failure from `failed`, and closes the logs.
+                return Ok(Server { broker, tasks, http_address, source, addresses });
+            }
         }
         for (index, socket) in sockets.into_iter().enumerate() {
             let listener = &broker.listeners[index];
@@ -290,7 +309,7 @@ impl Server {
             milliseconds = began.elapsed().as_millis() as u64,
             "started",
         );
-        Ok(Server { broker, tasks, http_address, controller, addresses })
+        Ok(Server { broker, tasks, http_address, source, addresses })
     }
 
     /// The addresses that the server listens on, in the order of `listeners`; ports asked for as 0 are the real ones.
@@ -317,12 +336,17 @@ impl Server {
     /// Stops the server cleanly: no more requests, all logs closed, the marker written.
     ///
     /// # Errors
-    /// When a log could not be closed; the next start then checks it.
+    /// When a log could not be closed, which the next start then checks; and why a cluster member could not stay one.
     pub async fn stop(self) -> Result<(), ServerError> {
+        let broker = &self.broker;
+        if let Some(member) = &broker.member
+            && broker.config.load().get(keys::CONTROLLED_SHUTDOWN_ENABLE)
+        {
+            member.hand_over().await;
+        }
         for task in &self.tasks {
             task.abort();
         }
-        let broker = &self.broker;
         // First, so that waiting members are told to look for another coordinator and nothing is written for them.
         broker.transactions.stop();
         broker.groups.stop();
@@ -335,15 +359,7 @@ impl Server {
         if let Some(remote) = &broker.remote {
             remote.reads.stop();
         }
-        let (id, epoch) = (broker.node_id, broker.broker_epoch);
-        let shut_down =
-            broker.controller.run(move |controller| controller.shut_down_broker(id, epoch).into()).await;
-        if let Ok(Err(error)) = shut_down.map_err(|error| tracing::warn!("the controller is gone: {error}")) {
-            tracing::warn!("the controlled shutdown is not in the metadata log: {error}");
-        }
-        broker.controller.stop().await;
-        // The thread answers the stop as its last act.
-        let _ = self.controller.join();
+        self.source.stop(broker).await;
         broker.cleaner.stop();
         *broker.rounds.lock() = true;
         let metadata_closed = broker.metadata_log.close(now_ms(), true);
@@ -354,7 +370,23 @@ impl Server {
         broker.logs.close(broker.broker_epoch, now_ms())?;
         metadata_closed?;
         tracing::info!("stopped");
-        Ok(())
+        broker
+            .member
+            .as_ref()
+            .and_then(|member| member.status().failure)
+            .map_or(Ok(()), |it| Err(ServerError::Cluster(it)))
+    }
+}
+
+/// Runs `work` unless `interrupted` completes while it waits.
+async fn unless<T>(
+    interrupted: &mut (impl Future<Output = ()> + Unpin),
+    work: impl Future<Output = Result<T, ServerError>>,
+) -> Result<T, ServerError> {
+    tokio::select! {
+        biased;
+        done = work => done,
+        () = interrupted => Err(ServerError::Interrupted),
     }
 }
 

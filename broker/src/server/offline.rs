@@ -11,7 +11,7 @@ use super::descriptors::{Descriptors, raise_descriptor_limit};
 use super::directories;
 use super::error::ServerError;
 use super::recovery::load_logs;
-use super::registration::{lead, open_metadata_log};
+use super::standalone::{lead, open_metadata_log};
 use crate::runtime::now_ms;
 use crate::security::sasl::scram_keys;
 
@@ -24,6 +24,12 @@ pub fn alter_scram_credentials_offline(
     config: &BrokerConfig,
     requests: &[AlterUserScramCredentialsRequest],
 ) -> Result<Vec<AlterUserScramCredentialsResult>, ServerError> {
+    if config.is_cluster_member() {
+        return Err(ServerError::Cluster(
+            "with process.roles=broker the controllers keep the users; change them through a running broker"
+                .to_owned(),
+        ));
+    }
     let layout = plan_of(config)?;
     let budgets = layout.memory()?;
     let descriptors = Descriptors::share(raise_descriptor_limit(), layout.counts.connections, false)?;

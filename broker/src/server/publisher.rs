@@ -9,8 +9,10 @@ use std::time::Instant;
 
 use weir_metadata::VersionedRecord;
 use weir_metadata::controller::{Controller, LimitReached};
-use weir_metadata::image::{MetadataDelta, MetadataImage, resource_type};
+use weir_metadata::image::{MetadataDelta, MetadataImage, Partition as PartitionState, resource_type};
 use weir_metadata::properties::{BrokerConfig, TopicConfig, keys};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
 use weir_storage::{StorageError, TopicPartition};
 
 use super::config::connection_limits;
@@ -19,6 +21,7 @@ use crate::broker::Broker;
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
+use crate::plan::PARTITION_BYTES;
 use crate::replica::{Leadership, Partition, Topic, TopicSettings, is_internal};
 use crate::runtime::now_ms;
 
@@ -82,6 +85,14 @@ impl Broker {
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
         let _turn = self.following.lock();
         let delta = MetadataDelta::between(old, new);
+        if delta.is_empty() {
+            // An idle controller writes a no-op record twice a second; responses in progress stay valid.
+            self.image.store(Arc::new(new.clone()));
+            return delta;
+        }
+        if let Some(member) = self.member.as_ref().filter(|_| !delta.brokers_changed.is_empty()) {
+            member.follow_brokers(new);
+        }
         if delta.security_changed {
             self.authorizer.follow(new);
             self.quotas.follow(new);
@@ -90,8 +101,12 @@ impl Broker {
             self.follow_broker_configs(new);
         }
         self.throttles.follow(&delta, new, &self.config.load());
+        let removed =
+            self.member.as_ref().map(|it| (it.take_removed_topics(new), it.has_skipped_records_after(old)));
         for deleted in &delta.topics_deleted {
-            self.drop_topic(deleted.id);
+            let is_only_absent =
+                removed.as_ref().is_some_and(|(ids, skipped)| *skipped && !ids.contains(&deleted.id));
+            self.drop_topic(deleted.id, is_only_absent);
             if *deleted.name == *OFFSETS_TOPIC {
                 self.groups.unload_all();
             } else if *deleted.name == *TRANSACTION_STATE_TOPIC {
@@ -109,17 +124,13 @@ impl Broker {
             let internal = is_internal(&name);
             self.topics.put(Arc::new(Topic::new(name, created.id, internal, settings)));
         }
-        for created in &delta.partitions_created {
-            match self.open_partition(new, created.topic_id, created.partition_id) {
-                // Said of its directory once.
-                Ok(()) | Err((_, StorageError::HomeOffline { .. })) => {}
-                Err((name, error)) => {
-                    tracing::error!("cannot open the log of {name}: {error}; it is tried again");
-                }
-            }
+        for partition in delta.partitions_created.iter().chain(&delta.partitions_changed) {
+            self.follow_partition(new, partition.topic_id, partition.partition_id);
         }
-        for changed in &delta.partitions_changed {
-            self.lead_partition(new, changed.topic_id, changed.partition_id);
+        if self.member.is_some() {
+            let mut charge = self.replica_charge.lock();
+            let bytes = charge.bytes().min(self.logs.log_count() as u64 * PARTITION_BYTES);
+            charge.shrink_to(bytes);
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
         {
@@ -138,7 +149,7 @@ impl Broker {
     }
 
     /// Says in the log what administrators changed, and clients that have topics made: a few lines a second.
-    fn tell_of_changes(&self, delta: &MetadataDelta, new: &MetadataImage) {
+    pub(super) fn tell_of_changes(&self, delta: &MetadataDelta, new: &MetadataImage) {
         let say = || self.telemetry.change_log.allow();
         for topic in &delta.topics_deleted {
             if let Some(unsaid) = say() {
@@ -234,7 +245,7 @@ impl Broker {
         for topic in self.topics.all() {
             for index in topic.without_log() {
                 match self.open_partition(&image, topic.id, index) {
-                    Ok(()) => opened += 1,
+                    Ok(()) => opened += usize::from(topic.partition(index).is_some()),
                     Err((name, error)) => tracing::debug!("cannot open the log of {name}: {error}"),
                 }
             }
@@ -250,22 +261,98 @@ impl Broker {
         self.transactions.start_loading();
     }
 
-    fn drop_topic(&self, id: weir_protocol::wire::Uuid) {
+    /// With `keeps_records` the directories are renamed to `-stray`: the topic is absent from a snapshot, and no record of
+    /// its deletion was seen.
+    fn drop_topic(&self, id: Uuid, keeps_records: bool) {
         let Some(topic) = self.topics.remove(id) else { return };
-        for index in 0..topic.partition_count() as i32 {
-            let name = TopicPartition::new(Arc::clone(&topic.name), index);
-            let partition = topic.partition(index);
-            match self.logs.delete(&name, Instant::now()) {
-                Err(error) if partition.is_some() => {
-                    tracing::error!("cannot delete the log of {name}: {error}")
-                }
-                // One whose log was never made has nothing to delete.
-                _ => {}
+        for partition in topic.partitions() {
+            self.drop_partition(&topic, partition.index(), Some(partition), keeps_records);
+        }
+        for index in topic.without_log() {
+            self.drop_partition(&topic, index, None, keeps_records);
+        }
+    }
+
+    fn drop_partition(
+        &self,
+        topic: &Topic,
+        index: i32,
+        partition: Option<Arc<Partition>>,
+        keeps_records: bool,
+    ) {
+        let name = TopicPartition::new(Arc::clone(&topic.name), index);
+        let dropped = match keeps_records {
+            true => self.logs.set_aside(&name).map(|path| {
+                tracing::warn!(path = %path.display(), "the topic is not in the controllers' snapshot: its log is kept aside");
+            }),
+            false => self.logs.delete(&name, Instant::now()),
+        };
+        // One whose log was never made has nothing to delete.
+        let Some(partition) = partition else { return };
+        if let Err(error) = dropped {
+            tracing::error!("cannot delete the log of {name}: {error}");
+        }
+        self.on_partition_change(topic, &partition, None);
+    }
+
+    /// Opens, updates or deletes the local replica of a partition that is new or has changed.
+    fn follow_partition(&self, image: &MetadataImage, topic_id: Uuid, index: i32) {
+        let Some(topic) = self.topics.by_id(topic_id) else { return };
+        let Some(state) = image.topics().partition(topic_id, index) else { return };
+        let served = topic.served(index);
+        if let Ok(partition) = &served {
+            self.on_partition_change(&topic, partition, Some(state));
+        }
+        if self.member.is_some() && !state.replicas.contains(&self.node_id) {
+            if topic.put_elsewhere(index) {
+                self.drop_partition(&topic, index, served.ok(), false);
             }
-            if let Some(partition) = partition {
-                partition.wake();
+        } else if served.is_err_and(|code| code != ErrorCode::KAFKA_STORAGE_ERROR) {
+            match self.open_partition(image, topic_id, index) {
+                // Said of its directory once.
+                Ok(()) | Err((_, StorageError::HomeOffline { .. })) => {}
+                Err((name, error)) => {
+                    tracing::error!("cannot open the log of {name}: {error}; it is tried again")
+                }
             }
         }
+    }
+
+    /// Runs for every local partition that was opened or whose `state` has changed, and without a state for one that was
+    /// removed. A replica that is reassigned away first gets the state that no longer names this broker.
+    fn on_partition_change(&self, topic: &Topic, partition: &Arc<Partition>, state: Option<&PartitionState>) {
+        let Some(state) = state else {
+            partition.resign();
+            partition.wake();
+            return;
+        };
+        partition.apply_state(self.node_id, state, topic.settings.load().config.min_insync_replicas);
+        self.groups.follow(partition);
+        self.transactions.follow(partition);
+    }
+
+    /// Whether a cluster member has the memory for the log of `name`. Startup has charged those that it opened.
+    fn admits_replica(&self, name: &TopicPartition) -> bool {
+        if self.member.is_none() || self.logs.get(name).is_some() {
+            return true;
+        }
+        let bytes = (self.logs.log_count() as u64 + 1) * PARTITION_BYTES;
+        let Err(error) = self.replica_charge.lock().try_cover(bytes) else { return true };
+        let is_capped = self.logs.log_count() as u64 >= self.layout.counts.partitions
+            && self.config.load().written().get(keys::MAX_PARTITIONS.name).is_some();
+        let property = if is_capped { keys::MAX_PARTITIONS.name } else { keys::MEMORY_BUDGET_BYTES.name };
+        self.telemetry.state_refused(property, &format_args!("the replica of {name} stays offline: {error}"));
+        false
+    }
+
+    /// The directory in which the metadata has this broker's replica. A cluster member whose directories are all online has
+    /// lost any other one for good, and creates the replica anew to copy it from its leader.
+    fn home_of(&self, state: &PartitionState) -> Option<Uuid> {
+        let is_lost = |id| {
+            self.member.is_some()
+                && self.logs.partition_dirs().all(|dir| dir.is_online() && dir.id() != Some(id))
+        };
+        state.directory_of(self.node_id).filter(|id| !is_lost(*id))
     }
 
     /// Opens the log of a partition. Where that fails, the partition is there without a log, and its clients are told
@@ -273,7 +360,7 @@ impl Broker {
     fn open_partition(
         &self,
         image: &MetadataImage,
-        topic_id: weir_protocol::wire::Uuid,
+        topic_id: Uuid,
         index: i32,
     ) -> Result<(), (TopicPartition, StorageError)> {
         let Some(topic) = self.topics.by_id(topic_id) else { return Ok(()) };
@@ -281,7 +368,12 @@ impl Broker {
         let Ok(position) = usize::try_from(index) else { return Ok(()) };
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
         let config = Arc::clone(&topic.settings.load().log_config);
-        let home = state.directory_of(self.node_id);
+        if !self.admits_replica(&name) {
+            topic.put(position, None);
+            self.lacks_logs.store(true, Ordering::Release);
+            return Ok(());
+        }
+        let home = self.home_of(state);
         let tiering = tiering::of_topic(&self.config.load(), image, &topic.name);
         let opened = self.logs.get_or_create(&name, Some(topic_id), home, config, now_ms());
         let log = match opened
@@ -297,30 +389,20 @@ impl Broker {
         if let Some(directory) = log.log_dir().id().filter(|id| home != Some(*id)) {
             self.to_assign.lock().push((topic_id, index, directory));
         }
-        let partition = Arc::new(Partition::new(
-            log,
-            Arc::clone(&topic.traffic),
-            self.leadership(state.leader, state.leader_epoch),
-        ));
+        let traffic = Arc::clone(&topic.traffic);
+        let partition = Arc::new(match self.member {
+            Some(_) => Partition::replica(log, traffic),
+            None => {
+                let leadership =
+                    Leadership { is_leader: state.leader == self.node_id, epoch: state.leader_epoch };
+                Partition::new(log, traffic, leadership)
+            }
+        });
         if let Some(remote) = &self.remote {
             partition.set_tiering(remote, tiering);
         }
         topic.put(position, Some(Arc::clone(&partition)));
-        self.groups.follow(&partition);
-        self.transactions.follow(&partition);
+        self.on_partition_change(&topic, &partition, Some(state));
         Ok(())
-    }
-
-    fn lead_partition(&self, image: &MetadataImage, topic_id: weir_protocol::wire::Uuid, index: i32) {
-        let Some(topic) = self.topics.by_id(topic_id) else { return };
-        let Some(state) = image.topics().partition(topic_id, index) else { return };
-        let Some(partition) = topic.partition(index) else { return };
-        partition.apply_state(self.node_id, state, topic.settings.load().config.min_insync_replicas);
-        self.groups.follow(&partition);
-        self.transactions.follow(&partition);
-    }
-
-    fn leadership(&self, leader: i32, epoch: i32) -> Leadership {
-        Leadership { is_leader: leader == self.node_id, epoch }
     }
 }

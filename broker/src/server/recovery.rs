@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_metadata::image::MetadataImage;
+use weir_metadata::image::{MetadataImage, Partition};
 use weir_metadata::properties::{BrokerConfig, TopicConfig};
 use weir_protocol::wire::Uuid;
 use weir_storage::{Claim, LogManager, LogTopics, TopicPartition};
@@ -23,6 +23,7 @@ struct Claims<'a> {
     config: &'a BrokerConfig,
     image: &'a MetadataImage,
     removed_topics: HashSet<Uuid>,
+    is_member: bool,
 }
 
 impl LogTopics for Claims<'_> {
@@ -30,8 +31,9 @@ impl LogTopics for Claims<'_> {
         if name.topic() == quorum::TOPIC {
             return Claim::Ignore;
         }
+        let is_local = |it: &Partition| !self.is_member || it.replicas.contains(&self.config.node_id());
         match self.image.topics().by_name(name.topic()) {
-            Some(topic) if topic.partition(name.partition()).is_some() => Claim::Open {
+            Some(topic) if topic.partition(name.partition()).is_some_and(is_local) => Claim::Open {
                 config: Arc::new(log_config(&TopicConfig::resolve(
                     self.config,
                     &self.image.configs().topic(name.topic()),
@@ -62,7 +64,7 @@ pub(super) fn load_logs(
     image: &MetadataImage,
     removed_topics: HashSet<Uuid>,
 ) -> Result<(), ServerError> {
-    let claims = Claims { config, image, removed_topics };
+    let claims = Claims { config, image, removed_topics, is_member: config.is_cluster_member() };
     let said = parking_lot::Mutex::new(Instant::now());
     let tell = |opened: usize, all: usize| {
         let mut said = said.lock();

@@ -23,6 +23,11 @@ impl MetadataReplay {
         self.open.as_ref().map_or(&self.working, |(before, _)| before)
     }
 
+    /// The image with the records of an open transaction, which must not be published.
+    pub fn pending_image(&self) -> &MetadataImage {
+        &self.working
+    }
+
     /// Offset of the last record applied, those of an open transaction included; -1 for none.
     pub fn last_offset(&self) -> i64 {
         self.working.last_offset()

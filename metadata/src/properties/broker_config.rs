@@ -423,9 +423,19 @@ impl BrokerConfig {
         parse_ip_overrides(&self.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES)).unwrap_or_default()
     }
 
-    /// Replicas of a new topic without a count: one node has one.
+    /// Whether this broker joins Kafka's controllers (`process.roles=broker`) instead of being its own.
+    pub fn is_cluster_member(&self) -> bool {
+        let roles = self.get(keys::PROCESS_ROLES);
+        !roles.is_empty() && roles.iter().all(|role| role == "broker")
+    }
+
+    /// Replicas of a new topic without a count: 1 on a standalone server.
     pub fn default_replication_factor(&self) -> i16 {
-        1
+        if self.is_cluster_member() {
+            i16::try_from(self.get(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX)
+        } else {
+            1
+        }
     }
 
     /// The configuration of a topic without overrides.

@@ -9,14 +9,27 @@ use crate::MetadataError;
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     not_served(config, errors);
     zookeeper(config, errors, notes);
-    quorum_of_one(config, errors);
+    if config.is_cluster_member() {
+        super::cluster::check(config, errors);
+    } else {
+        quorum_of_one(config, errors);
+        standalone_notes(config, notes);
+    }
+    same_ids(config, errors);
     consistency(config, errors);
     super::authorization::check(config, errors, notes);
     directories(config, errors, notes);
     super::authentication::check(config, errors, notes);
-    replication(config, notes);
     socket_buffers(config, notes);
     super::tiering::check(config, errors, notes);
+    if !config.get(keys::LOG_CLEANER_ENABLE) {
+        let text = "compacted topics, __consumer_offsets among them, grow without limit";
+        notes.push(note(NoteLevel::Warning, keys::LOG_CLEANER_ENABLE.name, text.to_owned()));
+    }
+}
+
+fn standalone_notes(config: &BrokerConfig, notes: &mut Vec<Note>) {
+    replication(config, notes);
     for listener in &config.listeners().controller {
         notes.push(note(
             NoteLevel::Info,
@@ -24,9 +37,8 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
             format!("the listener {listener} is not opened: the controller is in this process"),
         ));
     }
-    if !config.get(keys::LOG_CLEANER_ENABLE) {
-        let text = "compacted topics, __consumer_offsets among them, grow without limit";
-        notes.push(note(NoteLevel::Warning, keys::LOG_CLEANER_ENABLE.name, text.to_owned()));
+    for (name, _) in config.written().iter().filter(|(name, _)| super::cluster::is_for_members_only(name)) {
+        notes.push(note(NoteLevel::Info, name, "has no effect on a standalone server".to_owned()));
     }
 }
 
@@ -40,18 +52,12 @@ fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     };
     let roles = config.get(keys::PROCESS_ROLES);
     let has = |role: &str| roles.iter().any(|given| given == role);
-    if has("broker") && !has("controller") {
-        refuse(
-            "process.roles",
-            "a broker beside controllers of their own",
-            "joining a controller quorum is not served yet; write process.roles=broker,controller or leave it out",
-        );
-    }
     if has("controller") && !has("broker") {
         refuse(
             "process.roles",
             "a controller alone",
-            "this server is broker and controller; write process.roles=broker,controller or leave it out",
+            "run Apache Kafka for that; write process.roles=broker to join its controllers, or \
+             process.roles=broker,controller for a standalone server",
         );
     }
 }
@@ -93,7 +99,10 @@ fn quorum_of_one(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             errors.push(MetadataError::NotServed {
                 name: name.to_owned(),
                 what: format!("a quorum of {count} controllers"),
-                remedy: "this server is a quorum of one; name only this node or leave it out".to_owned(),
+                remedy:
+                    "a standalone server is a quorum of one; name only this node or leave it out, or write \
+                         process.roles=broker to join these controllers"
+                        .to_owned(),
             });
         }
     }
@@ -112,6 +121,9 @@ fn quorum_of_one(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             }),
         }
     }
+}
+
+fn same_ids(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     let broker_id = config.get(keys::BROKER_ID);
     if config.written().get(keys::BROKER_ID.name).is_some()
         && broker_id != config.node_id()
@@ -275,7 +287,6 @@ mod tests {
     fn what_is_not_served_refuses_the_start_and_says_what_to_write() {
         fails("zookeeper.connect=localhost:2181,z2:2181/kafka", "remove the property");
         fails("zookeeper.connect=10.0.0.1", "remove the property");
-        fails("process.roles=broker", "process.roles=broker,controller");
         fails("process.roles=controller", "process.roles=broker,controller");
         fails("remote.log.storage.system.enable=true", "remote.log.storage.url");
         fails("config.providers=file\nlog.dirs=${env:DATA}/k", "config.providers");
@@ -306,8 +317,8 @@ mod tests {
             ("node.id=1\nbroker.id=x", "invalid value x for broker.id: not a number of type INT"),
             (
                 "process.roles=controller\nlisteners=CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER",
-                "process.roles asks for a controller alone; this server is broker and controller; write \
-                 process.roles=broker,controller or leave it out",
+                "process.roles asks for a controller alone; run Apache Kafka for that; write process.roles=broker to \
+                 join its controllers, or process.roles=broker,controller for a standalone server",
             ),
         ] {
             let set = PropertySet::parse(text.as_bytes()).unwrap();

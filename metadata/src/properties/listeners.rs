@@ -236,7 +236,7 @@ fn same_ports(listeners: &[Listener], errors: &mut Vec<MetadataError>) {
     }
 }
 
-fn protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, MetadataError> {
+pub(super) fn protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, MetadataError> {
     let invalid = |value: &str, reason: String| MetadataError::InvalidValue {
         name: "listener.security.protocol.map".to_owned(),
         value: value.to_owned(),

@@ -9,6 +9,7 @@ mod authorization;
 mod broker_config;
 mod change_check;
 mod check;
+pub mod cluster;
 mod consumer_groups;
 mod describe;
 mod dynamic;

@@ -611,6 +611,31 @@ impl LogManager {
     /// [`StorageError::UnknownLog`].
     pub fn delete(&self, name: &TopicPartition, now: Instant) -> Result<(), StorageError> {
         let _turn = self.changes.lock();
+        let (dir, path, delay_ms) = self.take_out(name)?;
+        let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)).min(NEVER);
+        if let Err(error) = self.rename_and_queue_delete(&dir, &path, name, now + delay) {
+            tracing::warn!(partition = %name, %error, "the directory of a deleted partition keeps its name for now");
+            let named = Some((dir, name.clone()));
+            let delete = PendingDelete { path, due: now + DELETE_RETRY, named };
+            self.deletes.lock().push_back(delete);
+        }
+        self.delete_beyond_limit();
+        Ok(())
+    }
+
+    /// Takes a partition out of service and keeps its records: its directory is renamed to `-stray`. Returns the new path.
+    ///
+    /// # Errors
+    /// [`StorageError::UnknownLog`], [`StorageError::Io`].
+    pub fn set_aside(&self, name: &TopicPartition) -> Result<PathBuf, StorageError> {
+        let _turn = self.changes.lock();
+        let (dir, path, _) = self.take_out(name)?;
+        dir.set_log_start(name, None);
+        self.rename_stray(&path, name)
+    }
+
+    /// Forgets a log. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds `changes`.
+    fn take_out(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
         let opened = self.logs.write().remove(name);
         let unopened = self.unopened.lock().remove(name);
         self.unopened_tiered.lock().remove(name);
@@ -639,15 +664,7 @@ impl LogManager {
                 }
             }
         }
-        let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)).min(NEVER);
-        if let Err(error) = self.rename_and_queue_delete(&dir, &path, name, now + delay) {
-            tracing::warn!(partition = %name, %error, "the directory of a deleted partition keeps its name for now");
-            let named = Some((dir, name.clone()));
-            let delete = PendingDelete { path, due: now + DELETE_RETRY, named };
-            self.deletes.lock().push_back(delete);
-        }
-        self.delete_beyond_limit();
-        Ok(())
+        Ok((dir, path, delay_ms))
     }
 
     /// Removes the oldest directories where more than may be wait for their time: who deletes faster than they go

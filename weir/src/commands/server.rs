@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-use weir_broker::Server;
+use weir_broker::{Server, ServerError};
 use weir_metadata::properties::{BrokerConfig, Loaded, NoteLevel, PropertySet};
 
 use crate::logging::LogOptions;
@@ -113,10 +113,17 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let (started, is_started) = oneshot::channel();
         // On another thread: this one reads and checks logs.
-        let watch = tokio::spawn(signals.during_start(is_started));
+        let (interrupt, interrupted) = oneshot::channel();
+        let watch = tokio::spawn(signals.during_start(is_started, interrupt));
         let written = loaded.config.written();
         let server =
-            Server::start(loaded.config.clone()).await.map_err(|error| written.hide(&error.to_string()))?;
+            match Server::start_unless(loaded.config.clone(), async { drop(interrupted.await) }).await {
+                Err(ServerError::Interrupted) => {
+                    tracing::info!("stopped before joining the cluster");
+                    return Ok(());
+                }
+                started => started.map_err(|error| written.hide(&error.to_string()))?,
+            };
         drop(started);
         let (mut signals, early) =
             watch.await.map_err(|error| format!("cannot watch for signals: {error}"))?;
@@ -159,8 +166,12 @@ impl Signals {
 
     /// Waits for the end of the start, and returns whether a signal to stop came meanwhile. A second one ends the process:
     /// after a crash there may be much to check, and to be ended in the middle of that loses nothing.
-    async fn during_start(mut self, started: oneshot::Receiver<()>) -> (Self, bool) {
-        let mut early = false;
+    async fn during_start(
+        mut self,
+        started: oneshot::Receiver<()>,
+        interrupt: oneshot::Sender<()>,
+    ) -> (Self, bool) {
+        let (mut early, mut interrupt) = (false, Some(interrupt));
         tokio::pin!(started);
         loop {
             tokio::select! {
@@ -173,6 +184,7 @@ impl Signals {
                     }
                     tracing::info!(signal = name, "stopping once the start is done; a second signal ends it at once");
                     early = true;
+                    drop(interrupt.take());
                 }
             }
         }

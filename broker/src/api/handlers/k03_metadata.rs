@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
-use weir_metadata::image::{MetadataImage, TopicImage};
+use weir_metadata::image::{MetadataImage, NO_LEADER, TopicImage};
 use weir_protocol::messages::k03_metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
@@ -28,6 +28,8 @@ use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
 /// First version in which topics can be asked for by id; the field is there two versions before.
 const FIRST_BY_ID: i16 = 12;
+/// First version whose clients know LISTENER_NOT_FOUND.
+const FIRST_WITH_LISTENER_ERROR: i16 = 6;
 
 /// Topics that are created on demand at once.
 const CREATED_AT_ONCE: usize = 64;
@@ -71,7 +73,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         let encode = move |part, w: &mut dyn Sink| {
             let _held_with_the_topics = &lease;
             match part {
-                Part::Head => body.head(w, topics.len()),
+                Part::Head => body.head(w, &image, topics.len()),
                 Part::Item(index) => topics.get(index).map_or(Ok(()), |topic| body.topic(w, &image, topic)),
                 Part::Tail => body.tail(w),
             }
@@ -97,7 +99,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let image = broker.image();
     access.audit(Operation::Describe, named.iter().filter_map(|topic| resource(&image, topic))).await;
     let encode = move |part, w: &mut dyn Sink| match part {
-        Part::Head => body.head(w, count),
+        Part::Head => body.head(w, &image, count),
         Part::Item(index) => match asked.topics.as_ref().and_then(|topics| topics.get(index)) {
             Some(asked) => body.asked_topic(w, &image, asked),
             None => Ok(()),
@@ -187,26 +189,32 @@ impl Body {
         ApiKey::Metadata.is_flexible(self.version)
     }
 
-    fn head(&self, w: &mut dyn Sink, topic_count: usize) -> Result<(), EncodeError> {
+    fn head(&self, w: &mut dyn Sink, image: &MetadataImage, topic_count: usize) -> Result<(), EncodeError> {
         let (version, flexible) = (self.version, self.is_flexible());
         if version >= 3 {
             put_i32(w, 0);
         }
-        let (host, port) = self.broker.advertised(self.listener);
-        put_array_len(w, flexible, Some(1))?;
-        MetadataResponseBroker {
-            node_id: self.broker.node_id,
-            host,
-            port,
-            rack: self.broker.rack.clone(),
-            ..MetadataResponseBroker::default()
+        let brokers = || {
+            let registered = image.cluster().brokers().values();
+            registered
+                .filter_map(|it| Some((it, self.broker.address_of(image, it.broker_id, self.listener)?)))
+        };
+        put_array_len(w, flexible, Some(brokers().count()))?;
+        for (registered, (host, port)) in brokers() {
+            MetadataResponseBroker {
+                node_id: registered.broker_id,
+                host: host.to_owned(),
+                port,
+                rack: registered.rack.clone(),
+                ..MetadataResponseBroker::default()
+            }
+            .encode(w, version)?;
         }
-        .encode(w, version)?;
         if version >= 2 {
             put_nullable_string(w, flexible, Some(&self.broker.cluster_id))?;
         }
         if version >= 1 {
-            put_i32(w, self.broker.node_id);
+            put_i32(w, self.broker.controller_id(image, self.listener));
         }
         put_array_len(w, flexible, Some(topic_count))
     }
@@ -314,18 +322,19 @@ impl Body {
         }
         put_array_len(w, flexible, Some(topic.partitions().len()))?;
         for partition in topic.partitions() {
-            let offline = |id: &i32| !image.cluster().serves(*id, partition);
+            let leader = self.broker.leader_of(image, partition, self.listener);
             MetadataResponsePartition {
-                error_code: match partition.leader {
-                    leader if leader >= 0 => ErrorCode::NONE,
-                    _ => ErrorCode::LEADER_NOT_AVAILABLE,
+                error_code: match leader {
+                    Ok(_) => ErrorCode::NONE,
+                    Err(_) if version < FIRST_WITH_LISTENER_ERROR => ErrorCode::LEADER_NOT_AVAILABLE,
+                    Err(code) => code,
                 },
                 partition_index: partition.partition_id,
-                leader_id: partition.leader,
+                leader_id: leader.unwrap_or(NO_LEADER),
                 leader_epoch: partition.leader_epoch,
                 replica_nodes: partition.replicas.to_vec(),
                 isr_nodes: partition.isr.to_vec(),
-                offline_replicas: partition.replicas.iter().copied().filter(offline).collect(),
+                offline_replicas: self.broker.offline_replicas(image, partition, self.listener),
                 ..MetadataResponsePartition::default()
             }
             .encode(w, version)?;

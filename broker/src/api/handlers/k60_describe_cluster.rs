@@ -13,11 +13,17 @@ use crate::api::response::Reply;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+/// A broker in the response, with its host and rack.
+const BROKER_BYTES: usize = 2 * size_of::<DescribeClusterBroker>() + 320;
 
 /// Answers one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(DescribeClusterRequest::decode)?;
     let version = request.version;
+    let others = request.broker.image().cluster().brokers().len().saturating_sub(1);
+    if others > 0 {
+        request.lease_more(others * BROKER_BYTES).await?;
+    }
     let refused = |error_code, message: String| DescribeClusterResponse {
         error_code: if version == 0 { ErrorCode::INVALID_REQUEST } else { error_code },
         error_message: Some(message),
@@ -43,7 +49,7 @@ fn describe(request: &Request, asked: &DescribeClusterRequest) -> DescribeCluste
     DescribeClusterResponse {
         error_message: None,
         cluster_id: broker.cluster_id.clone(),
-        controller_id: broker.node_id,
+        controller_id: broker.controller_id(&image, request.connection.listener),
         brokers: brokers.collect(),
         cluster_authorized_operations: request
             .access()
@@ -52,7 +58,7 @@ fn describe(request: &Request, asked: &DescribeClusterRequest) -> DescribeCluste
     }
 }
 
-/// This broker, or one that was registered once and is fenced since.
+/// `None` for a broker without the client's listener, and for a fenced one unless those are asked for.
 fn describe_broker(
     request: &Request,
     image: &MetadataImage,

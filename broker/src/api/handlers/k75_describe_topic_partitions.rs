@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::controller::validate_topic_name;
-use weir_metadata::image::{MetadataImage, Partition, TopicImage};
+use weir_metadata::image::{MetadataImage, NO_LEADER, Partition, TopicImage};
 use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k75_describe_topic_partitions::{
@@ -19,8 +19,10 @@ use crate::api::response::Reply;
 use crate::replica::is_internal;
 use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
-/// A partition in the response: its lists have one element each.
+/// A partition in the response whose lists have one element each.
 const PARTITION_BYTES: usize = size_of::<DescribeTopicPartitionsResponsePartition>() + 3 * 16;
+/// Each further replica may be in all five lists.
+const REPLICA_BYTES: usize = 5 * 8;
 /// A topic in the response with its name, which is in the set of those asked for, too.
 const TOPIC_BYTES: usize = size_of::<DescribeTopicPartitionsResponseTopic>() + 249 + 64;
 
@@ -33,9 +35,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     // Each topic that exists brings a partition at least, so the limit bounds them too.
     let partitions = limit.min(image.topics().partition_count());
     let topics = if asked.topics.is_empty() { partitions } else { asked.topics.len() };
-    request.lease_more(partitions * PARTITION_BYTES + topics.saturating_mul(TOPIC_BYTES)).await?;
+    let all = image.topics().iter().flat_map(|topic| topic.partitions());
+    let replicas = request.broker.member.as_ref().and_then(|_| all.map(|it| it.replicas.len()).max());
+    let partition_bytes = PARTITION_BYTES + replicas.unwrap_or(1).saturating_sub(1) * REPLICA_BYTES;
+    request.lease_more(partitions * partition_bytes + topics.saturating_mul(TOPIC_BYTES)).await?;
     let access = request.access();
-    let response = if check(&asked).is_ok() { page(&image, &access, &asked, limit) } else { refused(&asked) };
+    let response =
+        if check(&asked).is_ok() { page(&request, &image, &access, &asked, limit) } else { refused(&asked) };
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 
@@ -63,6 +69,7 @@ fn refused(asked: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRes
 }
 
 fn page(
+    request: &Request,
     image: &MetadataImage,
     access: &Access,
     asked: &DescribeTopicPartitionsRequest,
@@ -70,8 +77,14 @@ fn page(
 ) -> DescribeTopicPartitionsResponse {
     let cursor = asked.cursor.as_ref();
     let from = cursor.map_or("", |cursor| cursor.topic_name.as_str());
-    let mut page =
-        Page { image, access, cursor, left: limit, response: DescribeTopicPartitionsResponse::default() };
+    let mut page = Page {
+        request,
+        image,
+        access,
+        cursor,
+        left: limit,
+        response: DescribeTopicPartitionsResponse::default(),
+    };
     if asked.topics.is_empty() {
         for topic in image.topics().iter_from(from) {
             if access.allows(Operation::Describe, Resource::Topic(topic.name())) && !page.add(topic.name()) {
@@ -98,6 +111,7 @@ fn page(
 }
 
 struct Page<'a> {
+    request: &'a Request,
     image: &'a MetadataImage,
     access: &'a Access,
     cursor: Option<&'a DescribeTopicPartitionsRequestCursor>,
@@ -123,7 +137,7 @@ impl Page<'_> {
         };
         let partitions = topic.partitions().get(first..).unwrap_or_default();
         let shown = partitions.get(..self.left).unwrap_or(partitions);
-        self.response.topics.push(found(self.image, topic, shown, operations));
+        self.response.topics.push(found(self.request, self.image, topic, shown, operations));
         self.left -= shown.len();
         if shown.len() < partitions.len() {
             self.continue_at(name, first + shown.len());
@@ -156,24 +170,23 @@ fn missing(name: &str, topic_authorized_operations: i32) -> DescribeTopicPartiti
 }
 
 fn found(
+    request: &Request,
     image: &MetadataImage,
     topic: &TopicImage,
     partitions: &[Partition],
     topic_authorized_operations: i32,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let offline = |partition: &Partition| {
-        partition.replicas.iter().copied().filter(|id| !image.cluster().serves(*id, partition)).collect()
-    };
+    let (broker, listener) = (&request.broker, request.connection.listener);
     let partitions = partitions.iter().map(|partition| DescribeTopicPartitionsResponsePartition {
         error_code: if partition.leader >= 0 { ErrorCode::NONE } else { ErrorCode::LEADER_NOT_AVAILABLE },
         partition_index: partition.partition_id,
-        leader_id: partition.leader,
+        leader_id: broker.leader_of(image, partition, listener).unwrap_or(NO_LEADER),
         leader_epoch: partition.leader_epoch,
         replica_nodes: partition.replicas.to_vec(),
         isr_nodes: partition.isr.to_vec(),
         eligible_leader_replicas: Some(partition.eligible_leader_replicas.to_vec()),
         last_known_elr: Some(partition.last_known_elr.to_vec()),
-        offline_replicas: offline(partition),
+        offline_replicas: broker.offline_replicas(image, partition, listener),
         ..DescribeTopicPartitionsResponsePartition::default()
     });
     DescribeTopicPartitionsResponseTopic {

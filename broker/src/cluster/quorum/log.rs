@@ -56,9 +56,26 @@ pub(crate) enum MetadataLogError {
     /// The folder was written by a quorum that is not this node alone.
     #[error(
         "the metadata log in {0} belongs to a quorum of other or several controllers: this server can only lead a quorum \
-         of itself alone"
+         of itself alone; the directory of a cluster's broker needs process.roles=broker"
     )]
     SharedQuorum(PathBuf),
+    /// A cluster member found the log of a voter.
+    #[error(
+        "the metadata log in {dir} is that of a standalone server or a controller (node {node_id} is a voter of its \
+         quorum); start it with process.roles=broker,controller, or give this broker empty log directories"
+    )]
+    OwnQuorum { dir: PathBuf, node_id: i32 },
+    /// The leader lacks records that were committed.
+    #[error(
+        "the controllers' metadata log differs from {dir} at offset {offset}, although it was committed up to \
+         {committed}: they have lost metadata. Restore them; or, to accept the loss, remove that directory"
+    )]
+    Diverged { dir: PathBuf, offset: i64, committed: i64 },
+    /// The image has no lease.
+    #[error(
+        "the cluster's metadata does not fit: {0}; raise memory.budget.bytes, and max.metadata.bytes if it is set"
+    )]
+    Memory(weir_budget::BudgetError),
     /// The folder was written by newer software.
     #[error(
         "the metadata log in {dir} is of newer software: kraft.version is at level {version}, this server leads 0 and 1"
@@ -201,7 +218,10 @@ impl MetadataLog {
         if !quorum.is_supported() {
             return Err(MetadataLogError::NewerQuorum { dir, version: quorum.kraft_version() });
         }
-        if !quorum.is_alone(options.node_id) {
+        // The observer of a static quorum that it knew by bootstrap servers has stored no voters.
+        let followed_another = quorum.kraft_version() == 0
+            && old_state.is_some_and(|state| ![-1, options.node_id].contains(&state.leader_id));
+        if followed_another || !quorum.is_alone(options.node_id) {
             return Err(MetadataLogError::SharedQuorum(dir));
         }
         Ok(MetadataLog {
@@ -238,8 +258,14 @@ impl MetadataLog {
             snapshot::write_first(self.log.log_dir().disk(), &self.dir, &quorum, now_ms).map_err(io_error)?;
             self.quorum = quorum;
         }
-        state::write(self.log.log_dir().disk(), &self.dir, node_id, self.epoch, self.quorum.kraft_version())
-            .map_err(io_error)?;
+        state::write(
+            self.log.log_dir().disk(),
+            &self.dir,
+            (node_id, self.epoch),
+            &[node_id],
+            self.quorum.kraft_version(),
+        )
+        .map_err(io_error)?;
         let value = Quorum::leader_change(node_id)?;
         let mut batch = self.batch(self.log.log_end_offset().get());
         batch.append_control(now_ms, ControlRecordType::LeaderChange, &value)?;
@@ -369,7 +395,7 @@ impl MetadataLog {
     }
 }
 
-fn read_state(disk: &Disk, dir: &Path, node_id: i32) -> io::Result<Option<state::QuorumState>> {
+pub(super) fn read_state(disk: &Disk, dir: &Path, node_id: i32) -> io::Result<Option<state::QuorumState>> {
     const MAX_BYTES: u64 = 1 << 20;
     let Some(bytes) = disk.read_small(&dir.join(state::FILE), MAX_BYTES)? else { return Ok(None) };
     let parsed = state::parse(&bytes, node_id);

@@ -6,6 +6,7 @@
 //! at any later step ends the server ([`Failure`](crate::runtime::failure::Failure)).
 
 mod log;
+mod observed;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -21,13 +22,14 @@ use tokio::sync::{mpsc, oneshot};
 use weir_metadata::VersionedRecord;
 use weir_metadata::controller::{Controller, ControllerResult, LimitReached};
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::BrokerConfig;
+use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::disk::Disk;
 
 use super::charge::MetadataCharge;
 use crate::runtime::failure;
 
-pub(crate) use log::{MetadataLog, MetadataLogError, OpenOptions, TOPIC};
+pub(crate) use log::{MetadataLog, MetadataLogError, OpenOptions, TOPIC, TOPIC_ID};
+pub(crate) use observed::{ObservedLog, SnapshotId};
 pub(crate) use voters::Voter;
 
 /// Commands that may wait; more wait in their handlers.
@@ -128,6 +130,21 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) max_interval: Option<Duration>,
 }
 
+impl SnapshotPolicy {
+    pub(crate) fn of(config: &BrokerConfig) -> Self {
+        let interval_ms = config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS);
+        SnapshotPolicy {
+            max_bytes: config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS).max(1) as u64,
+            max_interval: (interval_ms > 0).then(|| Duration::from_millis(interval_ms as u64)),
+        }
+    }
+
+    /// `bytes` were appended since the snapshot at `last`.
+    pub(crate) fn is_due(&self, bytes: u64, last: Instant) -> bool {
+        bytes >= self.max_bytes || (bytes > 0 && self.max_interval.is_some_and(|it| last.elapsed() >= it))
+    }
+}
+
 /// What the controller's thread needs of its surroundings.
 pub(crate) trait Publisher: Send {
     /// The configuration under which commands are decided.
@@ -199,9 +216,7 @@ fn serve(
                 return;
             }
         }
-        let due_by_time = policy.max_interval.is_some_and(|interval| last_snapshot.elapsed() >= interval);
-        let bytes = log.bytes_since_snapshot();
-        if bytes >= policy.max_bytes || (due_by_time && bytes > 0) {
+        if policy.is_due(log.bytes_since_snapshot(), last_snapshot) {
             match log.snapshot(publisher.now_ms()) {
                 Ok(()) => last_snapshot = Instant::now(),
                 Err(error) => tracing::error!("cannot write a metadata snapshot: {error}"),
@@ -258,13 +273,16 @@ pub(crate) mod untrusted {
     use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES, crc_of};
 
     use super::{snapshot, state};
+    use crate::replica::replay::ReplayError;
 
     /// Reads a snapshot as it is and with its checksums made right, without which hardly any damage would be looked at;
     /// what was read of the quorum can be written again.
     pub(crate) fn snapshot(data: &[u8]) {
         for data in [data, &with_right_checksums(data)] {
             let source = |out: &mut [u8], at: u64| std::io::Read::read_exact(&mut &data[at as usize..], out);
-            if let Ok((_, quorum)) = snapshot::parse(&source, data.len() as u64, "fuzz", (1000, 1)) {
+            let unlimited = |_: &_, _| Ok::<(), ReplayError>(());
+            if let Ok((_, quorum)) = snapshot::parse(&source, data.len() as u64, "fuzz", (1000, 1), unlimited)
+            {
                 assert!(quorum.records().is_ok());
                 quorum.is_alone(1);
             }

@@ -3,18 +3,19 @@
 //! Invariant: a file under its final name is whole and synced; a snapshot in the making ends in `.part`. One without its
 //! footer was cut short later, and is not read.
 
+use std::cell::RefCell;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use weir_metadata::VersionedRecord;
-use weir_metadata::image::{MetadataImage, Provenance};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::{MetadataRecord, VersionedRecord};
 use weir_protocol::messages::{SnapshotFooterRecord, SnapshotHeaderRecord};
 use weir_protocol::records::{BatchBuilder, BatchError, Codec, ControlRecordType, ReadAt, RecordView};
 use weir_storage::disk::Disk;
 
 use super::voters::Quorum;
-use crate::replica::replay::{ReplayError, for_each_batch_of};
+use crate::replica::replay::{ReplayError, for_each_batch_in, for_each_batch_of};
 
 const SUFFIX: &str = ".checkpoint";
 /// A data batch of a snapshot is closed when it has this many bytes.
@@ -54,53 +55,84 @@ pub(super) fn list(disk: &Disk, dir: &Path) -> io::Result<Vec<SnapshotFile>> {
 
 /// Reads a snapshot: the metadata, and what it says of the quorum. Input is untrusted.
 pub(super) fn read(disk: &Disk, snapshot: &SnapshotFile) -> Result<(MetadataImage, Quorum), ReplayError> {
+    read_within(disk, snapshot, |_, _| Ok(()))
+}
+
+/// As [`read`]. `reserve` is shown the image as it grows, with the bytes of buffers that are about to be held.
+pub(super) fn read_within<E: From<ReplayError>>(
+    disk: &Disk,
+    snapshot: &SnapshotFile,
+    reserve: impl FnMut(&MetadataImage, u64) -> Result<(), E>,
+) -> Result<(MetadataImage, Quorum), E> {
     let what = snapshot.path.display().to_string();
     let io_error = |error| ReplayError::Io { what: what.clone(), error };
     let file = disk.open_read(&snapshot.path).map_err(io_error)?;
     let size = file.metadata().map_err(io_error)?.len();
-    parse(&|out, at| file.read_exact_at(out, at), size, &what, (snapshot.end_offset, snapshot.epoch))
+    parse(&|out, at| file.read_exact_at(out, at), size, &what, (snapshot.end_offset, snapshot.epoch), reserve)
+}
+
+/// Reads only what a snapshot says of the quorum.
+pub(super) fn read_quorum(disk: &Disk, snapshot: &SnapshotFile) -> Result<Quorum, ReplayError> {
+    let what = snapshot.path.display().to_string();
+    let io_error = |error| ReplayError::Io { what: what.clone(), error };
+    let file = disk.open_read(&snapshot.path).map_err(io_error)?;
+    let size = file.metadata().map_err(io_error)?.len();
+    let mut quorum = Quorum::default();
+    for_each_batch_of(&|out, at| file.read_exact_at(out, at), size, &what, |batch| {
+        match batch.header.is_control() {
+            true => batch.for_each_record(&what, |record| take_control(&mut quorum, &what, record)),
+            false => Ok(()),
+        }
+    })?;
+    Ok(quorum)
 }
 
 /// Reads a snapshot of `size` bytes that stands for what comes before this offset, and is of this epoch. Input is untrusted.
-pub(super) fn parse(
+pub(super) fn parse<E: From<ReplayError>>(
     source: &ReadAt<'_>,
     size: u64,
     what: &str,
     (end_offset, epoch): (i64, i32),
-) -> Result<(MetadataImage, Quorum), ReplayError> {
-    let mut records = Vec::new();
+    reserve: impl FnMut(&MetadataImage, u64) -> Result<(), E>,
+) -> Result<(MetadataImage, Quorum), E> {
+    let corrupt =
+        |reason: String| ReplayError::Damaged { what: what.to_string(), offset: end_offset, reason };
+    let growing = RefCell::new((MetadataImage::empty(), reserve));
+    let reserve_buffers = |bytes| {
+        let (image, reserve) = &mut *growing.borrow_mut();
+        reserve(image, bytes)
+    };
     let mut quorum = Quorum::default();
     let (mut log_time_ms, mut is_whole) = (-1, false);
-    for_each_batch_of(source, size, what, |batch| {
+    for_each_batch_in(source, size, what, reserve_buffers, |batch| {
         if batch.header.is_control() {
             log_time_ms = log_time_ms.max(batch.header.max_timestamp);
-            return batch.for_each_record(what, |record| {
+            return Ok(batch.for_each_record(what, |record| {
                 let kind = ControlRecordType::parse_key(record.key.unwrap_or_default());
                 is_whole = matches!(kind, Ok(ControlRecordType::SnapshotFooter));
                 take_control(&mut quorum, what, record)
-            });
+            })?);
         }
+        let (image, reserve) = &mut *growing.borrow_mut();
         batch.for_each_record(what, |record| {
-            records.push(decode(what, record.offset, record.value.unwrap_or_default())?);
-            Ok::<(), ReplayError>(())
+            let record = decode(what, record.offset, record.value.unwrap_or_default())?.record;
+            if let MetadataRecord::BeginTransaction(_)
+            | MetadataRecord::EndTransaction(_)
+            | MetadataRecord::AbortTransaction(_) = record
+            {
+                return Err(corrupt(format!("a snapshot cannot hold a {}", record.name())).into());
+            }
+            image.apply(&record, end_offset - 1).map_err(|error| corrupt(error.to_string()))?;
+            reserve(image, 0)
         })
     })?;
     if !is_whole {
         // Cut off between two batches it would read as metadata that has lost topics.
-        let reason = "it has no footer, so it is not whole".to_string();
-        return Err(ReplayError::Damaged { what: what.to_string(), offset: end_offset, reason });
+        return Err(corrupt("it has no footer, so it is not whole".to_string()).into());
     }
-    let provenance = Provenance {
-        last_contained_offset: end_offset - 1,
-        last_contained_epoch: epoch,
-        last_contained_log_time_ms: log_time_ms,
-    };
-    let image = MetadataImage::from_snapshot(records.into_iter().map(Ok), provenance);
-    let image = image.map_err(|error| ReplayError::Damaged {
-        what: what.to_string(),
-        offset: end_offset,
-        reason: error.to_string(),
-    })?;
+    let (mut image, _) = growing.into_inner();
+    image.skip_to(end_offset - 1);
+    image.set_batch(epoch, log_time_ms);
     Ok((image, quorum))
 }
 
@@ -126,7 +158,7 @@ pub(super) fn decode(what: &str, offset: i64, value: &[u8]) -> Result<VersionedR
     })
 }
 
-fn path_of(dir: &Path, end_offset: i64, epoch: i32) -> PathBuf {
+pub(super) fn path_of(dir: &Path, end_offset: i64, epoch: i32) -> PathBuf {
     dir.join(format!("{end_offset:020}-{epoch:010}{SUFFIX}"))
 }
 

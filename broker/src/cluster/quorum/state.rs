@@ -1,4 +1,4 @@
-//! `quorum-state`: the epoch of this quorum of one, in Kafka's JSON (version 0 of a static quorum, 1 of a dynamic one).
+//! `quorum-state`: the last known leader and its epoch, in Kafka's JSON (version 0 of a static quorum, 1 of a dynamic one).
 
 use std::io;
 use std::path::Path;
@@ -38,14 +38,15 @@ pub(super) fn parse(bytes: &[u8], node_id: i32) -> Option<QuorumState> {
 pub(super) fn write(
     disk: &Disk,
     dir: &Path,
-    node_id: i32,
-    leader_epoch: i32,
+    (node_id, leader_epoch): (i32, i32),
+    static_voters: &[i32],
     kraft_version: i16,
 ) -> io::Result<()> {
+    let voters: Vec<_> = static_voters.iter().map(|id| serde_json::json!({"voterId": id})).collect();
     let json = match kraft_version {
         0 => serde_json::json!({
             "clusterId": "", "leaderId": node_id, "leaderEpoch": leader_epoch, "votedId": -1, "appliedOffset": 0,
-            "currentVoters": [{"voterId": node_id}], "data_version": 0,
+            "currentVoters": voters, "data_version": 0,
         }),
         _ => serde_json::json!({
             "leaderId": node_id, "leaderEpoch": leader_epoch, "votedId": -1,
@@ -63,7 +64,7 @@ mod tests {
     fn what_is_written_is_read_and_what_is_damaged_is_none() {
         let dir = tempfile::tempdir().unwrap();
         for kraft_version in [0, 1] {
-            write(&Disk::new(), dir.path(), 7, 3, kraft_version).unwrap();
+            write(&Disk::new(), dir.path(), (7, 3), &[7], kraft_version).unwrap();
             let bytes = std::fs::read(dir.path().join(FILE)).unwrap();
             assert_eq!(parse(&bytes, 7), Some(QuorumState { leader_epoch: 3, leader_id: 7, is_alone: true }));
         }

@@ -109,6 +109,19 @@ impl Quorum {
         voters.is_none_or(|voters| matches!(voters, [only] if only.voter_id == node_id))
     }
 
+    /// Empty for a static quorum.
+    pub(super) fn voter_ids(&self) -> impl Iterator<Item = i32> {
+        self.voters.iter().flat_map(|record| &record.voters).map(|voter| voter.voter_id)
+    }
+
+    /// Id, host and port of each voter that has this listener.
+    pub(super) fn endpoints<'a>(&'a self, listener: &'a str) -> impl Iterator<Item = (i32, &'a str, u16)> {
+        self.voters.iter().flat_map(|record| &record.voters).filter_map(move |voter| {
+            let endpoint = voter.endpoints.iter().find(|it| it.name.eq_ignore_ascii_case(listener))?;
+            Some((voter.voter_id, endpoint.host.as_str(), endpoint.port))
+        })
+    }
+
     /// The directory of the voter, where the quorum names it.
     pub(super) fn voter_directory_id(&self) -> Uuid {
         let voter = self.voters.as_ref().and_then(|record| record.voters.first());

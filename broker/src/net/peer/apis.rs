@@ -65,6 +65,7 @@ apis! {
     ApiVersionsRequest ApiVersionsResponse 3..=4;
     FetchRequest FetchResponse 12..=18;
     FetchSnapshotRequest FetchSnapshotResponse 0..=1;
+    DescribeClusterRequest DescribeClusterResponse 1..=2;
 
     // Brokers.
     ProduceRequest ProduceResponse 3..=9;

@@ -1,4 +1,4 @@
-//! Opens the metadata log at startup, takes over its leadership and registers the broker.
+//! Opens a standalone server's metadata log at startup, takes over its leadership and registers the broker.
 
 use std::sync::Arc;
 
@@ -41,14 +41,8 @@ pub(super) fn check_fits(
     Ok(())
 }
 
-pub(super) fn open_metadata_log(
-    logs: &LogManager,
-    config: &BrokerConfig,
-    identity: &Identity,
-    was_clean: bool,
-) -> Result<MetadataLog, ServerError> {
-    let dir = directories::metadata_dir(logs, config);
-    let options = OpenOptions {
+pub(super) fn metadata_log_options(config: &BrokerConfig, was_clean: bool) -> OpenOptions {
+    OpenOptions {
         node_id: config.node_id(),
         config: Arc::new(LogConfig {
             segment_bytes: config.get(keys::METADATA_LOG_SEGMENT_BYTES).max(0) as u32,
@@ -60,7 +54,17 @@ pub(super) fn open_metadata_log(
         }),
         clean: was_clean,
         now_ms: now_ms(),
-    };
+    }
+}
+
+pub(super) fn open_metadata_log(
+    logs: &LogManager,
+    config: &BrokerConfig,
+    identity: &Identity,
+    was_clean: bool,
+) -> Result<MetadataLog, ServerError> {
+    let dir = directories::metadata_dir(logs, config);
+    let options = metadata_log_options(config, was_clean);
     let log = MetadataLog::open(Arc::clone(logs.shared()), Arc::clone(dir), &options)?;
     if identity.is_new {
         tracing::info!(cluster = identity.cluster_id, dir = %dir.path().display(), "formatted a new log directory");

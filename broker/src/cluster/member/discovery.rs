@@ -1,0 +1,111 @@
+//! Decides which controller the observer asks next, from what the responses say about the quorum's leader. Pure.
+
+use weir_metadata::properties::{BrokerConfig, cluster};
+
+use crate::net::peer::Endpoint;
+
+/// The controllers that the properties name. A bootstrap server has the id -1.
+pub(super) fn configured(config: &BrokerConfig) -> Vec<Endpoint> {
+    let controllers = cluster::controllers(config).into_iter();
+    controllers
+        .map(|it| Endpoint { node_id: it.node_id.unwrap_or(-1), host: it.host, port: it.port })
+        .collect()
+}
+
+#[derive(Debug)]
+pub(super) struct Discovery {
+    /// Never empty.
+    configured: Vec<Endpoint>,
+    /// From the log of a dynamic quorum.
+    voters: Vec<Endpoint>,
+    /// It only grows.
+    epoch: i32,
+    /// Whom to ask before the others are tried in turn.
+    presumed_leader: Option<Endpoint>,
+    turn: usize,
+}
+
+impl Discovery {
+    pub(super) fn new(configured: Vec<Endpoint>, epoch: i32) -> Self {
+        Self { configured, voters: Vec::new(), epoch, presumed_leader: None, turn: 0 }
+    }
+
+    pub(super) fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    pub(super) fn static_voter_ids(&self) -> Vec<i32> {
+        self.configured.iter().map(|it| it.node_id).filter(|id| *id >= 0).collect()
+    }
+
+    pub(super) fn set_voters(&mut self, voters: Vec<Endpoint>) {
+        self.voters = voters;
+    }
+
+    pub(super) fn target(&mut self) -> Endpoint {
+        if let Some(leader) = &self.presumed_leader {
+            return leader.clone();
+        }
+        let index = self.turn % (self.configured.len() + self.voters.len());
+        self.turn = index + 1;
+        self.configured.get(index).unwrap_or_else(|| &self.voters[index - self.configured.len()]).clone()
+    }
+
+    /// The target has responded as the leader.
+    pub(super) fn confirm(&mut self, leader: Endpoint) {
+        self.presumed_leader = Some(leader);
+    }
+
+    /// The target did not respond as the leader.
+    pub(super) fn reject(&mut self) {
+        self.presumed_leader = None;
+    }
+
+    /// A controller says that `leader_id` (-1: nobody) leads `epoch`, and perhaps where. Returns whether the epoch is new.
+    pub(super) fn hear(&mut self, leader_id: i32, epoch: i32, advertised: Option<Endpoint>) -> bool {
+        if epoch < self.epoch {
+            return false;
+        }
+        let among = |list: &[Endpoint]| list.iter().find(|it| it.node_id == leader_id).cloned();
+        self.presumed_leader = match (leader_id >= 0, self.voters.is_empty()) {
+            (false, _) => None,
+            (true, true) => among(&self.configured).or(advertised),
+            (true, false) => advertised.or_else(|| among(&self.voters)),
+        };
+        epoch > std::mem::replace(&mut self.epoch, epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(node_id: i32, port: u16) -> Endpoint {
+        Endpoint { node_id, host: "h".to_owned(), port }
+    }
+
+    #[test]
+    fn a_dead_leader_does_not_keep_the_others_from_being_asked() {
+        let mut discovery = Discovery::new(vec![at(1, 1), at(2, 2), at(3, 3)], 0);
+        let mut asked = Vec::new();
+        for _ in 0..6 {
+            let target = discovery.target();
+            asked.push(target.port);
+            discovery.reject();
+            if target.node_id != 1 {
+                discovery.hear(1, 4, Some(at(1, 9)));
+            }
+        }
+        assert_eq!(asked, [1, 2, 1, 3, 1, 1]);
+    }
+
+    #[test]
+    fn stale_epochs_are_ignored_and_the_logs_voters_outlive_the_bootstrap_servers() {
+        let mut discovery = Discovery::new(vec![at(-1, 1)], 5);
+        assert!(!discovery.hear(2, 4, Some(at(2, 2))));
+        discovery.set_voters(vec![at(7, 7)]);
+        assert_eq!([discovery.target(), discovery.target()], [at(-1, 1), at(7, 7)]);
+        assert!(discovery.hear(7, 6, None));
+        assert_eq!((discovery.target(), discovery.epoch()), (at(7, 7), 6));
+    }
+}

@@ -1,0 +1,69 @@
+//! The feature levels with which this broker can be a member of a cluster.
+
+use weir_metadata::controller::{SUPPORTED_FEATURES, SupportedFeature};
+use weir_metadata::metadata_version::{self, FEATURE_NAME, MAXIMUM_LEVEL, MINIMUM_LEVEL};
+
+/// The controllers implement these; a broker only has to cooperate.
+const OF_CONTROLLERS: [SupportedFeature; 2] = [
+    SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 },
+    SupportedFeature { name: "eligible.leader.replicas.version", min_level: 0, max_level: 1 },
+];
+
+/// What the registration advertises. While this broker is registered, the controllers refuse to enable anything else.
+pub(crate) fn supported_features() -> impl Iterator<Item = &'static SupportedFeature> {
+    SUPPORTED_FEATURES.iter().chain(&OF_CONTROLLERS)
+}
+
+/// Checks finalized feature levels. The error has the commands that change them, addressed to `controller`.
+pub(crate) fn check_features<'a>(
+    levels: impl IntoIterator<Item = (&'a str, i16)>,
+    controller: &str,
+) -> Result<(), String> {
+    let tool = format!("kafka-features.sh --bootstrap-controller {controller}");
+    let named = |level| format!("{level} ({})", metadata_version::name(level).unwrap_or("unknown"));
+    let (mut reasons, mut enabled, mut options) = (Vec::new(), Vec::new(), String::new());
+    for (name, level) in levels {
+        let max_level = supported_features().find(|it| it.name == name).map_or(0, |it| it.max_level);
+        if name == FEATURE_NAME && !(MINIMUM_LEVEL..=MAXIMUM_LEVEL).contains(&level) {
+            let fix = match level < MINIMUM_LEVEL {
+                true => format!("Upgrade it with: {tool} upgrade --metadata 3.9"),
+                false => "It needs a newer weir".to_owned(),
+            };
+            let [level, min, max] = [level, MINIMUM_LEVEL, MAXIMUM_LEVEL].map(named);
+            reasons.push(format!("the cluster has {name} {level}, and weir supports {min} to {max}. {fix}"));
+        } else if level > max_level {
+            // It comes from a peer and goes into a command that somebody will paste.
+            let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
+            enabled.push(format!("{name}={level}"));
+            options.push_str(&format!(" --feature {name}={max_level}"));
+        }
+    }
+    if !enabled.is_empty() {
+        reasons.push(format!(
+            "the cluster has features enabled that weir does not support ({}). If no application uses them, disable them \
+             with: {tool} downgrade{options}",
+            enabled.join(", ")
+        ));
+    }
+    if reasons.is_empty() { Ok(()) } else { Err(reasons.join("\n")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsupported_levels_are_refused_with_their_command() {
+        let check = |levels: &[(&str, i16)]| check_features(levels.iter().copied(), "c:1");
+        for level in [21, 33] {
+            assert_eq!(check(&[(FEATURE_NAME, level), ("kraft.version", 1), ("share.version", 0)]), Ok(()));
+        }
+        assert!(check(&[(FEATURE_NAME, 20)]).unwrap_err().ends_with("c:1 upgrade --metadata 3.9"));
+        assert!(check(&[(FEATURE_NAME, 34)]).unwrap_err().contains("newer weir"));
+        let error = check(&[("share.version", 2), ("group.version", 2), ("a;b", 1)]).unwrap_err();
+        assert!(
+            error.ends_with("--feature share.version=0 --feature group.version=1 --feature a_b=0"),
+            "{error}"
+        );
+    }
+}

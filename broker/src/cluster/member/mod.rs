@@ -1,0 +1,313 @@
+//! Membership in a cluster of Kafka's KRaft controllers (`process.roles=broker`).
+//!
+//! The observer and the heartbeats each have a thread and a runtime of their own, so that neither client load nor the
+//! opening of logs delays them. They, the publisher and the server meet only in [`Member`]'s state.
+
+mod discovery;
+mod features;
+mod fetch;
+mod heartbeat;
+mod observer;
+mod probe;
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::{BrokerConfig, Key, keys};
+use weir_protocol::wire::Uuid;
+
+pub(crate) use self::features::{check_features, supported_features};
+pub(crate) use self::heartbeat::Registration;
+pub(crate) use self::observer::Observer;
+pub(crate) use self::probe::probe;
+use super::link::ControllerLink;
+use crate::net::peer::{Endpoint, Peers};
+
+/// The newest deleted topics are remembered until they are published. Startup sets the directories of older ones aside.
+const MAX_REMOVED_TOPICS: usize = 2048;
+/// How long the controller may take to move this broker's leaderships.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What this broker asks of the controller.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// It stays fenced while it catches up and opens its logs.
+    #[default]
+    Starting,
+    Running,
+    ControlledShutdown,
+    /// The threads end.
+    Stopped,
+}
+
+/// What the threads know.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Status {
+    pub(crate) phase: Phase,
+    /// The newest committed metadata, which may not be published yet.
+    pub(crate) image: MetadataImage,
+    /// The image has reached a high watermark of the active controller at least once.
+    pub(crate) has_caught_up: bool,
+    pub(crate) leader_id: Option<i32>,
+    pub(crate) leader_epoch: i32,
+    pub(crate) high_watermark: i64,
+    pub(crate) last_fetch: Option<Instant>,
+    pub(crate) last_heartbeat: Option<Instant>,
+    /// Why the last metadata fetch failed, if it did.
+    pub(crate) fetch_error: Option<String>,
+    /// Why the last heartbeat failed, if it did.
+    pub(crate) heartbeat_error: Option<String>,
+    /// The controller has moved the leaderships away.
+    may_shut_down: bool,
+    has_lost_registration: bool,
+    /// Why this broker cannot stay in the cluster.
+    pub(crate) failure: Option<String>,
+}
+
+/// This broker as a member of its cluster.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) link: ControllerLink,
+    pub(crate) peers: Peers,
+    node_id: i32,
+    session_timeout: Duration,
+    status: watch::Sender<Status>,
+    broker_epoch: AtomicI64,
+    is_shutting_down: AtomicBool,
+    /// The last offset of the image that the server uses; `i64::MAX` before it takes one.
+    published_offset: AtomicI64,
+    /// The offset of each RemoveTopicRecord that is not published yet, and its topic.
+    removed_topics: Mutex<VecDeque<(i64, Uuid)>>,
+    /// The end offset of the last snapshot that was fetched from a controller.
+    fetched_snapshot_offset: AtomicI64,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Member {
+    pub(crate) fn new(config: &BrokerConfig, link: ControllerLink, peers: Peers) -> Arc<Self> {
+        Arc::new(Self {
+            link,
+            peers,
+            node_id: config.node_id(),
+            session_timeout: millis(config, keys::BROKER_SESSION_TIMEOUT_MS),
+            status: watch::Sender::default(),
+            broker_epoch: AtomicI64::new(-1),
+            is_shutting_down: AtomicBool::new(false),
+            published_offset: AtomicI64::new(i64::MAX),
+            removed_topics: Mutex::default(),
+            fetched_snapshot_offset: AtomicI64::new(0),
+            threads: Mutex::default(),
+        })
+    }
+
+    /// -1 before the registration. It never changes afterwards: a broker that loses its registration exits.
+    pub(crate) fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// True from the beginning of the controlled shutdown on.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.status.borrow().clone()
+    }
+
+    /// Whether `image` has this incarnation as fenced, or not at all.
+    pub(crate) fn is_fenced(&self, image: &MetadataImage) -> bool {
+        image
+            .cluster()
+            .broker(self.node_id)
+            .is_none_or(|it| it.fenced || it.broker_epoch != self.broker_epoch())
+    }
+
+    /// Why the controller counts as lost: no heartbeat or no metadata fetch has succeeded for a whole session.
+    pub(crate) fn lost_controller(&self) -> Option<String> {
+        let status = self.status.borrow();
+        [
+            ("heartbeat", status.last_heartbeat, &status.heartbeat_error),
+            ("metadata fetch", status.last_fetch, &status.fetch_error),
+        ]
+        .into_iter()
+        .find_map(|(what, last, error)| {
+            let silence = last?.elapsed();
+            let reason = error.as_deref().unwrap_or("no response");
+            (silence > self.session_timeout)
+                .then(|| format!("no {what} has succeeded for {} ms: {reason}", silence.as_millis()))
+        })
+    }
+
+    /// Waits until `condition` holds, or returns why the membership has failed.
+    pub(crate) async fn wait_for(
+        &self,
+        mut condition: impl FnMut(&Status) -> bool,
+    ) -> Result<Status, String> {
+        let mut changes = self.status.subscribe();
+        let seen = changes.wait_for(|it| it.failure.is_some() || condition(it)).await.map(|it| it.clone());
+        let status = seen.map_err(|error| error.to_string())?;
+        status.failure.clone().map_or(Ok(status), Err)
+    }
+
+    /// Notes the image that the server uses from now on. Heartbeats report its offset.
+    pub(crate) fn set_published(&self, image: &MetadataImage) {
+        self.published_offset.store(image.last_offset(), Ordering::Release);
+        self.status.send_modify(|_| {});
+    }
+
+    /// Whether the server uses the image at `offset` or a later one.
+    pub(crate) fn has_published(&self, offset: i64) -> bool {
+        self.published_offset.load(Ordering::Acquire) >= offset
+    }
+
+    /// The topics that records up to `image` deleted, each once. One that is merely absent from a snapshot is not among them.
+    pub(crate) fn take_removed_topics(&self, image: &MetadataImage) -> HashSet<Uuid> {
+        let mut removed = self.removed_topics.lock();
+        let count = removed.partition_point(|(offset, _)| *offset <= image.last_offset());
+        removed.drain(..count).map(|(_, id)| id).collect()
+    }
+
+    fn note_removed_topic(&self, offset: i64, id: Uuid) {
+        let mut removed = self.removed_topics.lock();
+        if removed.len() == MAX_REMOVED_TOPICS {
+            removed.pop_front();
+        }
+        removed.push_back((offset, id));
+    }
+
+    /// Whether records after `image` were skipped by loading a snapshot.
+    pub(crate) fn has_skipped_records_after(&self, image: &MetadataImage) -> bool {
+        self.fetched_snapshot_offset.load(Ordering::Acquire) > image.last_offset() + 1
+    }
+
+    /// Gives [`Member::peers`] the brokers' endpoints on the inter-broker listener.
+    pub(crate) fn follow_brokers(&self, image: &MetadataImage) {
+        let listener = self.peers.dialer().listener_name();
+        self.peers.set_endpoints(image.cluster().brokers().values().filter_map(|broker| {
+            let found = broker.end_points.iter().find(|it| it.name.eq_ignore_ascii_case(listener))?;
+            Some(Endpoint { node_id: broker.broker_id, host: found.host.clone(), port: found.port })
+        }));
+    }
+
+    /// Phases only advance.
+    pub(crate) fn enter(&self, phase: Phase) {
+        self.is_shutting_down.fetch_or(phase >= Phase::ControlledShutdown, Ordering::AcqRel);
+        self.status.send_modify(|status| status.phase = status.phase.max(phase));
+    }
+
+    /// Ends the server. Only the first reason counts.
+    pub(crate) fn fail(&self, reason: String) {
+        self.status.send_modify(|status| {
+            status.failure.get_or_insert(reason);
+        });
+    }
+
+    /// Asks the controller to move this broker's leaderships, and waits for that while the controller responds.
+    pub(crate) async fn hand_over(&self) {
+        self.enter(Phase::ControlledShutdown);
+        let (began, mut changes) = (Instant::now(), self.status.subscribe());
+        let reason = loop {
+            let decided = async {
+                let status = changes.wait_for(|it| it.may_shut_down || it.has_lost_registration).await;
+                status.is_ok_and(|status| status.may_shut_down)
+            };
+            match tokio::time::timeout(Duration::from_millis(100), decided).await {
+                Ok(true) => {
+                    let milliseconds = began.elapsed().as_millis() as u64;
+                    return tracing::info!(milliseconds, "controlled shutdown is complete");
+                }
+                Ok(false) => return,
+                Err(_) => {}
+            }
+            if self.status.borrow().last_heartbeat.is_none_or(|last| last.elapsed() > self.session_timeout) {
+                break "the controller does not respond";
+            } else if began.elapsed() > CONTROLLED_SHUTDOWN_TIMEOUT {
+                break "the controller has not confirmed it in time";
+            }
+        };
+        tracing::warn!("shutting down without a controlled shutdown: {reason}");
+    }
+
+    /// Runs `work` on a thread that must return in [`Phase::Stopped`]. An error or a panic fails the membership.
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        name: &'static str,
+        work: impl FnOnce(&Member) -> Result<(), String> + Send + 'static,
+    ) -> std::io::Result<()> {
+        let member = Arc::clone(self);
+        let thread =
+            std::thread::Builder::new().name(name.to_owned()).spawn(
+                move || match std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&member))) {
+                    Ok(Err(reason)) if member.phase() < Phase::Stopped => member.fail(reason),
+                    Ok(_) => {}
+                    Err(_) => member.fail(format!("the thread {name} has panicked; start the server again")),
+                },
+            )?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Ends the threads and waits for them.
+    pub(crate) fn stop(&self) {
+        self.enter(Phase::Stopped);
+        for thread in std::mem::take(&mut *self.threads.lock()) {
+            // Its panic was caught.
+            let _ = thread.join();
+        }
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        self.status.borrow().phase
+    }
+
+    /// Runs `work` on this thread. `None` once the member is stopped.
+    fn run_until_stopped<T>(&self, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
+        let mut changes = self.status.subscribe();
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = changes.wait_for(|status| status.phase == Phase::Stopped) => None,
+                done = work => Some(done),
+            }
+        })
+    }
+}
+
+/// The runtime of one thread. Dropping it does not wait for a name lookup.
+struct OwnRuntime(Option<Runtime>);
+
+impl OwnRuntime {
+    fn new() -> Result<Self, String> {
+        let built =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build();
+        built.map(|runtime| Self(Some(runtime))).map_err(|error| format!("cannot start a runtime: {error}"))
+    }
+}
+
+impl std::ops::Deref for OwnRuntime {
+    type Target = Runtime;
+
+    fn deref(&self) -> &Runtime {
+        self.0.as_ref().expect("it is there until it is dropped")
+    }
+}
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A property in milliseconds.
+pub(crate) fn millis(config: &BrokerConfig, key: Key<i32>) -> Duration {
+    Duration::from_millis(config.get(key).max(1) as u64)
+}

@@ -1,0 +1,388 @@
+//! Follows the controllers' metadata log as a KRaft observer (KIP-595, KIP-630), and tells the link who leads the quorum.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::messages::{
+    ErrorCode, FetchPartition, FetchRequest, FetchRequestReplicaState, FetchResponse, FetchSnapshotRequest,
+    FetchSnapshotRequestPartitionSnapshot, FetchSnapshotRequestSnapshotId, FetchSnapshotRequestTopicSnapshot,
+    FetchTopic,
+};
+use weir_storage::{Log, LogDir, LogShared};
+
+use super::discovery::{self, Discovery};
+use super::fetch::{self, FetchError};
+use super::{Member, OwnRuntime, Phase, millis};
+use crate::cluster::charge::ImageCharge;
+use crate::cluster::quorum::{
+    MetadataLogError, ObservedLog, OpenOptions, SnapshotId, SnapshotPolicy, TOPIC, TOPIC_ID,
+};
+use crate::net::peer::{Dialer, Endpoint, PeerConnection, PeerError};
+use crate::plan::Memory;
+use crate::runtime::now_ms;
+
+const MAX_WAIT: Duration = Duration::from_millis(500);
+const FETCH_BYTES: i32 = 8 << 20;
+/// A piece of a snapshot is decoded in memory, within the controller budget's reserve.
+const SNAPSHOT_PIECE_BYTES: i32 = 64 * 1024;
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// A broker that cannot apply metadata for this long shuts down: it would act on stale leaderships.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
+const LOG_EVERY: Duration = Duration::from_secs(30);
+
+/// Why a round has brought nothing.
+enum Interruption {
+    /// Another round may succeed.
+    Retry(String),
+    Fatal(String),
+    Stopped,
+}
+
+impl From<PeerError> for Interruption {
+    fn from(error: PeerError) -> Self {
+        Self::Retry(error.to_string())
+    }
+}
+
+impl From<MetadataLogError> for Interruption {
+    fn from(error: MetadataLogError) -> Self {
+        Self::Fatal(error.to_string())
+    }
+}
+
+pub(crate) struct Observer {
+    log: ObservedLog,
+    charge: ImageCharge,
+    discovery: Discovery,
+    dialer: Dialer,
+    connection: Option<PeerConnection>,
+    config: BrokerConfig,
+    cluster_id: String,
+    buffer: Vec<u8>,
+    high_watermark: i64,
+    /// Leader and epoch in `quorum-state`, once this process has written it.
+    stored_leader: Option<(i32, i32)>,
+    /// Consecutive rounds without a response from a leader.
+    failures: u32,
+    last_snapshot: Instant,
+}
+
+impl Observer {
+    /// Opens the local copy of the log.
+    pub(crate) fn open(
+        member: &Arc<Member>,
+        config: &BrokerConfig,
+        cluster_id: &str,
+        (shared, dir): (Arc<LogShared>, Arc<LogDir>),
+        options: &OpenOptions,
+        memory: &Memory,
+    ) -> Result<Self, MetadataLogError> {
+        let waiting = Arc::clone(member);
+        let mut charge = ImageCharge::new(&memory.metadata, &memory.controller, move |waited| {
+            // During startup nobody holds memory that would come back.
+            matches!(waiting.phase(), Phase::Running | Phase::ControlledShutdown) && waited < MEMORY_TIMEOUT
+        });
+        let log = ObservedLog::open(shared, dir, options, &mut charge)?;
+        charge.cover(log.image()).map_err(MetadataLogError::Memory)?;
+        Ok(Self {
+            discovery: Discovery::new(discovery::configured(config), log.stored_epoch()),
+            log,
+            charge,
+            dialer: member.link.dialer().named("metadata"),
+            connection: None,
+            config: config.clone(),
+            cluster_id: cluster_id.to_owned(),
+            buffer: vec![0; fetch::BUFFER_BYTES],
+            high_watermark: -1,
+            stored_leader: None,
+            failures: 0,
+            last_snapshot: Instant::now(),
+        })
+    }
+
+    pub(crate) fn log(&self) -> &Arc<Log> {
+        self.log.log()
+    }
+
+    /// Runs until the member is stopped, or the log cannot be followed any further.
+    pub(crate) fn run(mut self, member: &Member) -> Result<(), String> {
+        let runtime = OwnRuntime::new()?;
+        let fetch_timeout = millis(&self.config, keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);
+        let first_backoff = millis(&self.config, keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS);
+        let (mut last_success, mut logged) = (Instant::now(), None::<Instant>);
+        loop {
+            let voters = self.log.voters(self.dialer.listener_name());
+            let voters =
+                voters.map(|(node_id, host, port)| Endpoint { node_id, host: host.to_owned(), port });
+            self.discovery.set_voters(voters.collect());
+            let target = self.discovery.target();
+            let outcome = self.round(member, &runtime, &target);
+            self.charge.release_buffers();
+            let reason = match outcome {
+                Ok(true) => {
+                    (self.failures, last_success, logged) = (0, Instant::now(), None);
+                    continue;
+                }
+                Ok(false) => continue,
+                Err(Interruption::Retry(reason)) => format!("{target}: {reason}"),
+                Err(Interruption::Fatal(reason)) => return Err(reason),
+                Err(Interruption::Stopped) => return Ok(()),
+            };
+            self.failures = self.failures.saturating_add(1);
+            let is_lost = last_success.elapsed() >= fetch_timeout;
+            if is_lost {
+                member.link.set_leader(None);
+                if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                    tracing::warn!("looking for the active controller; {reason}");
+                    logged = Some(Instant::now());
+                }
+            }
+            member.status.send_modify(|status| {
+                status.leader_id = status.leader_id.filter(|_| !is_lost);
+                status.fetch_error = Some(reason);
+            });
+            let backoff = first_backoff.saturating_mul(self.failures).min(MAX_BACKOFF.max(first_backoff));
+            if member.run_until_stopped(&runtime, async { tokio::time::sleep(backoff).await }).is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// One fetch. Returns whether the leader responded; false after a newer epoch was learned.
+    fn round(
+        &mut self,
+        member: &Member,
+        runtime: &OwnRuntime,
+        target: &Endpoint,
+    ) -> Result<bool, Interruption> {
+        self.discovery.reject();
+        let timeout = MAX_WAIT + self.request_timeout();
+        let fetch = async { tokio::time::timeout(timeout, self.fetch(target)).await };
+        let response = match member.run_until_stopped(runtime, fetch).ok_or(Interruption::Stopped)? {
+            Ok(Ok(response)) => response,
+            Ok(Err(FetchError::Storage(error))) => return Err(MetadataLogError::from(error).into()),
+            Ok(Err(FetchError::Peer(error))) => return Err(error.into()),
+            Err(_) => return Err(PeerError::Timeout(timeout).into()),
+        };
+        self.check(response.error_code, target)?;
+        let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+        let partition = partition.ok_or_else(|| Interruption::Retry("an empty response".to_owned()))?;
+        let (leader_id, epoch) = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
+        if partition.error_code != ErrorCode::NONE {
+            let advertised =
+                response.node_endpoints.iter().find(|it| it.node_id == leader_id).and_then(|it| {
+                    Some(Endpoint {
+                        node_id: leader_id,
+                        host: it.host.clone(),
+                        port: it.port.try_into().ok()?,
+                    })
+                });
+            if self.discovery.hear(leader_id, epoch, advertised) {
+                return Ok(false);
+            }
+            let (code, known) = (partition.error_code, self.discovery.epoch());
+            let reason = format!("{code:?} for epoch {known}; it knows leader {leader_id} in epoch {epoch}");
+            return Err(Interruption::Retry(reason));
+        }
+        self.follow_leader(member, Endpoint { node_id: leader_id, ..target.clone() })?;
+        if member.has_published(self.log.image().last_offset()) {
+            self.log.settle(&mut self.charge);
+        }
+        let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+        if diverging.epoch >= 0 {
+            tracing::info!(offset = diverging.end_offset, "truncating uncommitted metadata");
+            self.log.truncate(diverging.epoch, diverging.end_offset, now_ms())?;
+        } else if snapshot.end_offset >= 0 {
+            self.load_snapshot(member, runtime, (snapshot.end_offset, snapshot.epoch))?;
+        } else {
+            self.high_watermark = self.high_watermark.max(partition.high_watermark);
+            // Only this response vouches for the local log.
+            let removed = |offset, id| member.note_removed_topic(offset, id);
+            self.log.apply(partition.high_watermark, &mut self.charge, removed)?;
+        }
+        let image = self.log.image();
+        let has_caught_up = (0..=self.log.applied_end()).contains(&partition.high_watermark)
+            && image.features().metadata_version() > 0;
+        member.status.send_modify(|status| {
+            status.image = image.clone();
+            status.has_caught_up |= has_caught_up;
+            (status.leader_id, status.leader_epoch) = (Some(leader_id), self.discovery.epoch());
+            status.high_watermark = self.high_watermark;
+            (status.last_fetch, status.fetch_error) = (Some(Instant::now()), None);
+        });
+        if SnapshotPolicy::of(&self.config).is_due(self.log.bytes_since_snapshot(), self.last_snapshot) {
+            self.log.snapshot(&mut self.charge, now_ms())?;
+            self.last_snapshot = Instant::now();
+        }
+        Ok(true)
+    }
+
+    /// It grows with the failures, so that a slow controller is reached in the end.
+    fn request_timeout(&self) -> Duration {
+        millis(&self.config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS) * (1 + self.failures / 8).min(4)
+    }
+
+    /// The connection is kept only after a whole response.
+    async fn fetch(&mut self, target: &Endpoint) -> Result<FetchResponse, FetchError> {
+        let is_target = |it: &Endpoint| (&it.host, it.port) == (&target.host, target.port);
+        let mut connection = match self.connection.take().filter(|it| is_target(it.endpoint())) {
+            Some(connection) => connection,
+            None => self.dialer.connect(target).await?,
+        };
+        let version = connection.version::<FetchRequest>()?;
+        if version < fetch::MIN_VERSION {
+            return Err(PeerError::Protocol("it is older than Kafka 3.9".to_owned()).into());
+        }
+        let (fetch_offset, last_fetched_epoch) = self.log.end();
+        let mut partition = FetchPartition {
+            current_leader_epoch: self.discovery.epoch(),
+            fetch_offset,
+            last_fetched_epoch,
+            partition_max_bytes: FETCH_BYTES,
+            replica_directory_id: self.log().log_dir().id().unwrap_or_default(),
+            ..FetchPartition::default()
+        };
+        if version >= 18 {
+            partition.high_watermark = self.high_watermark;
+        }
+        let request = FetchRequest {
+            cluster_id: Some(self.cluster_id.clone()),
+            replica_state: FetchRequestReplicaState {
+                replica_id: self.config.node_id(),
+                ..Default::default()
+            },
+            // Before version 18 the leader does not know that it has a high watermark to tell.
+            max_wait_ms: if self.high_watermark < 0 && version < 18 {
+                50
+            } else {
+                MAX_WAIT.as_millis() as i32
+            },
+            max_bytes: FETCH_BYTES,
+            topics: vec![FetchTopic {
+                topic_id: TOPIC_ID,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..FetchRequest::default()
+        };
+        let mut frame = connection.stream(&request, version).await?;
+        let epoch = self.discovery.epoch();
+        let response =
+            fetch::read_response(&mut frame, version, self.log.log(), epoch, &mut self.buffer).await?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+
+    /// Checks the error code of a whole response.
+    fn check(&self, code: ErrorCode, target: &Endpoint) -> Result<(), Interruption> {
+        match code {
+            ErrorCode::NONE => Ok(()),
+            // Later, an address may have passed to another cluster's controller while the others are still ours.
+            ErrorCode::INCONSISTENT_CLUSTER_ID if self.stored_leader.is_none() => {
+                Err(Interruption::Fatal(format!(
+                    "the controller ({target}) is not of cluster {}, to which the log directories belong; check \
+                 controller.quorum.voters or controller.quorum.bootstrap.servers, and log.dirs",
+                    self.cluster_id
+                )))
+            }
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Interruption::Retry(
+                "CLUSTER_AUTHORIZATION_FAILED: this broker's principal needs ClusterAction on the cluster"
+                    .to_owned(),
+            )),
+            code => Err(Interruption::Retry(format!("{code:?}"))),
+        }
+    }
+
+    fn follow_leader(&mut self, member: &Member, leader: Endpoint) -> Result<(), MetadataLogError> {
+        let (leader_id, epoch) = (leader.node_id, self.discovery.epoch());
+        member.link.set_leader(Some(leader.clone()));
+        if self.stored_leader != Some((leader_id, epoch)) {
+            tracing::info!(epoch, "the active controller is {leader}");
+            self.log.store_leader(leader_id, epoch, &self.discovery.static_voter_ids())?;
+            self.stored_leader = Some((leader_id, epoch));
+        }
+        self.discovery.confirm(leader);
+        Ok(())
+    }
+
+    fn load_snapshot(
+        &mut self,
+        member: &Member,
+        runtime: &OwnRuntime,
+        id: SnapshotId,
+    ) -> Result<(), Interruption> {
+        if id.0 < self.log.applied_end() {
+            return Err(self.log.diverged(id.0).into());
+        }
+        let mut connection = self.connection.take().ok_or(PeerError::NoController)?;
+        let mut interruption = None;
+        let stored = self.log.download(id, |out| {
+            let mut position = 0;
+            loop {
+                let piece = self.fetch_piece(&mut connection, id, position, out);
+                match member.run_until_stopped(runtime, piece).unwrap_or(Err(Interruption::Stopped)) {
+                    Ok(Some(next)) => position = next,
+                    Ok(None) => return Ok(()),
+                    Err(reason) => {
+                        interruption = Some(reason);
+                        return Err(io::ErrorKind::ConnectionAborted.into());
+                    }
+                }
+                member.status.send_modify(|status| status.last_fetch = Some(Instant::now()));
+            }
+        });
+        stored.map_err(|error| interruption.unwrap_or_else(|| self.log.io_error(error).into()))?;
+        self.connection = Some(connection);
+        member.fetched_snapshot_offset.store(id.0, Ordering::Release);
+        self.log.install(id, &mut self.charge, now_ms())?;
+        self.last_snapshot = Instant::now();
+        tracing::info!(end_offset = id.0, epoch = id.1, "loaded a metadata snapshot from the controller");
+        Ok(())
+    }
+
+    /// Copies the piece at `position` to `out`. Returns the next position, or `None` after the last piece.
+    async fn fetch_piece(
+        &self,
+        connection: &mut PeerConnection,
+        (end_offset, epoch): SnapshotId,
+        position: i64,
+        out: &mut dyn io::Write,
+    ) -> Result<Option<i64>, Interruption> {
+        let partition = FetchSnapshotRequestPartitionSnapshot {
+            current_leader_epoch: self.discovery.epoch(),
+            snapshot_id: FetchSnapshotRequestSnapshotId { end_offset, epoch, ..Default::default() },
+            position,
+            replica_directory_id: self.log().log_dir().id().unwrap_or_default(),
+            ..Default::default()
+        };
+        let topic = FetchSnapshotRequestTopicSnapshot {
+            name: TOPIC.to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = FetchSnapshotRequest {
+            cluster_id: Some(self.cluster_id.clone()),
+            replica_id: self.config.node_id(),
+            max_bytes: SNAPSHOT_PIECE_BYTES,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = connection.call(&request, self.request_timeout()).await?;
+        self.check(response.error_code, connection.endpoint())?;
+        let piece = response.topics.first().and_then(|topic| topic.partitions.first());
+        let piece = piece.ok_or_else(|| Interruption::Retry("an empty FetchSnapshot response".to_owned()))?;
+        // The next fetch learns of a new leader or a newer snapshot.
+        self.check(piece.error_code, connection.endpoint())?;
+        let next = position + piece.unaligned_records.len() as i64;
+        if piece.position != position || next == position || next > piece.size {
+            let (at, size) = (piece.position, piece.size);
+            let reason = format!("bytes {position} to {next} of a snapshot of {size} came for position {at}");
+            return Err(Interruption::Retry(reason));
+        }
+        out.write_all(&piece.unaligned_records).map_err(|error| self.log.io_error(error))?;
+        Ok((next < piece.size).then_some(next))
+    }
+}

@@ -1,0 +1,101 @@
+//! Asks the controllers for the cluster's id and features, before anything is written to the log directories.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest, ErrorCode};
+
+use super::{check_features, discovery, millis};
+use crate::net::peer::{Dialer, Endpoint, PeerError};
+
+/// `DescribeClusterRequest::endpoint_type`.
+const CONTROLLERS: i8 = 2;
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// What a controller has reported.
+pub(crate) struct Probed {
+    /// As `host:port`.
+    pub(crate) controller: String,
+    /// Or why it was not told: that needs ALTER on the cluster, which a broker may lack.
+    pub(crate) cluster_id: Result<String, String>,
+    features: Vec<(String, i16)>,
+}
+
+/// Waits up to `initial.broker.registration.timeout.ms` for a controller, and refuses a cluster with unsupported features.
+pub(crate) async fn probe(config: &BrokerConfig, dialer: &Dialer) -> Result<Probed, String> {
+    let (dialer, controllers) = (dialer.named("probe"), discovery::configured(config));
+    let limit = millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+    let mut timeout = millis(config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+    let (began, mut logged) = (Instant::now(), None::<Instant>);
+    let mut errors = BTreeMap::new();
+    loop {
+        let mut permanent = 0;
+        for controller in &controllers {
+            let asked = tokio::time::timeout(timeout, ask(&dialer, controller, timeout)).await;
+            let error = match asked.unwrap_or(Err(PeerError::Timeout(timeout))) {
+                Ok(Some(probed)) => {
+                    let levels = probed.features.iter().map(|(name, level)| (name.as_str(), *level));
+                    return check_features(levels, &probed.controller).map(|()| probed);
+                }
+                Ok(None) => "it has no metadata yet, because the quorum has no leader".to_owned(),
+                Err(error) => {
+                    permanent += usize::from(matches!(error, PeerError::Protocol(_)));
+                    if matches!(error, PeerError::Timeout(_)) {
+                        timeout = (timeout * 3 / 2).min(limit / 4).max(timeout);
+                    }
+                    error.to_string()
+                }
+            };
+            errors.insert(controller.to_string(), error);
+        }
+        let reasons =
+            errors.iter().map(|(at, error)| format!("{at}: {error}")).collect::<Vec<_>>().join("; ");
+        let advice = format!(
+            "Check that the controllers are running, and controller.quorum.voters or \
+             controller.quorum.bootstrap.servers and the security settings of listener {}",
+            dialer.listener_name()
+        );
+        if permanent == controllers.len() {
+            return Err(format!("no controller can be used ({reasons}). {advice}"));
+        } else if began.elapsed() >= limit {
+            let (property, limit_ms) = (keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS.name, limit.as_millis());
+            return Err(format!(
+                "no controller was reached within {property}={limit_ms} ({reasons}). {advice}"
+            ));
+        } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            tracing::warn!("waiting for the controllers ({reasons})");
+            logged = Some(Instant::now());
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// `None` from a controller that has not loaded any metadata.
+async fn ask(dialer: &Dialer, controller: &Endpoint, timeout: Duration) -> Result<Option<Probed>, PeerError> {
+    let mut connection = dialer.connect(controller).await?;
+    if connection.versions(ApiKey::BrokerRegistration).is_none() {
+        return Err(PeerError::Protocol("it is a broker's listener, not a controller's".to_owned()));
+    }
+    let request = ApiVersionsRequest {
+        client_software_name: "weir".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    let versions = connection.call(&request, timeout).await?;
+    if versions.finalized_features_epoch < 0 || versions.finalized_features.is_empty() {
+        return Ok(None);
+    }
+    let features =
+        versions.finalized_features.iter().map(|it| (it.name.clone(), it.max_version_level)).collect();
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..DescribeClusterRequest::default() };
+    let cluster_id = match connection.call(&request, timeout).await {
+        Ok(described) if described.error_code == ErrorCode::NONE => Ok(described.cluster_id.clone()),
+        Ok(described) => Err(format!("{:?}", described.error_code)),
+        Err(error @ PeerError::Protocol(_)) => Err(error.to_string()),
+        Err(error) => return Err(error),
+    };
+    let controller = Endpoint { node_id: -1, ..controller.clone() }.to_string();
+    Ok(Some(Probed { controller, cluster_id, features }))
+}

@@ -1,0 +1,302 @@
+//! A cluster member's copy of the controllers' metadata log, with its snapshots and `quorum-state`.
+//!
+//! Invariant: the image holds only records below the leader's high watermark. The copy is not synced, as on a JVM broker:
+//! what a crash loses is fetched again. It keeps the two newest snapshots and the log from the older one on.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use weir_metadata::MetadataRecord;
+use weir_metadata::image::{MetadataImage, MetadataReplay};
+use weir_protocol::wire::Uuid;
+use weir_storage::disk::Disk;
+use weir_storage::{Log, LogDir, LogOptions, LogShared, TopicPartition};
+
+use super::log::{MetadataLogError, OpenOptions, TOPIC, TOPIC_ID, read_state};
+use super::snapshot::{self, SnapshotFile};
+use super::state;
+use super::voters::Quorum;
+use crate::cluster::charge::ImageCharge;
+use crate::replica::replay::for_each_batch;
+
+/// A snapshot's batch while it is built and encoded.
+const SNAPSHOT_WRITE_BYTES: u64 = 1 << 20;
+
+/// The first offset that a snapshot does not contain, and the epoch of its last record.
+pub(crate) type SnapshotId = (i64, i32);
+
+pub(crate) struct ObservedLog {
+    log: Arc<Log>,
+    dir: PathBuf,
+    replay: MetadataReplay,
+    quorum: Quorum,
+    /// The newest one; (0, 0) without any.
+    snapshot: SnapshotId,
+    bytes_since_snapshot: u64,
+    /// From `quorum-state` or the log, whichever is newer.
+    stored_epoch: i32,
+}
+
+impl ObservedLog {
+    /// Refuses the directory of a controller or a standalone server. It writes nothing.
+    pub(crate) fn check_is_observers(log_dir: &LogDir, node_id: i32) -> Result<(), MetadataLogError> {
+        let (disk, dir) = (log_dir.disk(), log_dir.path().join(format!("{TOPIC}-0")));
+        if !dir.is_dir() {
+            return Ok(());
+        }
+        let io_error = |error| MetadataLogError::Io { dir: dir.clone(), error };
+        let state = read_state(disk, &dir, node_id).map_err(io_error)?;
+        let newest = snapshot::list(disk, &dir).map_err(io_error)?.pop();
+        let quorum = newest.and_then(|file| snapshot::read_quorum(disk, &file).ok()).unwrap_or_default();
+        if state.is_some_and(|state| state.leader_id == node_id) || quorum.voter_ids().any(|id| id == node_id)
+        {
+            return Err(MetadataLogError::OwnQuorum { dir, node_id });
+        }
+        Ok(())
+    }
+
+    /// Opens or creates the log and loads its newest snapshot. The records after it wait for a high watermark.
+    pub(crate) fn open(
+        shared: Arc<LogShared>,
+        log_dir: Arc<LogDir>,
+        options: &OpenOptions,
+        charge: &mut ImageCharge,
+    ) -> Result<Self, MetadataLogError> {
+        let dir = log_dir.path().join(format!("{TOPIC}-0"));
+        let io_error = |error| MetadataLogError::Io { dir: dir.clone(), error };
+        let disk = log_dir.disk().clone();
+        disk.create_dir_all(&dir).map_err(io_error)?;
+        let state = read_state(&disk, &dir, options.node_id).map_err(io_error)?;
+        let (mut image, mut quorum, mut id) = (MetadataImage::empty(), Quorum::default(), (0, 0));
+        // The snapshot at offset 0 is the storage tool's input for a first controller, and not part of the log.
+        for file in snapshot::list(&disk, &dir).map_err(io_error)?.iter().rev().filter(|it| it.end_offset > 0)
+        {
+            match load(&disk, file, charge) {
+                Ok(loaded) => {
+                    ((image, quorum), id) = (loaded, (file.end_offset, file.epoch));
+                    break;
+                }
+                Err(error @ MetadataLogError::Memory(_)) => return Err(error),
+                Err(error) => {
+                    tracing::warn!("removing a metadata snapshot that cannot be read: {error}");
+                    disk.remove_file(&file.path).map_err(io_error)?;
+                }
+            }
+        }
+        let log_options = LogOptions {
+            topic_partition: TopicPartition::new(TOPIC, 0),
+            topic_id: Some(TOPIC_ID),
+            dir: dir.clone(),
+            config: Arc::clone(&options.config),
+            clean: options.clean,
+            recovery_point: 0,
+            log_start_offset: 0,
+            compacted: false,
+            synced_appends: false,
+            now_ms: options.now_ms,
+        };
+        let log = Log::open(shared, log_dir, log_options)?;
+        let continues_snapshot = (log.log_start_offset().get()..=log.log_end_offset().get()).contains(&id.0)
+            && log.latest_epoch().is_none_or(|epoch| epoch >= id.1);
+        if !continues_snapshot {
+            log.truncate_fully_and_start_at(id.0, options.now_ms)?;
+        }
+        let stored_epoch =
+            state.map_or(0, |it| it.leader_epoch).max(log.latest_epoch().unwrap_or(0)).max(id.1);
+        let replay = MetadataReplay::new(image);
+        Ok(Self { log, dir, replay, quorum, snapshot: id, bytes_since_snapshot: 0, stored_epoch })
+    }
+
+    pub(crate) fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    /// The committed image, without the records of an open metadata transaction.
+    pub(crate) fn image(&self) -> &MetadataImage {
+        self.replay.image()
+    }
+
+    /// The first offset that has not been applied.
+    pub(crate) fn applied_end(&self) -> i64 {
+        self.replay.last_offset() + 1
+    }
+
+    pub(crate) fn stored_epoch(&self) -> i32 {
+        self.stored_epoch
+    }
+
+    /// The offset to fetch from, and the epoch of the record before it.
+    pub(crate) fn end(&self) -> (i64, i32) {
+        let end = self.log.log_end_offset().get();
+        let epoch = self.log.epoch_for_offset(end - 1).filter(|_| end > self.snapshot.0);
+        (end, epoch.unwrap_or(self.snapshot.1))
+    }
+
+    /// Id, host and port of the voters of a dynamic quorum on this listener.
+    pub(crate) fn voters<'a>(&'a self, listener: &'a str) -> impl Iterator<Item = (i32, &'a str, u16)> {
+        self.quorum.endpoints(listener)
+    }
+
+    /// Writes `quorum-state`. `static_voters` are those of `controller.quorum.voters`.
+    pub(crate) fn store_leader(
+        &self,
+        leader_id: i32,
+        epoch: i32,
+        static_voters: &[i32],
+    ) -> Result<(), MetadataLogError> {
+        let version = self.quorum.kraft_version();
+        state::write(self.disk(), &self.dir, (leader_id, epoch), static_voters, version)
+            .map_err(|error| self.io_error(error))
+    }
+
+    /// Removes what the leader does not have: its `epoch` ends at `end_offset`.
+    pub(crate) fn truncate(
+        &mut self,
+        epoch: i32,
+        end_offset: i64,
+        now_ms: i64,
+    ) -> Result<(), MetadataLogError> {
+        let local = self.log.end_offset_for_epoch(epoch).map_or(end_offset, |(_, local)| local);
+        let offset = local.min(end_offset);
+        if offset < self.applied_end() {
+            return Err(self.diverged(offset));
+        }
+        self.log.truncate_to(offset, now_ms)?;
+        Ok(())
+    }
+
+    /// Applies the batches below `high_watermark`. `removed` hears the offset and the id of each deleted topic.
+    pub(crate) fn apply(
+        &mut self,
+        high_watermark: i64,
+        charge: &mut ImageCharge,
+        mut removed: impl FnMut(i64, Uuid),
+    ) -> Result<(), MetadataLogError> {
+        let from = self.applied_end();
+        if from >= high_watermark {
+            return Ok(());
+        }
+        let Self { log, replay, quorum, bytes_since_snapshot, .. } = self;
+        let charge = std::cell::RefCell::new(charge);
+        let reserve = |bytes| charge.borrow_mut().cover_buffers(bytes).map_err(MetadataLogError::Memory);
+        let mut last_topic = None;
+        for_each_batch(log, from, reserve, |batch| {
+            if batch.header.next_offset() > high_watermark {
+                return Ok(());
+            }
+            batch.for_each_record(TOPIC, |record| {
+                if batch.header.is_control() {
+                    return Ok(snapshot::take_control(quorum, TOPIC, record)?);
+                }
+                let offset = record.offset;
+                let decoded = snapshot::decode(TOPIC, offset, record.value.unwrap_or_default())?.record;
+                let topic_id = match &decoded {
+                    MetadataRecord::Partition(record) => Some(record.topic_id),
+                    MetadataRecord::PartitionChange(record) => Some(record.topic_id),
+                    MetadataRecord::RemoveTopic(record) => {
+                        removed(offset, record.topic_id);
+                        Some(record.topic_id)
+                    }
+                    _ => None,
+                };
+                let mut charge = charge.borrow_mut();
+                if let Some(id) = topic_id.filter(|id| last_topic.replace(*id) != Some(*id)) {
+                    charge.cover_copy_of(replay.image(), id).map_err(MetadataLogError::Memory)?;
+                }
+                replay.apply(&decoded, offset).map_err(|error| MetadataLogError::Record { offset, error })?;
+                charge.cover(replay.pending_image()).map_err(MetadataLogError::Memory)
+            })?;
+            replay.skip_to(batch.header.last_offset());
+            replay.set_batch(batch.header.partition_leader_epoch, batch.header.max_timestamp);
+            *bytes_since_snapshot += batch.header.size_bytes() as u64;
+            Ok::<(), MetadataLogError>(())
+        })
+    }
+
+    /// Shrinks `charge` to the image, once no older image is in use.
+    pub(crate) fn settle(&self, charge: &mut ImageCharge) {
+        if self.replay.open_transaction().is_none() {
+            charge.settle(self.image());
+        }
+    }
+
+    /// Stores the leader's snapshot, which `download` writes. A failure leaves no file.
+    pub(crate) fn download(
+        &self,
+        (end_offset, epoch): SnapshotId,
+        download: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.disk().replace_with(&snapshot::path_of(&self.dir, end_offset, epoch), ".part", true, download)
+    }
+
+    /// Replaces the image and the log with a downloaded snapshot.
+    pub(crate) fn install(
+        &mut self,
+        (end_offset, epoch): SnapshotId,
+        charge: &mut ImageCharge,
+        now_ms: i64,
+    ) -> Result<(), MetadataLogError> {
+        let file = SnapshotFile { end_offset, epoch, path: snapshot::path_of(&self.dir, end_offset, epoch) };
+        charge.cover_replaced(self.image()).map_err(MetadataLogError::Memory)?;
+        let (image, quorum) = load(self.disk(), &file, charge)?;
+        self.log.truncate_fully_and_start_at(end_offset, now_ms)?;
+        (self.replay, self.quorum) = (MetadataReplay::new(image), quorum);
+        (self.snapshot, self.bytes_since_snapshot) = ((end_offset, epoch), 0);
+        self.remove_snapshots_below(end_offset)
+    }
+
+    /// Bytes applied since the last snapshot; 0 while no snapshot can be taken.
+    pub(crate) fn bytes_since_snapshot(&self) -> u64 {
+        if self.replay.open_transaction().is_some() { 0 } else { self.bytes_since_snapshot }
+    }
+
+    /// Writes a snapshot, and deletes what precedes the previous one.
+    pub(crate) fn snapshot(&mut self, charge: &mut ImageCharge, now_ms: i64) -> Result<(), MetadataLogError> {
+        charge.cover_buffers(SNAPSHOT_WRITE_BYTES).map_err(MetadataLogError::Memory)?;
+        let written = snapshot::write(self.disk(), &self.dir, self.replay.image(), &self.quorum, now_ms)
+            .map_err(|error| self.io_error(error))?;
+        let (previous, _) = std::mem::replace(&mut self.snapshot, (written.end_offset, written.epoch));
+        self.bytes_since_snapshot = 0;
+        self.remove_snapshots_below(previous)?;
+        // Only whole segments are deleted.
+        self.log.roll(now_ms)?;
+        self.log.delete_records(previous)?;
+        self.log.apply_retention(now_ms)?;
+        Ok(())
+    }
+
+    fn remove_snapshots_below(&self, end_offset: i64) -> Result<(), MetadataLogError> {
+        let files = snapshot::list(self.disk(), &self.dir).map_err(|error| self.io_error(error))?;
+        let mut older = files.iter().filter(|file| file.end_offset < end_offset);
+        older.try_for_each(|file| self.disk().remove_file(&file.path)).map_err(|error| self.io_error(error))
+    }
+
+    fn disk(&self) -> &Disk {
+        self.log.log_dir().disk()
+    }
+
+    pub(crate) fn diverged(&self, offset: i64) -> MetadataLogError {
+        MetadataLogError::Diverged { dir: self.dir.clone(), offset, committed: self.applied_end() }
+    }
+
+    pub(crate) fn io_error(&self, error: io::Error) -> MetadataLogError {
+        MetadataLogError::Io { dir: self.dir.clone(), error }
+    }
+}
+
+fn load(
+    disk: &Disk,
+    file: &SnapshotFile,
+    charge: &mut ImageCharge,
+) -> Result<(MetadataImage, Quorum), MetadataLogError> {
+    snapshot::read_within(disk, file, |image, buffer_bytes| {
+        charge
+            .cover_buffers(buffer_bytes)
+            .and_then(|()| charge.cover(image))
+            .map_err(MetadataLogError::Memory)
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,137 @@
+//! What an observer applies, truncates and keeps.
+
+use std::io::IoSlice;
+use std::path::Path;
+
+use weir_budget::Budget;
+use weir_protocol::messages::{
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, RemoveTopicRecord, TopicRecord,
+};
+use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES};
+use weir_storage::{FileHandles, LogConfig, ProducerIdQuota};
+
+use super::*;
+
+fn charge(image_bytes: u64) -> ImageCharge {
+    ImageCharge::new(&Budget::root("metadata", image_bytes), &Budget::root("controller", 8 << 20), |_| false)
+}
+
+fn open(dir: &Path) -> (ObservedLog, ImageCharge) {
+    let disk = Disk::new();
+    let shared = LogShared::new(FileHandles::new(disk.clone(), 16), ProducerIdQuota::new(16));
+    let config = Arc::new(LogConfig { retention_bytes: -1, retention_ms: -1, ..LogConfig::default() });
+    let options = OpenOptions { node_id: 1, config, clean: false, now_ms: 1 };
+    let (log_dir, mut charge) = (Arc::new(LogDir::lock(&disk, dir).unwrap()), charge(8 << 20));
+    (ObservedLog::open(Arc::new(shared), log_dir, &options, &mut charge).unwrap(), charge)
+}
+
+fn id(number: u64) -> Uuid {
+    Uuid::from_halves(1, number as _)
+}
+
+fn topic(number: u64) -> MetadataRecord {
+    TopicRecord { name: format!("t{number}"), topic_id: id(number), ..Default::default() }.into()
+}
+
+fn append(log: &ObservedLog, epoch: i32, record: MetadataRecord) {
+    let mut batch = BatchBuilder::new(Codec::None).base_offset(log.end().0).partition_leader_epoch(epoch);
+    batch.append(1, None, Some(&record.at_level(21).to_bytes().unwrap()), &[]).unwrap();
+    let bytes = batch.build().unwrap();
+    let (head, body) = bytes.split_first_chunk::<HEADER_SIZE_BYTES>().unwrap();
+    log.log().append_as_is(&BatchHeader::parse(head).unwrap(), &[IoSlice::new(body)], 1).unwrap();
+}
+
+fn names(log: &ObservedLog) -> Vec<&str> {
+    log.image().topics().iter().map(|topic| topic.name()).collect()
+}
+
+#[test]
+fn only_committed_records_are_applied_and_only_uncommitted_ones_are_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, mut charge) = open(dir.path());
+    for (number, epoch) in [1, 1, 1, 3].into_iter().enumerate() {
+        append(&log, epoch, topic(number as u64));
+    }
+    log.apply(2, &mut charge, |_, _| {}).unwrap();
+    assert_eq!((names(&log), log.end()), (vec!["t0", "t1"], (4, 3)));
+    // The leader has epoch 2, which this log never saw.
+    log.truncate(2, 9, 1).unwrap();
+    assert_eq!(log.end(), (3, 1));
+    log.truncate(1, 2, 1).unwrap();
+    append(&log, 2, topic(7));
+    log.apply(3, &mut charge, |_, _| {}).unwrap();
+    assert_eq!(names(&log), ["t0", "t1", "t7"]);
+    assert!(matches!(log.truncate(1, 1, 1), Err(MetadataLogError::Diverged { offset: 1, committed: 3, .. })));
+    drop(log);
+    let (log, _) = open(dir.path());
+    assert_eq!((names(&log), log.end()), (vec![], (3, 2)));
+}
+
+#[test]
+fn a_metadata_transaction_is_visible_at_its_end_and_in_no_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, mut charge) = open(dir.path());
+    let begin = || BeginTransactionRecord::default().into();
+    let (abort, end) = (AbortTransactionRecord::default().into(), EndTransactionRecord::default().into());
+    for record in [begin(), topic(1), abort, begin(), topic(2), end] {
+        append(&log, 1, record);
+    }
+    for high_watermark in [2, 5] {
+        log.apply(high_watermark, &mut charge, |_, _| {}).unwrap();
+        assert_eq!((names(&log), log.bytes_since_snapshot()), (vec![], 0));
+    }
+    append(&log, 1, RemoveTopicRecord { topic_id: id(2), ..Default::default() }.into());
+    log.apply(6, &mut charge, |_, _| unreachable!()).unwrap();
+    assert_eq!(names(&log), ["t2"]);
+    let mut removed = Vec::new();
+    log.apply(7, &mut charge, |offset, id| removed.push((offset, id))).unwrap();
+    assert_eq!(removed, [(6, id(2))]);
+}
+
+#[test]
+fn snapshots_bound_the_directory_and_replace_the_image_of_another_observer() {
+    let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (mut log, mut charge) = open(dir.path());
+    for number in 0..9 {
+        append(&log, 2, topic(number));
+        log.apply(log.end().0, &mut charge, |_, _| {}).unwrap();
+        log.snapshot(&mut charge, 1).unwrap();
+    }
+    let files = snapshot::list(&Disk::new(), &log.dir).unwrap();
+    assert_eq!(files.iter().map(|it| it.end_offset).collect::<Vec<_>>(), [8, 9]);
+    assert_eq!(log.log().segment_count(), 2);
+
+    let (mut other, mut charge) = open(other_dir.path());
+    append(&other, 1, topic(77));
+    other.apply(1, &mut charge, |_, _| {}).unwrap();
+    other.download((9, 2), |out| out.write_all(&std::fs::read(&files[1].path)?)).unwrap();
+    other.install((9, 2), &mut charge, 1).unwrap();
+    assert_eq!((names(&other), other.end()), (names(&log), (9, 2)));
+
+    drop(log);
+    std::fs::write(&files[1].path, b"corrupt").unwrap();
+    let (mut log, mut charge) = open(dir.path());
+    log.apply(9, &mut charge, |_, _| {}).unwrap();
+    assert_eq!(names(&log), names(&other));
+}
+
+#[test]
+fn an_image_beyond_its_budget_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, _) = open(dir.path());
+    (0..1000).for_each(|number| append(&log, 1, topic(number)));
+    let error = log.apply(1000, &mut charge(1 << 20), |_, _| {}).unwrap_err().to_string();
+    assert!(error.contains("memory.budget.bytes") && (100..1000).contains(&names(&log).len()), "{error}");
+}
+
+#[test]
+fn a_standalone_server_and_a_member_refuse_each_others_log() {
+    let dir = tempfile::tempdir().unwrap();
+    super::super::tests::open(dir.path()).unwrap().lead(1, None, 1).unwrap();
+    let refused = ObservedLog::check_is_observers(&LogDir::lock(&Disk::new(), dir.path()).unwrap(), 1);
+    assert!(matches!(refused, Err(MetadataLogError::OwnQuorum { .. })));
+
+    let dir = tempfile::tempdir().unwrap();
+    open(dir.path()).0.store_leader(101, 3, &[]).unwrap();
+    assert!(matches!(super::super::tests::open(dir.path()), Err(MetadataLogError::SharedQuorum(_))));
+}

@@ -1,0 +1,228 @@
+//! The startup of a cluster member: check the cluster, catch up with its metadata, register, publish, be unfenced.
+//!
+//! Whatever can refuse startup comes before the registration, which takes the broker out of its ISRs. The clean-shutdown
+//! markers stay until the logs are opened.
+
+use std::sync::Arc;
+
+use weir_budget::{Holder, Lease};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::metadata_version::FEATURE_NAME;
+use weir_metadata::properties::{BrokerConfig, Listener, keys};
+use weir_net::SocketBuffers;
+use weir_storage::{Log, LogManager};
+
+use super::directories::{self, Identity};
+use super::error::ServerError;
+use super::standalone::metadata_log_options;
+use crate::broker::Broker;
+use crate::cluster::link::ControllerLink;
+use crate::cluster::member::{self, Member, Observer, Phase, Registration};
+use crate::cluster::quorum::ObservedLog;
+use crate::net::peer::{Dialer, Peers};
+use crate::plan::{Layout, Memory, PARTITION_BYTES};
+
+/// As `/health` names it once it has failed.
+pub(super) const PART: &str = "cluster membership";
+
+/// Ends the member's threads when it is dropped.
+pub(super) struct Membership(Arc<Member>);
+
+impl std::ops::Deref for Membership {
+    type Target = Arc<Member>;
+
+    fn deref(&self) -> &Arc<Member> {
+        &self.0
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+/// A member whose observer runs.
+pub(super) struct Joining {
+    pub(super) membership: Membership,
+    pub(super) image: MetadataImage,
+    pub(super) log: Arc<Log>,
+}
+
+fn no_thread(error: std::io::Error) -> ServerError {
+    ServerError::System { what: "cannot start a thread", error }
+}
+
+impl Joining {
+    pub(super) async fn catch_up(
+        config: &BrokerConfig,
+        logs: &LogManager,
+        layout: &Layout,
+        memory: &Memory,
+        sockets: &Arc<SocketBuffers>,
+    ) -> Result<(Self, Identity), ServerError> {
+        logs.enable_replication();
+        let dir = directories::metadata_dir(logs, config);
+        ObservedLog::check_is_observers(dir, config.node_id())?;
+        let link = ControllerLink::new(Dialer::controller(config, memory).map_err(ServerError::Cluster)?);
+        let peers = Peers::new(Dialer::inter_broker(config, memory, sockets).map_err(ServerError::Cluster)?);
+        let probed = member::probe(config, link.dialer()).await.map_err(ServerError::Cluster)?;
+        let identity = identify(config, logs, &probed.cluster_id)?;
+
+        let membership = Membership(Member::new(config, link, peers));
+        // It is written while the clean-shutdown marker is still there, so its end is always checked, as in Kafka.
+        let options = metadata_log_options(config, false);
+        let place = (Arc::clone(logs.shared()), Arc::clone(dir));
+        let observer = Observer::open(&membership, config, &identity.cluster_id, place, &options, memory)?;
+        let log = Arc::clone(observer.log());
+        membership.spawn("weir-metadata", move |member| observer.run(member)).map_err(no_thread)?;
+        let image = wait_until_caught_up(&membership, config).await?;
+        let features = image.features();
+        let levels = features.levels().iter().map(|(name, level)| (name.as_str(), *level));
+        member::check_features(
+            levels.chain([(FEATURE_NAME, features.metadata_version())]),
+            &probed.controller,
+        )
+        .map_err(ServerError::Cluster)?;
+        directories::confirm_format(logs, &image, config)?;
+        let joining = Self { membership, image, log };
+        joining.charge_replicas(config, layout, memory)?;
+        Ok((joining, identity))
+    }
+
+    /// Returns the broker epoch, once the image has the registration.
+    pub(super) async fn register(
+        &mut self,
+        config: &BrokerConfig,
+        logs: &LogManager,
+        identity: &Identity,
+        listeners: &[Listener],
+    ) -> Result<i64, ServerError> {
+        let online = || logs.partition_dirs().filter(|dir| dir.is_online());
+        let mut epochs = online().map(|dir| dir.previous_broker_epoch().unwrap_or(-1));
+        let first = epochs.next().filter(|first| epochs.all(|epoch| epoch == *first));
+        // As in Kafka, a directory that is missing or new makes the shutdown count as unclean.
+        let previous_broker_epoch =
+            first.filter(|_| logs.partition_dirs().all(|dir| dir.is_online())).unwrap_or(-1);
+        directories::settle(logs, &self.image, identity, config)?;
+        let is_advertised =
+            |it: &&Listener| config.listeners().advertised.iter().any(|other| other.name == it.name);
+        let registration = Registration {
+            config: config.clone(),
+            cluster_id: identity.cluster_id.clone(),
+            listeners: listeners.iter().filter(is_advertised).cloned().collect(),
+            dirs: online().cloned().collect(),
+            previous_broker_epoch,
+        };
+        let member = Arc::clone(&self.membership);
+        member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
+        // It would keep a copy of whatever changes meanwhile.
+        self.image = MetadataImage::empty();
+        let is_registered =
+            |image: &MetadataImage| (0..=image.last_offset()).contains(&member.broker_epoch());
+        self.image =
+            member.wait_for(|it| is_registered(&it.image)).await.map_err(ServerError::Cluster)?.image;
+        member.set_published(&self.image);
+        Ok(member.broker_epoch())
+    }
+
+    pub(super) fn charge_replicas(
+        &self,
+        config: &BrokerConfig,
+        layout: &Layout,
+        memory: &Memory,
+    ) -> Result<Lease, ServerError> {
+        let (node_id, partitions) =
+            (config.node_id(), self.image.topics().iter().flat_map(|it| it.partitions()));
+        let count = partitions.filter(|partition| partition.replicas.contains(&node_id)).count() as u64;
+        let (property, limit) = (keys::MAX_PARTITIONS.name, layout.counts.partitions);
+        if count > limit && config.written().get(property).is_some() {
+            return Err(ServerError::Limit { what: "replicas on this broker", count, property, limit });
+        }
+        memory.partitions.try_lease(count * PARTITION_BYTES, Holder::new("replicas", 0)).map_err(|_| {
+            ServerError::Metadata(format!(
+                "this broker's {count} replicas do not fit in memory.budget.bytes = {}: raise it",
+                layout.plan.limit
+            ))
+        })
+    }
+
+    /// Starts the thread that makes `broker` follow the metadata. While it opens logs, later images are merged.
+    pub(super) fn publish(self, broker: &Arc<Broker>) -> Result<Membership, ServerError> {
+        let Self { membership, image: mut old, .. } = self;
+        let (broker, runtime) = (Arc::clone(broker), tokio::runtime::Handle::current());
+        let publish = move |member: &Member| loop {
+            let next = member
+                .wait_for(|it| it.phase == Phase::Stopped || it.image.last_offset() > old.last_offset());
+            let status = runtime.block_on(next)?;
+            if status.phase == Phase::Stopped {
+                return Ok(());
+            }
+            let _context = runtime.enter();
+            broker.tell_of_changes(&broker.follow(&old, &status.image), &status.image);
+            old = status.image;
+            member.set_published(&old);
+        };
+        membership.spawn("weir-publisher", publish).map_err(no_thread)?;
+        Ok(membership)
+    }
+}
+
+/// Checks the directories against the cluster's id, or formats them with it.
+fn identify(
+    config: &BrokerConfig,
+    logs: &LogManager,
+    reported: &Result<String, String>,
+) -> Result<Identity, ServerError> {
+    let is_unformatted = || logs.dirs().iter().all(|dir| matches!(dir.meta_properties(), Ok(None)));
+    match (reported, config.get(keys::CLUSTER_ID)) {
+        (Ok(reported), Some(configured)) if *reported != configured => Err(ServerError::Identity(format!(
+            "the property cluster.id names cluster {configured}, and the controllers are of cluster {}",
+            reported.escape_debug()
+        ))),
+        (Ok(reported), _) => {
+            directories::identify_as(logs, config, Some((reported, "the controllers are of")))
+        }
+        (Err(reason), None) if is_unformatted() => Err(ServerError::Identity(format!(
+            "the log directories are not formatted, and the controllers do not tell the cluster's id ({reason}): set \
+             cluster.id, or format them with kafka-storage.sh"
+        ))),
+        (Err(_), _) => directories::identify(logs, config),
+    }
+}
+
+/// Waits as long as the controllers respond; otherwise for `initial.broker.registration.timeout.ms`.
+async fn wait_until_caught_up(member: &Member, config: &BrokerConfig) -> Result<MetadataImage, ServerError> {
+    let limit = member::millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+    let mut last_fetch = None;
+    loop {
+        let progress = member.wait_for(move |it| it.has_caught_up || it.last_fetch != last_fetch);
+        let Ok(status) = tokio::time::timeout(limit, progress).await else {
+            return Err(ServerError::Cluster(format!(
+                "cannot fetch the metadata log within {}={} ({}). Check that a majority of the controllers is running",
+                keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS.name,
+                limit.as_millis(),
+                member.status().fetch_error.as_deref().unwrap_or("no response"),
+            )));
+        };
+        let status = status.map_err(ServerError::Cluster)?;
+        if status.has_caught_up {
+            tracing::info!(offset = status.image.last_offset(), "caught up with the cluster's metadata");
+            return Ok(status.image);
+        }
+        last_fetch = status.last_fetch;
+    }
+}
+
+/// Asks to be unfenced, and waits until the published metadata says so.
+pub(super) async fn unfence(broker: &Broker, member: &Member) -> Result<(), ServerError> {
+    member.enter(Phase::Running);
+    member.wait_for(|_| !member.is_fenced(&broker.image())).await.map(drop).map_err(ServerError::Cluster)
+}
+
+/// Ends the server when the membership fails.
+pub(super) async fn watch(broker: Arc<Broker>, member: Arc<Member>) {
+    if member.wait_for(|_| false).await.is_err() {
+        broker.failure.note(PART);
+    }
+}
