@@ -43,7 +43,7 @@ pub use log::maintenance::{MovedLogStart, Retained};
 pub use log::read::{FileRange, Isolation, LogRead};
 pub use log::replicated::{Replicated, batch_size_bytes};
 pub use log::scrub::{ScrubReport, Scrubber};
-pub use log::tiered::{SealedSegment, Tiering};
+pub use log::tiered::{RemoteStart, SealedSegment, Tiering};
 pub use log::time::{BatchRange, in_memory};
 pub use log::{Damage, Log, LogOptions, LogShared};
 pub use manager::{Claim, LogManager, LogManagerConfig, LogTopics, StartSummary};

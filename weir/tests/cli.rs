@@ -102,6 +102,19 @@ fn settings_that_are_wrong_are_all_named_with_value_and_limit() {
 }
 
 #[test]
+fn the_plan_refuses_a_store_that_startup_would_refuse() {
+    let plan = |url: &str| {
+        let url = format!("remote.log.storage.url={url}");
+        weir(&["plan", "--override", "remote.log.storage.system.enable=true", "--override", &url])
+    };
+    for (url, word) in [("ftp://host/tier", "ftp"), ("s3://", "s3://")] {
+        let refused = plan(url);
+        assert!(!refused.status.success() && stderr(&refused).contains(word), "{url}: {}", stderr(&refused));
+    }
+    assert!(plan("s3://bucket/prefix").status.success(), "credentials are not needed");
+}
+
+#[test]
 fn the_plan_is_text_for_people_and_json_for_programs() {
     let text = stdout(&weir(&["plan"]));
     assert!(text.contains("receive") && text.contains("of 256.00 MiB"), "{text}");

@@ -114,7 +114,7 @@ impl Partition {
         replication: Option<Box<Replication>>,
     ) -> Self {
         log.set_manual_high_watermark(true);
-        log.set_config(protected_config(log.topic_partition().topic(), log.config()));
+        log.set_config(protected_config(log.topic_partition().topic(), log.config(), replication.is_some()));
         Partition {
             traffic,
             watchers: Watchers::default(),
@@ -363,7 +363,7 @@ impl Partition {
     }
 
     pub(crate) fn set_config(&self, config: Arc<LogConfig>) {
-        self.log.set_config(protected_config(self.name().topic(), config))
+        self.log.set_config(protected_config(self.name().topic(), config, self.is_replicated()))
     }
 
     /// Applies its topic's configuration of tiered storage.
@@ -377,6 +377,16 @@ impl Partition {
 
     pub(super) fn log(&self) -> &Arc<Log> {
         &self.log
+    }
+
+    pub(super) fn remote_log(&self) -> Option<&Arc<RemoteLog>> {
+        self.remote.get()
+    }
+
+    /// Whether its log start and the end of its remote segments can be trusted. A new leader reads their metadata first.
+    pub(crate) fn is_remote_current(&self) -> bool {
+        let is_current = |remote: &Arc<RemoteLog>| remote.is_current(self.leader_epoch());
+        self.remote.get().is_none_or(|remote| is_current(remote) || self.log.tiering() == Tiering::Off)
     }
 
     /// Its remote log, if only that has `offset`.

@@ -69,6 +69,7 @@ pub use self::config::plan_of;
 pub use self::descriptors::raise_descriptor_limit;
 pub use self::error::ServerError;
 pub use self::offline::alter_scram_credentials_offline;
+pub use self::tiering::check_remote_store;
 
 /// Longest wait for connections to end at a stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -212,7 +213,14 @@ impl Server {
             sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             remote: remote.and_then(|opened| {
-                RemoteLogManager::new(&config, opened, &budgets, Arc::clone(&topics), Arc::clone(&telemetry))
+                RemoteLogManager::new(
+                    &config,
+                    opened,
+                    &budgets,
+                    Arc::clone(&topics),
+                    Arc::clone(&telemetry),
+                    None,
+                )
             }),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
             fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),

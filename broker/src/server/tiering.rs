@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
+use weir_budget::Holder;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{self, METADATA_TOPIC, StoreLocation, TopicTiering};
 use weir_metadata::properties::{BrokerConfig, keys};
@@ -13,6 +14,7 @@ use weir_storage::checkpoint::LOG_START_OFFSET_CHECKPOINT;
 use weir_storage::{LOG_SUFFIX, LogManager};
 use weir_tier::cache::{Cache, CacheConfig};
 use weir_tier::layout::{self, Part};
+use weir_tier::metadata::{PartitionId, SegmentTable};
 use weir_tier::segment::Segments;
 use weir_tier::store::{ErrorKind, Store, StoreConfig, StoreKind};
 
@@ -51,6 +53,22 @@ fn cache_config(config: &BrokerConfig, descriptors: u64) -> CacheConfig {
         CacheConfig::new(dir.unwrap_or_default(), config.get(keys::REMOTE_LOG_CACHE_BYTES).max(0) as u64);
     cache.max_entries = cache.max_entries.min((descriptors / 6) as usize).max(32);
     cache
+}
+
+fn parse_store(config: &BrokerConfig, url: &str) -> Result<StoreConfig, ServerError> {
+    StoreConfig::parse(url, &tiering::store_settings(config), &|name| std::env::var(name).ok())
+        .map_err(|error| refusal([], &error.to_string()))
+}
+
+/// Refuses a store URL or a store option that startup would refuse. It needs no credentials and sends no request.
+///
+/// # Errors
+/// Names the URL or the option, and what is wrong with it.
+pub fn check_remote_store(config: &BrokerConfig) -> Result<(), ServerError> {
+    match tiering::store_location(config) {
+        Ok(StoreLocation::Url(url)) if is_enabled(config) => parse_store(config, &url).map(drop),
+        _ => Ok(()),
+    }
 }
 
 /// What the memory plan must provide.
@@ -115,17 +133,22 @@ pub(super) async fn open(
         return if tiered().next().is_some() { Err(refusal(tiered(), reason)) } else { Ok(None) };
     };
     let store_config = match tiering::store_location(config).map_err(|reason| refusal(tiered(), &reason))? {
-        StoreLocation::Url(url) => {
-            StoreConfig::parse(&url, &tiering::store_settings(config), &|name| std::env::var(name).ok())
-                .map_err(|error| refusal([], &error.to_string()))?
-        }
+        StoreLocation::Url(url) => parse_store(config, &url)?,
         StoreLocation::Directory(dir) => StoreConfig::directory(Path::new(&dir)),
         _ => unreachable!("every kind of location is handled"),
     };
     let store = Store::open(&store_config, budgets.requests.clone())
         .map_err(|error| refusal([], &error.to_string()))?;
-    let loaded = remote::load(logs, image, config.node_id(), &budgets.segments, &memory.receive)
-        .map_err(|error| refusal(tiered(), &format!("cannot read {METADATA_TOPIC}: {error}")))?;
+    let mut loaded = if is_member(config) {
+        let is_ours = |id: &PartitionId| {
+            let partition = image.topics().partition(id.topic_id, id.partition);
+            partition.is_none_or(|it| it.replicas.contains(&config.node_id()))
+        };
+        remote::survey(logs, image, &is_ours, &budgets.segments, &memory.receive)
+    } else {
+        remote::load(logs, image, config.node_id(), &budgets.segments, &memory.receive)
+            .map_err(|error| refusal(tiered(), &format!("cannot read {METADATA_TOPIC}: {error}")))?
+    };
     let custom: Vec<_> =
         loaded.partitions.values().filter(|it| it.has_custom_metadata).map(|it| &*it.id.topic).collect();
     if !custom.is_empty() {
@@ -137,8 +160,20 @@ pub(super) async fn open(
     if image.topics().by_name(METADATA_TOPIC).is_none() {
         refuse_unrecorded_history(config, logs, image)?;
     }
-    if !loaded.has_own_copies {
-        refuse_other_layout(&store, &store_config, &loaded).await?;
+    if is_member(config) {
+        // The segments may have expired while this broker was down. A leader checks again, with current metadata.
+        if let Some(reason) = other_layout(&store, &store_config, &loaded).await {
+            tracing::warn!("unless they were deleted while this broker was down, {reason}");
+        }
+        // The remote logs of deleted and untiered topics are found only here. Their segments are read from the leaders.
+        for partition in loaded.partitions.values_mut() {
+            partition.table =
+                SegmentTable::new(budgets.segments.empty_lease(Holder::new("remote segments", 0)));
+        }
+    } else if !loaded.has_own_copies
+        && let Some(reason) = other_layout(&store, &store_config, &loaded).await
+    {
+        return Err(refusal(loaded.partitions.values().map(|it| &*it.id.topic), &reason));
     }
     let cache = Cache::open(store.clone(), &cache_config(config, descriptor_limit))
         .map_err(|error| refusal([], &format!("{}: {error}", keys::REMOTE_LOG_CACHE_DIR.name)))?;
@@ -173,12 +208,8 @@ fn refuse_unrecorded_history(
     if topics.is_empty() { Ok(()) } else { Err(refusal(topics.iter().map(|name| &**name), &reason)) }
 }
 
-/// Refuses a store that has none of some segments that Kafka copied. A store that does not respond is let through.
-async fn refuse_other_layout(
-    store: &Store,
-    config: &StoreConfig,
-    loaded: &Loaded,
-) -> Result<(), ServerError> {
+/// Why the store cannot be used, if it has none of some recorded segments. A store that does not respond is let through.
+async fn other_layout(store: &Store, config: &StoreConfig, loaded: &Loaded) -> Option<String> {
     let mut missing = None;
     let samples = loaded.partitions.values().flat_map(|it| {
         let finished = || it.table.iter().filter(|segment| segment.is_finished());
@@ -190,20 +221,19 @@ async fn refuse_other_layout(
     let samples: Vec<String> = samples.take(MAX_PROBES).collect();
     for key in samples {
         match tokio::time::timeout(PROBE_TIMEOUT, store.size(&key)).await {
-            Ok(Ok(_)) => return Ok(()),
+            Ok(Ok(_)) => return None,
             Ok(Err(error)) if error.kind() == ErrorKind::NotFound => missing = Some(key),
             _ => {
                 tracing::warn!(store = %config, "the remote store does not respond; its layout was not checked");
-                return Ok(());
+                return None;
             }
         }
     }
-    let Some(key) = missing else { return Ok(()) };
-    let reason = format!(
+    let key = missing?;
+    Some(format!(
         "{config} does not have the remote segments, such as {key}: it is the wrong store, or a plug-in wrote them in a layout \
          that weir cannot read"
-    );
-    Err(refusal(loaded.partitions.values().map(|it| &*it.id.topic), &reason))
+    ))
 }
 
 /// Starts the tasks of tiered storage, if it is enabled.
@@ -226,4 +256,8 @@ pub(super) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
         }
     };
     Some(broker.failure.watch("tiered storage", work))
+}
+
+fn is_member(config: &BrokerConfig) -> bool {
+    config.get(keys::PROCESS_ROLES) == ["broker"]
 }

@@ -4,6 +4,8 @@
 //! is always checkpointed, and the leader epochs reach back to it.
 
 use std::fs::File;
+use std::io::Write;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -13,14 +15,15 @@ use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
-use crate::log::leader_epoch::{EpochEntry, LeaderEpochs};
+use crate::log::leader_epoch::{EpochEntry, LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
+use crate::log::read::FileRange;
 use crate::producer::loader::ProducerLoader;
 use crate::producer::snapshot;
 use crate::producer::state::ProducerState;
-use crate::segment::LOG_SUFFIX;
 use crate::segment::offset_index::INDEX_SUFFIX;
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
+use crate::segment::{LOG_SUFFIX, Segment};
 
 /// How a log uses remote storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +51,7 @@ pub(crate) struct TierState {
     /// No local segment begins below it.
     pub(super) local_floor: AtomicI64,
     /// Everything below it is durable in remote storage.
-    copied_end: AtomicI64,
+    pub(super) copied_end: AtomicI64,
 }
 
 impl TierState {
@@ -87,6 +90,21 @@ pub struct SealedSegment {
     pub producer_snapshot: File,
     /// The leader epochs from the log start to the end of the segment.
     pub leader_epochs: LeaderEpochs,
+}
+
+/// What a follower takes from the remote segment after which it starts.
+#[derive(Debug)]
+pub struct RemoteStart {
+    offsets: Range<i64>,
+    leader_epochs: LeaderEpochs,
+    producer_snapshot: FileRange,
+}
+
+impl RemoteStart {
+    /// `offsets` reach from the leader's log start to the end of the segment. The snapshot is untrusted.
+    pub fn new(offsets: Range<i64>, leader_epochs: LeaderEpochs, producer_snapshot: FileRange) -> Self {
+        Self { offsets, leader_epochs, producer_snapshot }
+    }
 }
 
 impl Log {
@@ -232,7 +250,7 @@ impl Log {
         Ok(file)
     }
 
-    fn check_transaction_index(&self, segment: &crate::segment::Segment) -> Result<(), StorageError> {
+    fn check_transaction_index(&self, segment: &Segment) -> Result<(), StorageError> {
         match crate::segment::transaction_index::scan(self.place(segment.base_offset), |_| true) {
             Err(StorageError::CorruptFile { reason, .. }) => self.rebuild_transaction_index(segment, &reason),
             scanned => scanned,
@@ -256,6 +274,63 @@ impl Log {
         writer.current_epoch = all.latest().map_or(-1, |entry| entry.epoch);
         *epochs = all;
         Ok(())
+    }
+
+    /// Removes all local records and continues after a remote segment, with its leader epochs and producers. Until the last
+    /// step the log is empty at its start offset, so after a failure or a crash the follower starts from remote storage again.
+    ///
+    /// # Errors
+    /// [`StorageError::CorruptFile`] for the snapshot; otherwise as [`Self::truncate_fully_and_start_at`].
+    pub fn start_after_remote(&self, remote: RemoteStart, now_ms: i64) -> Result<(), StorageError> {
+        let RemoteStart { offsets, leader_epochs, producer_snapshot } = remote;
+        let (disk, start, end) =
+            (self.shared.handles.disk(), offsets.start.clamp(0, offsets.end), offsets.end);
+        self.set_copied_end(0);
+        self.truncate_fully_and_start_at(start, now_ms)?;
+        let mut writer = self.writer.lock();
+        self.ensure_in_service(&writer)?;
+        self.log_dir.persist_log_starts(self.note_log_start(&writer))?;
+
+        let path = snapshot::path(&self.dir, end);
+        let copied = disk.replace_buffered(&path, ".tmp", true, |out| {
+            let (mut window, mut position) = ([0; 8192], 0);
+            loop {
+                match producer_snapshot.read_at(&mut window, position)? {
+                    0 => return Ok(()),
+                    count => {
+                        out.write_all(&window[..count])?;
+                        position += count as u32;
+                    }
+                }
+            }
+        });
+        copied.context("write", &path)?;
+        // So that the next attempt removes it.
+        writer.snapshots.push(end);
+        snapshot::read(disk, &self.dir, end, |_| {})?;
+        let mut epochs = LeaderEpochs::default();
+        for entry in leader_epochs.entries().iter().filter(|entry| entry.start_offset < end) {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+        epochs.truncate_from_start(start);
+        let path = self.dir.join(LEADER_EPOCH_CHECKPOINT);
+        disk.replace(&path, &epochs.format(), true).context("write", &path)?;
+
+        if start < end {
+            self.delete_segment_files(&writer.active)?;
+            let segment = Segment::create(self.place(end), self.segment_account.add())
+                .map_err(|error| self.io_error("create", end, error))?;
+            writer.active = Arc::new(segment);
+            self.take_out(|segments| std::mem::replace(segments, vec![Arc::clone(&writer.active)]));
+            self.dir_unsynced.store(true, Ordering::Relaxed);
+        }
+        writer.current_epoch = epochs.latest().map_or(-1, |entry| entry.epoch);
+        *self.epochs.lock() = epochs;
+        self.tier.local_floor.store(end, Ordering::Release);
+        self.publish_truncation(end);
+        self.high_watermark.store(end, Ordering::Release);
+        self.recovery_point.store(end, Ordering::Release);
+        self.reload_producers(&mut writer, end, now_ms)
     }
 
     /// Lets a log whose directory was lost continue after its remote part, the offsets from `start` to below `end`.

@@ -49,6 +49,8 @@ impl Log {
     pub(super) fn publish_truncation(&self, end_offset: i64) {
         let _no_advance = self.watermark_update.lock();
         self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
+        // The records that replace the truncated ones are not in remote storage.
+        self.tier.copied_end.fetch_min(end_offset, Ordering::AcqRel);
         self.log_end.store(end_offset, Ordering::Release);
         self.written_end.store(end_offset, Ordering::Release);
     }

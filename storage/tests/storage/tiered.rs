@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use weir_storage::disk::Disk;
+use weir_storage::producer_snapshot::{self as snapshot, SnapshotEntry};
 use weir_storage::{
-    Claim, Isolation, Log, LogConfig, LogManager, LogManagerConfig, LogTopics, StorageError, Tiering,
-    TopicPartition,
+    Claim, FileHandle, FileRange, Isolation, Log, LogConfig, LogManager, LogManagerConfig, LogTopics,
+    RemoteStart, StorageError, Tiering, TopicPartition,
 };
 
 use crate::common::{Batch, NOW};
@@ -120,4 +121,51 @@ fn a_segment_is_handed_out_synced_and_only_below_the_last_stable_offset() {
         assert!(log.recovery_point().get() >= next);
     }
     assert_eq!(std::fs::read(&snapshot).unwrap(), lost, "the snapshot is rebuilt");
+}
+
+#[test]
+fn a_follower_starts_after_a_remote_segment_with_its_epochs_and_producers() {
+    let (leader_root, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (_leader_manager, leader) = open(leader_root.path());
+    fill(&leader);
+    let sealed = leader.segment_to_copy(20, NOW).unwrap().unwrap();
+    let producer = SnapshotEntry {
+        producer_id: 7,
+        producer_epoch: 0,
+        last_sequence: 4,
+        last_offset: 14,
+        offset_delta: 4,
+        timestamp: NOW,
+        coordinator_epoch: 0,
+        current_txn_first_offset: 10,
+    };
+    let start = |bytes: &[u8]| {
+        let path = leader_root.path().join("snapshot");
+        std::fs::write(&path, bytes).unwrap();
+        let file = Arc::new(FileHandle::adopt(std::fs::File::open(&path).unwrap(), path));
+        let snapshot = FileRange { file, position: 0, length: bytes.len() as u32 };
+        RemoteStart::new(5..sealed.next_offset, sealed.leader_epochs.clone(), snapshot)
+    };
+    let (manager, log) = open(root.path());
+    log.set_tiering(KEEP_NOTHING);
+    Batch::new(3, 10, NOW).append_at(&log, NOW, 9).unwrap();
+    let snapshot = snapshot::format(&[producer]);
+    let truncated = log.start_after_remote(start(&snapshot[..20]), NOW);
+    assert!(matches!(truncated, Err(StorageError::CorruptFile { .. })), "{truncated:?}");
+    assert_eq!(log.log_end_offset().get(), 5, "the next fetch is below the leader's local start again");
+    log.start_after_remote(start(&snapshot), NOW).unwrap();
+    let check = |log: &Log| {
+        assert_eq!(
+            (starts(log), log.log_end_offset().get(), log.last_stable_offset().get()),
+            ((5, 30), 30, 10)
+        );
+        assert_eq!(
+            [4, 5, 10, 29].map(|offset| log.epoch_for_offset(offset)),
+            [None, Some(0), Some(1), Some(2)]
+        );
+        assert!(log.active_producer(7).is_some());
+    };
+    check(&log);
+    manager.dirs()[0].unlock();
+    check(&open(root.path()).1);
 }

@@ -34,6 +34,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     for warning in weir_broker::check_tls(&loaded.config)? {
         let _ = writeln!(std::io::stderr(), "weir: {}", crate::harmless(&warning));
     }
+    weir_broker::check_remote_store(&loaded.config).map_err(|error| error.to_string())?;
     let layout = weir_broker::plan_of(&loaded.config).map_err(|error| error.to_string())?;
     if arguments.format == "json" {
         let terms: Vec<_> = layout

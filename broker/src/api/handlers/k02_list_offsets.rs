@@ -156,6 +156,9 @@ async fn list_segments(
         Ok(partition) => partition,
         Err(code) => return response(code, Vec::new()),
     };
+    if wanted.timestamp == EARLIEST && !partition.is_remote_current() {
+        return response(try_again(request.version), Vec::new());
+    }
     if asked.replica_id == CONSUMER && wanted.timestamp != EARLIEST && !partition.has_current_high_watermark()
     {
         return response(try_again(request.version), Vec::new());
@@ -233,6 +236,15 @@ async fn answer(
     match wanted.timestamp {
         LATEST if is_behind => Err(try_again(request.version)),
         LATEST => Ok(Found { offset: last_fetchable, timestamp: NONE, leader_epoch: role.epoch }),
+        EARLIEST
+            if partition.remote_holding(partition.log_start_offset().get()).is_some()
+                && !partition.is_remote_current() =>
+        {
+            Err(try_again(request.version))
+        }
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !partition.is_remote_current() => {
+            Err(try_again(request.version))
+        }
         EARLIEST => {
             let start = partition.log_start_offset().get();
             let epoch = partition.leader_epochs().earliest().filter(|entry| entry.start_offset <= start);

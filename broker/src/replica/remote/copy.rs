@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use weir_protocol::wire::Uuid;
@@ -12,27 +13,34 @@ use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{RemoteSegment, SegmentState};
 use weir_tier::store::{ErrorKind, Source, StoreError};
 
-use super::{RemoteLog, RemoteLogManager, TaskError, blocking};
+use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::runtime::now_ms;
 
 impl RemoteLogManager {
     /// Returns whether a segment was copied, so that another may be due.
-    pub(super) async fn copy_next(&self, remote: &RemoteLog) -> Result<bool, TaskError> {
-        let log = self.led(remote).map(|partition| Arc::clone(partition.log()));
-        let log = log.filter(|log| matches!(log.tiering(), Tiering::Copying { .. }));
-        let Some(log) = log.filter(|log| log.segments_above(remote.copied_end(log)).0 > 0) else {
+    pub(super) async fn copy_next(&self, remote: &Arc<RemoteLog>) -> Result<bool, TaskError> {
+        let Some(lead) = self.led(remote).filter(|lead| {
+            let log = lead.partition.log();
+            matches!(log.tiering(), Tiering::Copying { .. })
+                && log.segments_above(remote.copied_end(log)).0 > 0
+        }) else {
             remote.state.lock().waiting_since = None;
             return Ok(false);
         };
         remote.state.lock().waiting_since.get_or_insert_with(Instant::now);
-        if !self.metadata.is_ready() {
+        if !self.metadata.exists() {
             return Ok(false);
         }
+        self.verify_store(remote).await?;
+        let log = Arc::clone(lead.partition.log());
         self.copy_quota.wait().await;
         let (own, from) = (Arc::clone(&log), remote.copied_end(&log));
         let Some(sealed) = blocking(move || own.segment_to_copy(from, now_ms())).await? else {
             return Ok(false);
         };
+        if lead.is_deposed() {
+            return Ok(false);
+        }
         if sealed.base_offset > from {
             // Retention has just taken that segment, or the log starts before its first one.
             let own = Arc::clone(&log);
@@ -43,14 +51,48 @@ impl RemoteLogManager {
         }
         self.copy_quota.take(sealed.size_bytes);
         self.reads.counters.copy_requests.inc();
-        let copied = self.copy(remote, sealed).await;
+        let copied = self.copy(remote, &lead, sealed).await;
         remote.state.lock().uploading = None;
         copied?;
         remote.state.lock().waiting_since = None;
         Ok(remote.copied_end(&log) > from)
     }
 
-    async fn copy(&self, remote: &RemoteLog, sealed: SealedSegment) -> Result<(), TaskError> {
+    /// Keeps a broker that has another store than the rest of its cluster from splitting a log between the two.
+    pub(super) async fn verify_store(&self, remote: &RemoteLog) -> Result<(), TaskError> {
+        if self.is_store_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let samples = {
+            let state = remote.state.lock();
+            let finished = || state.table.iter().filter(|it| it.state == SegmentState::CopyFinished).copied();
+            [finished().next_back(), finished().next()]
+        };
+        let mut outcome = Ok(());
+        for segment in samples.into_iter().flatten() {
+            let key = layout::key(&remote.id, &segment, Part::Log);
+            match self.store.size(&key).await {
+                Ok(_) => {
+                    // What this process copied proves nothing.
+                    let is_proof = remote.state.lock().own_copy.is_none();
+                    self.is_store_verified.fetch_or(is_proof, Ordering::Relaxed);
+                    return Ok(());
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    outcome = Err(TaskError::WrongStore(key))
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        outcome
+    }
+
+    async fn copy(
+        &self,
+        remote: &Arc<RemoteLog>,
+        lead: &Lead,
+        sealed: SealedSegment,
+    ) -> Result<(), TaskError> {
         let mut own_epochs = sealed.leader_epochs.clone();
         own_epochs.truncate_from_start(sealed.base_offset);
         // Kafka cannot read a record without an epoch.
@@ -67,14 +109,48 @@ impl RemoteLogManager {
         // A failed copy is repeated under its id: a store that is down for days adds no records and no objects.
         let segment = {
             let mut state = remote.state.lock();
-            let segment = state.table.unfinished_copy(&new, epochs).unwrap_or(new);
-            state.uploading = Some(segment.id);
+            // The broker that started another copy may still write or delete its objects.
+            let is_own = |it: &RemoteSegment| !remote.is_replicated || state.own_copy == Some(it.id);
+            let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
+            (state.uploading, state.own_copy) = (Some(segment.id), Some(segment.id));
             segment
         };
         if segment.id == new.id {
             self.metadata.write(remote, &[Change::Added(segment, epochs.to_vec())]).await?;
         }
-        let key = |part| layout::key(&remote.id, &segment, part);
+        let size_bytes = sealed.size_bytes;
+        let uploaded = self.upload(remote, &segment, sealed).await;
+        if lead.is_deposed() {
+            self.metadata.refresh(remote).await?;
+        } else {
+            uploaded?;
+            self.metadata.write(remote, &[Change::Moved(segment.id, SegmentState::CopyFinished)]).await?;
+        }
+        let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
+        match state {
+            Some(SegmentState::CopyFinished) => {}
+            // The next leader deletes it.
+            Some(SegmentState::CopyStarted) => return Ok(()),
+            // The next leader has deleted it, perhaps before the last object was written.
+            _ => return self.delete_objects(remote, &segment).await,
+        }
+        self.reads.counters.copy_bytes.inc_by(size_bytes);
+        tracing::info!(
+            partition = %remote.id,
+            base_offset = segment.start_offset,
+            size_bytes = segment.size_bytes,
+            "copied a segment to remote storage"
+        );
+        Ok(())
+    }
+
+    async fn upload(
+        &self,
+        remote: &RemoteLog,
+        segment: &RemoteSegment,
+        sealed: SealedSegment,
+    ) -> Result<(), StoreError> {
+        let key = |part| layout::key(&remote.id, segment, part);
         self.store.upload(&key(Part::Log), Source::file(Arc::new(sealed.log), 0, sealed.size_bytes)).await?;
         for (part, file) in [
             (Part::OffsetIndex, Some(sealed.offset_index)),
@@ -86,16 +162,7 @@ impl RemoteLogManager {
                 self.upload_whole(&key(part), file).await?;
             }
         }
-        self.store.upload(&key(Part::LeaderEpochs), Source::bytes(sealed.leader_epochs.format())).await?;
-        self.metadata.write(remote, &[Change::Moved(segment.id, SegmentState::CopyFinished)]).await?;
-        self.reads.counters.copy_bytes.inc_by(sealed.size_bytes);
-        tracing::info!(
-            partition = %remote.id,
-            base_offset = segment.start_offset,
-            size_bytes = segment.size_bytes,
-            "copied a segment to remote storage"
-        );
-        Ok(())
+        self.store.upload(&key(Part::LeaderEpochs), Source::bytes(sealed.leader_epochs.format())).await
     }
 
     async fn upload_whole(&self, key: &str, file: File) -> Result<(), StoreError> {

@@ -17,10 +17,12 @@ const AT_ONCE: usize = 32;
 impl RemoteLogManager {
     /// Deletes some of the segments that are due. Returns whether there may be more.
     pub(super) async fn expire_next(&self, remote: &Arc<RemoteLog>) -> Result<bool, TaskError> {
-        if self.topics.by_id(remote.id.topic_id).is_none() {
+        let lead = self.led(remote);
+        if let Some(lead) = &lead {
+            apply_retention(remote, Arc::clone(&lead.partition)).await?;
+        } else if self.is_deleted(remote) {
+            self.metadata.refresh(remote).await?;
             remote.state.lock().table.doom(|_| true);
-        } else if let Some(partition) = self.led(remote) {
-            apply_retention(remote, partition).await?;
         } else {
             return Ok(false);
         }
@@ -31,6 +33,12 @@ impl RemoteLogManager {
         };
         if due.is_empty() {
             return self.forget_if_deleted(remote).await.map(|()| false);
+        }
+        if let Some(lead) = &lead {
+            self.verify_store(remote).await?;
+            if lead.is_deposed() {
+                return Ok(false);
+            }
         }
         let moved = |segment: &RemoteSegment, state| Change::Moved(segment.id, state);
         let fresh = due.iter().filter(|it| it.state != SegmentState::DeleteStarted);
@@ -51,12 +59,25 @@ impl RemoteLogManager {
         outcome
     }
 
-    async fn delete_objects(&self, remote: &RemoteLog, segment: &RemoteSegment) -> Result<(), TaskError> {
+    /// Whether its topic was deleted, and its objects are this broker's to delete.
+    fn is_deleted(&self, remote: &RemoteLog) -> bool {
+        if self.is_replicated() {
+            remote.state.lock().replay.may_delete_all()
+        } else {
+            self.topics.by_id(remote.id.topic_id).is_none()
+        }
+    }
+
+    pub(super) async fn delete_objects(
+        &self,
+        remote: &RemoteLog,
+        segment: &RemoteSegment,
+    ) -> Result<(), TaskError> {
         self.reads.counters.delete_requests.inc();
         for part in Part::ALL {
             self.store.delete(&layout::key(&remote.id, segment, part)).await?;
         }
-        self.reads.segments.cache().invalidate(&layout::segment_prefix(&remote.id, segment));
+        self.forget_cached(remote, segment);
         Ok(())
     }
 
@@ -64,9 +85,9 @@ impl RemoteLogManager {
     async fn forget_if_deleted(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         // The map and this task hold the only references: no partition is left, and no copy is running.
         let is_unused = || Arc::strong_count(remote) == 2 && remote.state.lock().table.is_empty();
-        if self.topics.by_id(remote.id.topic_id).is_none() && is_unused() {
+        if self.is_deleted(remote) && is_unused() {
             self.store.delete_prefix(&layout::partition_prefix(&remote.id)).await?;
-            self.logs.lock().remove(&(remote.id.topic_id, remote.id.partition));
+            self.logs.lock().remove(&remote.key());
         }
         Ok(())
     }

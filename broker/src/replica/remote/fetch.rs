@@ -327,7 +327,16 @@ impl RemoteLog {
     ) {
         let (reads, log, began) = (&self.reads, partition.log(), Instant::now());
         reads.counters.fetch_requests.inc();
+        // In a cluster, retention on another broker may have deleted what this one still looks for.
+        let is_authoritative = || {
+            let epoch = partition.leader_epoch();
+            !self.is_replicated || (partition.check_leader(epoch).is_ok() && self.is_current(epoch))
+        };
+        let not_available = || Progress::Failed(ErrorCode::REPLICA_NOT_AVAILABLE, Instant::now());
         let progress = loop {
+            if !self.becomes_current(partition).await {
+                break not_available();
+            }
             let error = match self.read(log, reader, fetch, cursor).await {
                 Ok(Some(ready)) => break Progress::Ready(Box::new(ready)),
                 // Nothing follows a gap in the offsets yet.
@@ -337,6 +346,11 @@ impl RemoteLog {
             // Retention deleted it meanwhile, which the next fetch finds out.
             if fetch.offset < log.log_start_offset().get() || log.is_out_of_service() {
                 break Progress::Idle(None);
+            }
+            if matches!(&error, Some(ReadError::Store(error)) if error.kind() == ErrorKind::NotFound)
+                && !is_authoritative()
+            {
+                break not_available();
             }
             if let Some(code) = error.and_then(|error| reads.failed(self, log, &error)) {
                 break Progress::Failed(code, Instant::now() + RETRY_AFTER);

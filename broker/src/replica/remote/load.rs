@@ -67,7 +67,8 @@ pub(crate) fn load(
                 "the log directory of {name} is missing or offline; bring it back"
             )));
         }
-        let mut replay = Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work };
+        let mut replay =
+            Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work, keeps: &|_| true };
         let outcome = dir.map_or(Ok(()), |dir| replay.partition(dir));
         let (end, synced) = (replay.next_offset, synced.iter().filter_map(|it| it.get(&name)).max().copied());
         let has_crashed = dir.is_some_and(|dir| !dir.had_clean_shutdown());
@@ -87,7 +88,31 @@ pub(crate) fn load(
     Ok(loaded)
 }
 
+/// Reads this broker's replicas of the topic in a cluster, for the partitions that it `keeps`. The replicas may be stale or
+/// uncommitted, so the result only says where to look: no table may be served from it.
+pub(crate) fn survey(
+    logs: &LogManager,
+    image: &MetadataImage,
+    keeps: &dyn Fn(&PartitionId) -> bool,
+    segments: &Budget,
+    work: &Budget,
+) -> Loaded {
+    let mut loaded = Loaded::default();
+    let count = image.topics().by_name(METADATA_TOPIC).map_or(0, |topic| topic.partitions().len());
+    for index in 0..count as i32 {
+        let name = TopicPartition::new(METADATA_TOPIC, index);
+        let holds = |dir: &LogDir| dir.is_online() && dir.path().join(name.dir_name()).is_dir();
+        let Some(dir) = logs.partition_dirs().find(|dir| holds(dir)) else { continue };
+        let mut replay = Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work, keeps };
+        if let Err(error) = replay.partition(dir) {
+            tracing::info!(partition = %name, "skipping the rest of a replica of the remote log metadata: {error}");
+        }
+    }
+    loaded
+}
+
 struct Replay<'a> {
+    keeps: &'a dyn Fn(&PartitionId) -> bool,
     loaded: &'a mut Loaded,
     name: &'a TopicPartition,
     next_offset: i64,
@@ -146,7 +171,7 @@ impl Replay<'_> {
         let _lease = (value.len() > SMALL_BYTES).then(lease).transpose()?;
         let decoded = record::decode(value)
             .map_err(|error| LoadError::Unusable(format!("{what} at offset {offset}: {error}")));
-        let Some(record) = decoded? else { return Ok(()) };
+        let Some(record) = decoded?.filter(|record| (self.keeps)(&record.partition)) else { return Ok(()) };
         let key = (record.partition.topic_id, record.partition.partition);
         let partition = self.loaded.partitions.entry(key).or_insert_with(|| LoadedPartition {
             id: record.partition,

@@ -2,15 +2,23 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use weir_protocol::records::BatchHeader;
 use weir_protocol::wire::Uuid;
 use weir_storage::{Log, StorageError, Tiering};
+use weir_tier::metadata::record::Record;
 use weir_tier::metadata::{PartitionId, Readable, SegmentTable};
 
-use super::RemoteReads;
+use super::replay::Replay;
+use super::{RemoteReads, TaskError};
+use crate::replica::Partition;
 use crate::runtime::now_ms;
+
+/// How long a read waits for its table to catch up before the client is told to try again.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
+const CATCH_UP_POLL: Duration = Duration::from_millis(25);
 
 /// The remote segments of one partition.
 pub(crate) struct RemoteLog {
@@ -18,8 +26,10 @@ pub(crate) struct RemoteLog {
     pub(super) state: Mutex<State>,
     /// Its partition of the metadata topic, once it has a record.
     pub(super) home: OnceLock<i32>,
-    /// Whether the copying and the deleting task have it in their queue.
-    pub(super) is_queued: [AtomicBool; 2],
+    /// Whether each task has it in its queue.
+    pub(super) is_queued: [AtomicBool; 3],
+    /// Other brokers write its metadata too, so its table can be behind.
+    pub(super) is_replicated: bool,
     pub(super) reads: Arc<RemoteReads>,
 }
 
@@ -27,10 +37,14 @@ pub(super) struct State {
     pub(super) table: SegmentTable,
     /// The segment whose objects are being written; they must not be deleted meanwhile.
     pub(super) uploading: Option<Uuid>,
+    /// The last copy that this process started.
+    pub(super) own_copy: Option<Uuid>,
+    /// Unused by a standalone server.
+    pub(super) replay: Replay,
     /// Since when a closed segment has waited without any being copied.
     pub(super) waiting_since: Option<Instant>,
     /// Why the last step of each task failed.
-    pub(super) errors: [Option<Box<str>>; 2],
+    pub(super) errors: [Option<Box<str>>; 3],
 }
 
 impl std::fmt::Debug for RemoteLog {
@@ -44,15 +58,58 @@ impl RemoteLog {
         id: PartitionId,
         table: SegmentTable,
         home: Option<i32>,
+        is_replicated: bool,
         reads: Arc<RemoteReads>,
     ) -> Self {
         Self {
             id,
-            state: Mutex::new(State { table, uploading: None, waiting_since: None, errors: [None, None] }),
+            state: Mutex::new(State {
+                table,
+                uploading: None,
+                own_copy: None,
+                replay: Replay::default(),
+                waiting_since: None,
+                errors: Default::default(),
+            }),
             home: home.map_or_else(OnceLock::new, OnceLock::from),
             is_queued: Default::default(),
+            is_replicated,
             reads,
         }
+    }
+
+    /// Topic id and partition.
+    pub(super) fn key(&self) -> (Uuid, i32) {
+        (self.id.topic_id, self.id.partition)
+    }
+
+    /// Whether the table has all that the leaders before `leader_epoch` copied and deleted.
+    pub(crate) fn is_current(&self, leader_epoch: i32) -> bool {
+        !self.is_replicated || self.state.lock().replay.is_current(leader_epoch)
+    }
+
+    /// Waits a short time for [`Self::is_current`].
+    pub(super) async fn becomes_current(&self, partition: &Partition) -> bool {
+        let began = Instant::now();
+        while !self.is_current(partition.leader_epoch()) {
+            if began.elapsed() > CATCH_UP_WAIT {
+                return false;
+            }
+            tokio::time::sleep(CATCH_UP_POLL).await;
+        }
+        true
+    }
+
+    /// As [`Replay::apply`].
+    pub(super) fn apply(
+        &self,
+        record: Record,
+        from: i64,
+        offset: i64,
+        batch: &BatchHeader,
+    ) -> Result<(), TaskError> {
+        let State { replay, table, .. } = &mut *self.state.lock();
+        replay.apply(table, record, (from, offset), batch)
     }
 
     /// The segment that serves `offset`.
@@ -63,11 +120,15 @@ impl RemoteLog {
 
     /// The first offset that is still to be copied. Local retention may delete what is below it from now on.
     pub(crate) fn copied_end(&self, log: &Log) -> i64 {
+        // What a follower has not fetched yet may turn out to differ from the remote segments.
+        let log_end = if self.is_replicated { log.log_end_offset().get() } else { i64::MAX };
         let chain = log.leader_epochs();
         let state = self.state.lock();
-        let end = state.table.copied_end(log.local_start_offset(), chain.entries());
+        let end = state.table.copied_end(log.local_start_offset(), chain.entries()).min(log_end);
         // Under the lock, so that no segment is given up in between.
-        log.set_copied_end(end);
+        if !self.is_replicated || state.replay.is_settled() {
+            log.set_copied_end(end);
+        }
         end
     }
 
@@ -91,6 +152,20 @@ impl RemoteLog {
             tracing::warn!(partition = %self.id, end, "the local log is empty; continuing after its remote segments");
             log.resume_after_remote(first, end, now_ms())?;
         }
+        self.fit_start(log, first)?;
+        self.copied_end(log);
+        Ok(())
+    }
+
+    /// Raises a new leader's log start past the segments that its predecessors deleted.
+    pub(super) fn reconcile_leader(&self, log: &Log) -> Result<(), StorageError> {
+        let (log_start, chain) = (log.log_start_offset().get(), log.leader_epochs());
+        let first = self.state.lock().table.readable_from(log_start, chain.entries(), |_| true).next();
+        self.fit_start(log, first.map(|found| found.segment.start_offset))
+    }
+
+    /// Fits the log start and the oldest leader epochs to the first remote segment, which starts at `first`.
+    fn fit_start(&self, log: &Log, first: Option<i64>) -> Result<(), StorageError> {
         let start = first.unwrap_or(i64::MAX).min(log.local_start_offset());
         if start > log.log_start_offset().get() {
             tracing::info!(partition = %self.id, start, "raising the log start to the first offset that any segment has");
@@ -106,7 +181,6 @@ impl RemoteLog {
                 log.restore_epochs(&older)?;
             }
         }
-        self.copied_end(log);
         Ok(())
     }
 }

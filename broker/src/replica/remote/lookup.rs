@@ -68,6 +68,9 @@ struct Search<'a> {
 
 impl Search<'_> {
     async fn run(&self, timestamp: Option<i64>) -> Result<Found, LookupError> {
+        if !self.remote.becomes_current(self.partition).await {
+            return Err(LookupError::Store(None));
+        }
         let (log, table) = (self.partition.log(), || self.remote.state.lock());
         let (mut from, chain) = (log.log_start_offset().get(), log.leader_epochs());
         let mut best = None;

@@ -1,4 +1,4 @@
-//! Writes `__remote_log_metadata`, and deletes the records that no segment needs any more.
+//! Writes a standalone server's `__remote_log_metadata`, and deletes the records that no segment needs any more.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use tokio::sync::Mutex;
 use weir_metadata::properties::tiering::METADATA_TOPIC;
-use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES};
+use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES};
 use weir_storage::AppendOrigin;
-use weir_tier::metadata::record::{self, Change};
+use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{SegmentState, metadata_partition};
 
-use super::{RemoteLog, TaskError, blocking};
+use super::{RemoteLog, TaskError, batch_of, blocking, unavailable};
 use crate::replica::{Partition, Topics};
 use crate::runtime::now_ms;
 
@@ -26,10 +26,6 @@ pub(super) struct MetadataLog {
     pub(super) partition_count: AtomicI32,
 }
 
-fn unwritable(reason: impl ToString) -> TaskError {
-    TaskError::Metadata(reason.to_string())
-}
-
 impl MetadataLog {
     pub(super) fn new(topics: Arc<Topics>, node_id: i32, ends: Vec<i64>) -> Self {
         Self {
@@ -42,11 +38,11 @@ impl MetadataLog {
     }
 
     fn partition_of(&self, remote: &RemoteLog) -> Result<Arc<Partition>, TaskError> {
-        let topic = self.topics.by_name(METADATA_TOPIC).ok_or_else(|| unwritable("it does not exist"))?;
+        let topic = self.topics.by_name(METADATA_TOPIC).ok_or_else(|| unavailable("it does not exist"))?;
         let index = remote.home.get().copied();
         let index = index
             .unwrap_or_else(|| metadata_partition(&remote.id, self.partition_count.load(Ordering::Acquire)));
-        topic.partition(index).ok_or_else(|| unwritable(format_args!("its partition {index} is offline")))
+        topic.partition(index).ok_or_else(|| unavailable(format_args!("its partition {index} is offline")))
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -55,18 +51,10 @@ impl MetadataLog {
 
     /// Makes `changes` durable, and then applies them to the table.
     pub(super) async fn write(&self, remote: &RemoteLog, changes: &[Change]) -> Result<(), TaskError> {
-        if changes.is_empty() {
-            return Ok(());
-        }
         let mut ends = self.ends.lock().await;
         let partition = self.partition_of(remote)?;
         let index = *remote.home.get_or_init(|| partition.index()) as usize;
-        let mut batch = BatchBuilder::new(Codec::None);
-        for change in changes {
-            let value = record::encode(&remote.id, change, self.node_id, now_ms()).map_err(unwritable)?;
-            batch.append(now_ms(), None, Some(&value), &[]).map_err(unwritable)?;
-        }
-        let bytes = batch.build().map_err(unwritable)?;
+        let bytes = batch_of(&remote.id, changes, self.node_id)?;
         let header =
             BatchHeader::parse_prefix(&bytes).and_then(Result::ok).expect("a built batch has a header");
         // A new segment takes its memory first: what was recorded must fit at the next startup.
@@ -94,7 +82,7 @@ impl MetadataLog {
                 _ => {}
             }
         }
-        let appended = written.map_err(unwritable)?;
+        let appended = written.map_err(unavailable)?;
         if ends.len() <= index {
             ends.resize(index + 1, 0);
         }
@@ -130,6 +118,6 @@ impl MetadataLog {
             moved.into_iter().try_for_each(|(moved, partition)| partition.persist_log_start(moved).map(drop))
         })
         .await
-        .map_err(unwritable)
+        .map_err(unavailable)
     }
 }

@@ -1,59 +1,150 @@
 //! Tiered storage (KIP-405): copies closed segments to a remote store, deletes them there, and reads them back.
 //!
-//! Invariants: a step counts once its record in `__remote_log_metadata` is synced. Objects are written only after
+//! Invariants: a step counts once its record in `__remote_log_metadata` is committed. Objects are written only after
 //! COPY_STARTED and deleted only after DELETE_STARTED, so a crash leaves no object without a record. Each round derives its
-//! work from the table and the log, so after a crash or a failure it continues where it was. Only a leader does any.
+//! work from the table and the log, so after a crash or a failure it continues where it was. Only a leader does any,
+//! and in a cluster only once its table was caught up under its leader epoch.
 
+mod catch_up;
 mod copy;
 mod expire;
 mod fetch;
 mod load;
 mod log;
 mod lookup;
+mod metadata_client;
 mod metadata_log;
 mod quota;
+mod replay;
+mod restore;
 mod status;
 mod tasks;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use weir_budget::{Budget, BudgetError, Holder};
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{METADATA_TOPIC, TopicTiering};
 use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Uuid;
 use weir_storage::{Log, LogConfig, StorageError, Tiering};
 use weir_tier::cache::Cache;
-use weir_tier::metadata::{PartitionId, SegmentTable};
+use weir_tier::layout;
+use weir_tier::metadata::record::{self, Change};
+use weir_tier::metadata::{PartitionId, RemoteSegment, SegmentTable};
 use weir_tier::segment::Segments;
 use weir_tier::store::{Store, StoreError};
 
 pub(crate) use self::fetch::{RemoteFetch, RemoteReads, RemoteRecords};
-pub(crate) use self::load::{Loaded, load};
+pub(crate) use self::load::{Loaded, load, survey};
 pub(crate) use self::log::RemoteLog;
 pub(crate) use self::lookup::{LookupError, find_timestamp};
+use self::metadata_client::MetadataClient;
 use self::metadata_log::MetadataLog;
 use self::quota::Quota;
+pub(crate) use self::restore::LeaderStart;
 pub(crate) use self::status::{RemoteCounters, RemoteStatus};
+use super::replay::ReplayError;
 use super::{Partition, Topics};
+use crate::net::peer::Peers;
 use crate::plan::Memory;
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
-/// Why a step of copying or deleting failed. The next round tries it again.
+/// Why a step of copying, deleting or restoring failed. The next round tries it again.
 #[derive(Debug, thiserror::Error)]
-enum TaskError {
+pub(crate) enum TaskError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("no memory for another remote segment; raise memory.budget.bytes or segment.bytes: {0}")]
     Memory(#[from] BudgetError),
-    #[error("cannot write to {METADATA_TOPIC}: {0}")]
+    #[error("cannot use {METADATA_TOPIC}: {0}")]
     Metadata(String),
+    #[error("cannot use {METADATA_TOPIC}: {0}")]
+    Replay(#[from] ReplayError),
+    #[error("its remote segments were written by a storage plug-in whose layout weir cannot read")]
+    ForeignLayout,
+    #[error(
+        "the store does not have {0}: it is not the store that the other brokers use, or has another layout"
+    )]
+    WrongStore(String),
+    #[error("cannot start from remote storage: {0}")]
+    Restore(String),
+}
+
+impl TaskError {
+    /// Short enough for every partition to keep one.
+    fn summary(&self) -> Box<str> {
+        let text = self.to_string();
+        text[..text.floor_char_boundary(240)].into()
+    }
+}
+
+fn unavailable(reason: impl ToString) -> TaskError {
+    TaskError::Metadata(reason.to_string())
+}
+
+/// The batch that records `changes`.
+fn batch_of(id: &PartitionId, changes: &[Change], node_id: i32) -> Result<Vec<u8>, TaskError> {
+    let mut batch = BatchBuilder::new(Codec::None);
+    for change in changes {
+        let value = record::encode(id, change, node_id, now_ms()).map_err(unavailable)?;
+        batch.append(now_ms(), None, Some(&value), &[]).map_err(unavailable)?;
+    }
+    batch.build().map_err(unavailable)
+}
+
+/// Where `__remote_log_metadata` is.
+enum MetadataTopic {
+    /// A standalone server has all of it, and is its only writer.
+    Local(MetadataLog),
+    /// Any broker of the cluster may lead a partition of it, and any may write to it.
+    Replicated(MetadataClient),
+}
+
+impl MetadataTopic {
+    fn exists(&self) -> bool {
+        match self {
+            Self::Local(log) => log.is_ready(),
+            Self::Replicated(client) => client.topic.load().is_some(),
+        }
+    }
+
+    /// Commits `changes` and applies them to the table.
+    async fn write(&self, remote: &Arc<RemoteLog>, changes: &[Change]) -> Result<(), TaskError> {
+        match self {
+            _ if changes.is_empty() => Ok(()),
+            Self::Local(log) => log.write(remote, changes).await,
+            Self::Replicated(client) => client.write(remote, changes).await,
+        }
+    }
+
+    /// Applies what other brokers have committed.
+    async fn refresh(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
+        match self {
+            Self::Local(_) => Ok(()),
+            Self::Replicated(client) => client.catch_up_one(remote).await,
+        }
+    }
+}
+
+/// A partition that this broker leads, and the epoch that fences its work.
+struct Lead {
+    partition: Arc<Partition>,
+    epoch: i32,
+}
+
+impl Lead {
+    fn is_deposed(&self) -> bool {
+        self.partition.check_leader(self.epoch).is_err()
+    }
 }
 
 /// Runs file work off the runtime's threads.
@@ -66,12 +157,18 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     }
 }
 
-/// The settings of a topic's logs. No retention or compaction applies to the metadata of remote segments.
-pub(super) fn protected_config(topic: &str, config: Arc<LogConfig>) -> Arc<LogConfig> {
+/// The settings of a topic's logs. The metadata of remote segments is never compacted or limited in size. Only a cluster
+/// applies its `retention.ms`, because no broker there knows which records the others still need.
+pub(super) fn protected_config(topic: &str, config: Arc<LogConfig>, is_replicated: bool) -> Arc<LogConfig> {
     if topic != METADATA_TOPIC {
         return config;
     }
-    Arc::new(LogConfig { delete: false, compact: false, ..LogConfig::clone(&config) })
+    Arc::new(LogConfig {
+        delete: config.delete && is_replicated,
+        compact: false,
+        retention_bytes: -1,
+        ..LogConfig::clone(&config)
+    })
 }
 
 /// The remote logs of all partitions, and the work on them.
@@ -79,7 +176,12 @@ pub(crate) struct RemoteLogManager {
     pub(crate) reads: Arc<RemoteReads>,
     store: Store,
     topics: Arc<Topics>,
-    metadata: MetadataLog,
+    node_id: i32,
+    metadata: MetadataTopic,
+    /// Signals that a table has to catch up.
+    behind: Notify,
+    /// The store is known to be the one that the metadata describes.
+    is_store_verified: AtomicBool,
     /// By topic id and partition. That of a deleted topic stays until its objects are gone.
     logs: Mutex<HashMap<(Uuid, i32), Arc<RemoteLog>>>,
     segment_memory: Budget,
@@ -89,25 +191,37 @@ pub(crate) struct RemoteLogManager {
 }
 
 impl RemoteLogManager {
-    /// Call it within the runtime.
+    /// Call it within the runtime. `peers` is `None` for a standalone server.
     pub(crate) fn new(
         config: &BrokerConfig,
         (store, cache, loaded): (Store, Cache, Loaded),
         memory: &Memory,
         topics: Arc<Topics>,
         telemetry: Arc<Telemetry>,
+        peers: Option<Peers>,
     ) -> Option<Arc<Self>> {
         let budgets = memory.remote.as_ref()?;
         let reads = Arc::new(RemoteReads::new(Segments::new(cache), &budgets.reads, telemetry));
+        let (node_id, is_replicated) = (config.node_id(), peers.is_some());
         let logs = loaded.partitions.into_iter().map(|(key, it)| {
-            (key, Arc::new(RemoteLog::new(it.id, it.table, Some(it.home), Arc::clone(&reads))))
+            (key, Arc::new(RemoteLog::new(it.id, it.table, Some(it.home), is_replicated, Arc::clone(&reads))))
         });
+        let metadata = match peers {
+            None => MetadataTopic::Local(MetadataLog::new(Arc::clone(&topics), node_id, loaded.ends)),
+            Some(peers) => {
+                let (work, segments) = (memory.replication.clone(), budgets.segments.clone());
+                MetadataTopic::Replicated(MetadataClient::new(peers, node_id, work, segments))
+            }
+        };
         let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).max(1) as u64;
         let manager = Self {
             logs: Mutex::new(logs.collect()),
             reads,
             store,
-            metadata: MetadataLog::new(Arc::clone(&topics), config.node_id(), loaded.ends),
+            node_id,
+            metadata,
+            behind: Notify::new(),
+            is_store_verified: AtomicBool::new(!is_replicated),
             topics,
             segment_memory: budgets.segments.clone(),
             copy_quota: Quota::default(),
@@ -125,6 +239,11 @@ impl RemoteLogManager {
 
     /// Joins a log that was just opened with its remote segments. Call it before the log gets a leader epoch or a request.
     pub(crate) fn open(&self, log: &Log, tiering: Option<TopicTiering>) -> Result<(), StorageError> {
+        if self.is_replicated() {
+            // Its table is still empty, and a follower takes its offsets from the leader.
+            self.configure(log, tiering);
+            return Ok(());
+        }
         if log.topic_partition().topic() == METADATA_TOPIC {
             // After kill -9 it may have records that were replayed and never synced.
             log.flush(now_ms())?;
@@ -147,7 +266,7 @@ impl RemoteLogManager {
         let remote = Arc::clone(self.logs.lock().entry(key).or_insert_with(|| {
             let id = PartitionId::new(Arc::clone(name.topic_shared()), topic_id, name.partition());
             let table = SegmentTable::new(self.segment_memory.empty_lease(Holder::new("remote segments", 0)));
-            Arc::new(RemoteLog::new(id, table, None, Arc::clone(&self.reads)))
+            Arc::new(RemoteLog::new(id, table, None, self.is_replicated(), Arc::clone(&self.reads)))
         }));
         let TopicTiering { copies, local_retention_ms, local_retention_bytes, .. } = tiering;
         log.set_tiering(if copies {
@@ -160,22 +279,42 @@ impl RemoteLogManager {
 
     /// Whether a topic is tiered and the topic for its metadata does not exist yet.
     pub(crate) fn needs_metadata_topic(&self) -> bool {
-        !self.metadata.is_ready() && !self.logs.lock().is_empty()
+        !self.metadata.exists() && !self.logs.lock().is_empty()
     }
 
     /// Call it once the partitions of `image` were opened.
     pub(crate) fn follow(&self, image: &MetadataImage) {
-        let count = image.topics().by_name(METADATA_TOPIC).map_or(0, |topic| topic.partitions().len());
-        self.metadata.partition_count.store(count as i32, Ordering::Release);
+        match &self.metadata {
+            MetadataTopic::Local(log) => {
+                let count =
+                    image.topics().by_name(METADATA_TOPIC).map_or(0, |topic| topic.partitions().len());
+                log.partition_count.store(count as i32, Ordering::Release);
+            }
+            MetadataTopic::Replicated(client) => self.follow_cluster(client, image),
+        }
+    }
+
+    fn is_replicated(&self) -> bool {
+        matches!(self.metadata, MetadataTopic::Replicated(_))
+    }
+
+    /// Drops a segment's objects from the cache, because they are corrupt or deleted.
+    fn forget_cached(&self, remote: &RemoteLog, segment: &RemoteSegment) {
+        self.reads.segments.cache().invalidate(&layout::segment_prefix(&remote.id, segment));
     }
 
     fn all(&self) -> Vec<Arc<RemoteLog>> {
         self.logs.lock().values().cloned().collect()
     }
 
-    /// The partition of a remote log, if this broker leads it.
-    fn led(&self, remote: &RemoteLog) -> Option<Arc<Partition>> {
-        let partition = self.topics.by_id(remote.id.topic_id)?.partition(remote.id.partition)?;
-        partition.check_leader(-1).is_ok().then_some(partition)
+    fn partition_of(&self, remote: &RemoteLog) -> Option<Arc<Partition>> {
+        self.topics.by_id(remote.id.topic_id)?.partition(remote.id.partition)
+    }
+
+    /// The partition of a remote log, if this broker leads it and its table is current.
+    fn led(&self, remote: &RemoteLog) -> Option<Lead> {
+        let partition = self.partition_of(remote)?;
+        let lead = Lead { epoch: partition.leader_epoch(), partition };
+        (!lead.is_deposed() && remote.is_current(lead.epoch)).then_some(lead)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use weir_storage::Tiering;
 
-use super::RemoteLogManager;
+use super::{Lead, RemoteLogManager};
 use crate::telemetry::metrics::{Counter, Times};
 
 /// Copying is stuck when a closed segment has waited this long, beyond two task intervals, without any being copied.
@@ -54,7 +54,12 @@ impl RemoteLogManager {
         let (mut total, mut topics) = (RemoteStatus::default(), BTreeMap::<_, RemoteStatus>::new());
         for remote in self.all() {
             let mut status = RemoteStatus::default();
-            if let Some(partition) = self.led(&remote)
+            let lead = self.led(&remote);
+            // As in Kafka, only the leader reports a partition, so that sums over brokers are right.
+            if lead.is_none() && self.is_replicated() && !remote.state.lock().replay.may_delete_all() {
+                continue;
+            }
+            if let Some(Lead { partition, .. }) = lead
                 && matches!(partition.log().tiering(), Tiering::Copying { .. })
             {
                 let (count, bytes, _) = partition.log().segments_above(remote.copied_end(partition.log()));
@@ -83,12 +88,13 @@ impl RemoteLogManager {
         for remote in self.all() {
             let state = remote.state.lock();
             let reason = match (&state.errors, state.waiting_since.map(|since| since.elapsed())) {
-                ([Some(error), _], _) => format!("copying fails: {error}"),
+                ([_, _, Some(error)], _) => format!("reading the metadata fails: {error}"),
+                ([Some(error), ..], _) => format!("copying fails: {error}"),
                 (_, Some(waited)) if waited > limit => format!(
                     "no segment was copied for {} s; check the store, the copy quota and open transactions",
                     waited.as_secs()
                 ),
-                ([_, Some(error)], _) => format!("deleting fails: {error}"),
+                ([_, Some(error), _], _) => format!("deleting fails: {error}"),
                 _ => continue,
             };
             count += 1;

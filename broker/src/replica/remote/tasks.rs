@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use weir_storage::StorageError;
 
-use super::{RemoteLog, RemoteLogManager, TaskError};
+use super::metadata_log::MetadataLog;
+use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError};
 
 /// Partitions that each task works on at once.
 const CONCURRENCY: usize = 4;
@@ -18,9 +19,11 @@ const CONCURRENCY: usize = 4;
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Task {
+pub(super) enum Task {
     Copy = 0,
     Delete = 1,
+    /// Has its own schedule, in `catch_up`.
+    CatchUp = 2,
 }
 
 /// A moving average of how many steps run.
@@ -42,18 +45,19 @@ impl IdleMeter {
 impl RemoteLogManager {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(
-            self.run_task(Task::Copy),
-            self.run_task(Task::Delete),
-            self.run_trimming(),
-            self.reads.run()
-        );
+        let metadata = async {
+            match &self.metadata {
+                MetadataTopic::Local(log) => self.run_trimming(log).await,
+                MetadataTopic::Replicated(client) => self.run_catch_up(client).await,
+            }
+        };
+        tokio::join!(self.run_task(Task::Copy), self.run_task(Task::Delete), metadata, self.reads.run());
     }
 
-    async fn run_trimming(&self) {
+    async fn run_trimming(&self, log: &MetadataLog) {
         loop {
             tokio::time::sleep(self.task_interval).await;
-            if let Err(error) = self.metadata.trim(|| self.all()).await {
+            if let Err(error) = log.trim(|| self.all()).await {
                 tracing::warn!("{error}");
             }
         }
@@ -89,11 +93,10 @@ impl RemoteLogManager {
     async fn step(&self, task: Task, remote: &Arc<RemoteLog>) -> bool {
         self.idle.update(1);
         let counters = &self.reads.counters;
-        let (outcome, errors, action) = match task {
-            Task::Copy => (self.copy_next(remote).await, &counters.copy_errors, "copy a segment to"),
-            Task::Delete => {
-                (self.expire_next(remote).await, &counters.delete_errors, "delete a segment from")
-            }
+        let (outcome, errors, action) = if task == Task::Copy {
+            (self.copy_next(remote).await, &counters.copy_errors, "copy a segment to")
+        } else {
+            (self.expire_next(remote).await, &counters.delete_errors, "delete a segment from")
         };
         self.idle.update(-1);
         let (has_more, error) = match outcome {
@@ -105,9 +108,7 @@ impl RemoteLogManager {
                 if let Some(unsaid) = self.reads.task_log.allow() {
                     tracing::warn!(partition = %remote.id, unsaid, "cannot {action} remote storage, will retry: {error}");
                 }
-                // Every partition may keep one.
-                let text = error.to_string();
-                (false, Some(text[..text.floor_char_boundary(240)].into()))
+                (false, Some(error.summary()))
             }
         };
         remote.state.lock().errors[task as usize] = error;

@@ -1,0 +1,145 @@
+//! Keeps the tables of a cluster member current: at once for a new replica or leader epoch, and once per task interval.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::tiering::METADATA_TOPIC;
+
+use super::metadata_client::MetadataClient;
+use super::tasks::Task;
+use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError, blocking};
+
+/// Metadata partitions that are read at once.
+const CONCURRENCY: usize = 3;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A failure that passes sooner, such as an election, is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(15);
+/// How long followers leave the objects of a deleted topic to its leader, beyond two task intervals.
+const LEADER_GRACE: Duration = Duration::from_secs(5);
+
+impl RemoteLogManager {
+    /// Forgets the replicas that were reassigned, and notes those whose topic was deleted.
+    pub(super) fn follow_cluster(&self, client: &MetadataClient, image: &MetadataImage) {
+        client.topic.store(image.topics().by_name(METADATA_TOPIC).cloned());
+        let mut is_behind = false;
+        self.logs.lock().retain(|(topic_id, index), remote| {
+            let replay = &mut remote.state.lock().replay;
+            let Some(partition) = image.topics().partition(*topic_id, *index) else {
+                let grace = LEADER_GRACE.saturating_add(self.task_interval.saturating_mul(2));
+                replay.note_deleted(grace);
+                return true;
+            };
+            replay.was_leader = partition.leader == self.node_id;
+            is_behind |= !replay.is_current(partition.leader_epoch);
+            partition.replicas.contains(&self.node_id)
+        });
+        if is_behind {
+            self.behind.notify_one();
+        }
+    }
+
+    fn is_behind(&self, remote: &RemoteLog) -> bool {
+        self.partition_of(remote).is_some_and(|partition| !remote.is_current(partition.leader_epoch()))
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run_catch_up(self: &Arc<Self>, client: &MetadataClient) {
+        let mut beat = interval(self.task_interval);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut queue, mut running) = (VecDeque::new(), JoinSet::new());
+        let mut retry_at = None;
+        loop {
+            while running.len() < CONCURRENCY
+                && let Some(logs) = queue.pop_front()
+            {
+                let manager = Arc::clone(self);
+                running.spawn(async move { manager.catch_up(logs).await });
+            }
+            let pause = retry_at.map(|at: Instant| at.saturating_duration_since(Instant::now()));
+            let is_all_due = tokio::select! {
+                _ = beat.tick() => true,
+                () = self.behind.notified() => false,
+                () = sleep(pause.unwrap_or_default()), if pause.is_some() => false,
+                Some(done) = running.join_next() => {
+                    match done {
+                        Ok(true) => _ = retry_at.get_or_insert_with(|| Instant::now() + RETRY_AFTER),
+                        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                        _ => {}
+                    }
+                    continue;
+                }
+            };
+            retry_at = None;
+            // New replicas read from the start, which must not delay the others.
+            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            for remote in self.all() {
+                if (is_all_due || self.is_behind(&remote))
+                    && !remote.is_queued[Task::CatchUp as usize].swap(true, Ordering::Relaxed)
+                {
+                    let is_new = remote.state.lock().replay.position == 0;
+                    groups.entry((is_new, client.index_of(&remote))).or_default().push(remote);
+                }
+            }
+            queue.extend(groups.into_values());
+        }
+    }
+
+    /// Catches up logs that share a metadata partition. Returns whether any is still behind.
+    async fn catch_up(&self, all: Vec<Arc<RemoteLog>>) -> bool {
+        let MetadataTopic::Replicated(client) = &self.metadata else { return false };
+        // Before the metadata is read: it then has all that the leaders of earlier epochs finished.
+        let epochs: Vec<_> = all.iter().map(|it| self.partition_of(it).map(|it| it.leader_epoch())).collect();
+        let mut logs = all.clone();
+        let outcome = client.catch_up(&mut logs, |remote, error| self.note_failure(remote, &error)).await;
+        for (remote, epoch) in all.iter().zip(epochs) {
+            match &outcome {
+                Err(error) => self.note_failure(remote, error),
+                Ok(()) if logs.binary_search_by_key(&remote.key(), |it| it.key()).is_err() => {}
+                Ok(()) => match self.settle(remote, epoch).await {
+                    Ok(()) => {
+                        let mut state = remote.state.lock();
+                        (state.replay.failing_since, state.errors[Task::CatchUp as usize]) = (None, None);
+                    }
+                    Err(error) => self.note_failure(remote, &error),
+                },
+            }
+            remote.is_queued[Task::CatchUp as usize].store(false, Ordering::Relaxed);
+        }
+        all.iter().any(|remote| self.is_behind(remote))
+    }
+
+    /// Fits the local log to a table that was caught up under `epoch`.
+    async fn settle(&self, remote: &Arc<RemoteLog>, epoch: Option<i32>) -> Result<(), TaskError> {
+        let Some((partition, epoch)) = self.partition_of(remote).zip(epoch) else { return Ok(()) };
+        if !remote.is_current(epoch) {
+            let version = remote.state.lock().replay.version;
+            if partition.check_leader(epoch).is_ok() {
+                let (remote, log) = (Arc::clone(remote), Arc::clone(partition.log()));
+                blocking(move || remote.reconcile_leader(&log)).await?;
+            }
+            remote.state.lock().replay.settle(epoch, version);
+            partition.wake();
+        }
+        remote.copied_end(partition.log());
+        Ok(())
+    }
+
+    fn note_failure(&self, remote: &RemoteLog, error: &TaskError) {
+        let since = *remote.state.lock().replay.failing_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < REPORT_AFTER {
+            tracing::debug!(partition = %remote.id, "cannot read the metadata of remote segments: {error}");
+            return;
+        }
+        let earlier = remote.state.lock().errors[Task::CatchUp as usize].replace(error.summary());
+        if earlier.is_none()
+            && let Some(suppressed) = self.reads.task_log.allow()
+        {
+            tracing::warn!(partition = %remote.id, suppressed, "cannot read the metadata of remote segments, will retry: {error}");
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! Produces to and consumes from `__remote_log_metadata` in a cluster, through each partition's leader, also if that is
+//! this broker.
+//!
+//! Every remote log has its own position, so any set of them can catch up at any time, also concurrently. Consumers see
+//! only committed records, and nothing else changes a table.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use weir_budget::{Budget, Holder};
+use weir_metadata::image::TopicImage;
+use weir_metadata::properties::tiering::METADATA_TOPIC;
+use weir_protocol::messages::k00_produce::{PartitionProduceData, TopicProduceData};
+use weir_protocol::messages::k01_fetch::{FetchPartition, FetchTopic};
+use weir_protocol::messages::k02_list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use weir_protocol::messages::k23_offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use weir_protocol::messages::{
+    ErrorCode, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
+};
+use weir_protocol::records::BatchHeader;
+use weir_protocol::wire::Uuid;
+use weir_tier::metadata::record::{self, Change, DECODE_FACTOR};
+use weir_tier::metadata::{PartitionId, metadata_partition};
+
+use super::restore::LeaderStart;
+use super::{RemoteLog, TaskError, batch_of, unavailable};
+use crate::net::peer::Peers;
+use crate::replica::replay::{StoredBatch, for_each_batch_in};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the leader waits for its followers; less than [`REQUEST_TIMEOUT`].
+const PRODUCE_TIMEOUT_MS: i32 = 12_000;
+/// About 300 records.
+const FETCH_BYTES: i32 = 64 * 1024;
+/// Values up to this size are decoded within the tasks' fixed charge.
+const SMALL_VALUE_BYTES: usize = 1024;
+const CONSUMER: i32 = -1;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+
+/// A partition of the metadata topic and its leader.
+#[derive(Clone, Copy)]
+struct Home {
+    topic_id: Uuid,
+    index: i32,
+    leader: i32,
+    leader_epoch: i32,
+}
+
+impl Home {
+    /// The partition of a response, unless it has an error.
+    fn checked<T>(&self, partition: Option<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T, TaskError> {
+        let Self { index, leader, .. } = self;
+        let partition = partition.ok_or_else(|| {
+            unavailable(format_args!("broker {leader} left partition {index} out of its response"))
+        })?;
+        match code(&partition) {
+            ErrorCode::NONE => Ok(partition),
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(unavailable(format_args!(
+                "broker {leader} denies access; allow this broker's principal to read and write the topic"
+            ))),
+            code => {
+                Err(unavailable(format_args!("broker {leader} responds with {code:?} for partition {index}")))
+            }
+        }
+    }
+}
+
+pub(super) struct MetadataClient {
+    peers: Peers,
+    node_id: i32,
+    /// Covers the batch that is being read.
+    work: Budget,
+    /// Covers the tables.
+    segment_memory: Budget,
+    /// `None` until the topic exists.
+    pub(super) topic: ArcSwapOption<TopicImage>,
+}
+
+impl MetadataClient {
+    pub(super) fn new(peers: Peers, node_id: i32, work: Budget, segment_memory: Budget) -> Self {
+        Self { peers, node_id, work, segment_memory, topic: ArcSwapOption::empty() }
+    }
+
+    /// The index of the partition that has the records of `remote`; `None` until the topic exists.
+    pub(super) fn index_of(&self, remote: &RemoteLog) -> Option<i32> {
+        let count = self.topic.load().as_ref()?.partitions().len() as i32;
+        (count > 0).then(|| *remote.home.get_or_init(|| metadata_partition(&remote.id, count)))
+    }
+
+    fn home_of(&self, remote: &RemoteLog) -> Result<Home, TaskError> {
+        let found = self.index_of(remote).zip(self.topic.load_full());
+        let (index, topic) = found.ok_or_else(|| {
+            unavailable("it does not exist; check rlmm.config.remote.log.metadata.topic.replication.factor")
+        })?;
+        let state = topic.partition(index).filter(|state| state.leader >= 0);
+        let state = state.ok_or_else(|| unavailable(format_args!("its partition {index} has no leader")))?;
+        Ok(Home { topic_id: topic.id(), index, leader: state.leader, leader_epoch: state.leader_epoch })
+    }
+
+    /// Produces `changes` with acks=all and reads them back. After an error they may or may not be committed.
+    pub(super) async fn write(&self, remote: &Arc<RemoteLog>, changes: &[Change]) -> Result<(), TaskError> {
+        if changes.iter().any(|change| matches!(change, Change::Added(..))) {
+            // A table that cannot take its own record would never see the deletions after it. It may double while it grows.
+            let bytes = 4096 + 80 * remote.state.lock().table.iter().len() as u64;
+            self.segment_memory.try_lease(bytes, Holder::new("remote segments", 0))?;
+        }
+        let home = self.home_of(remote)?;
+        let records = Some(batch_of(&remote.id, changes, self.node_id)?);
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: PRODUCE_TIMEOUT_MS,
+            topic_data: vec![TopicProduceData {
+                name: METADATA_TOPIC.to_owned(),
+                topic_id: home.topic_id,
+                partition_data: vec![PartitionProduceData {
+                    index: home.index,
+                    records,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let end = {
+            let response =
+                self.peers.call(home.leader, &request, REQUEST_TIMEOUT).await.map_err(unavailable)?;
+            let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
+            home.checked(partition, |it| it.error_code)?.base_offset.saturating_add(changes.len() as i64)
+        };
+        self.catch_up_one(remote).await?;
+        if remote.state.lock().replay.position < end {
+            return Err(unavailable("its leader does not serve the records that it acknowledged"));
+        }
+        Ok(())
+    }
+
+    /// As [`Self::catch_up`].
+    pub(super) async fn catch_up_one(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
+        let mut refusal = Ok(());
+        self.catch_up(&mut vec![Arc::clone(remote)], |_, error| refusal = Err(error)).await?;
+        refusal
+    }
+
+    /// Applies every record that was committed before the call to `logs`, which share a metadata partition. A log that
+    /// cannot take one of its records is removed from the list and passed to `refused`.
+    pub(super) async fn catch_up(
+        &self,
+        logs: &mut Vec<Arc<RemoteLog>>,
+        mut refused: impl FnMut(&RemoteLog, TaskError),
+    ) -> Result<(), TaskError> {
+        let Some(first) = logs.first() else { return Ok(()) };
+        let home = self.home_of(first)?;
+        logs.sort_unstable_by_key(|remote| remote.key());
+        let position = |remote: &Arc<RemoteLog>| remote.state.lock().replay.position;
+        let furthest = logs.iter().map(position).max().unwrap_or(0);
+        // Unlike the high watermark in a fetch response, this is never behind what a previous leader committed (KIP-207).
+        let end = self.list_offset(home, LATEST).await?;
+        if furthest > end {
+            tracing::warn!(
+                partition = home.index,
+                end,
+                read_to = furthest,
+                "{METADATA_TOPIC} has lost committed records; reading it again"
+            );
+            logs.iter().for_each(|remote| remote.state.lock().replay.restart());
+        }
+        while let Some(from) = logs.iter().map(position).min().filter(|from| *from < end) {
+            let response = self
+                .peers
+                .call(home.leader, &fetch_request(home, from), REQUEST_TIMEOUT)
+                .await
+                .map_err(unavailable)?;
+            let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+            let next = if partition.is_some_and(|it| it.error_code == ErrorCode::OFFSET_OUT_OF_RANGE) {
+                drop(response);
+                self.list_offset(home, EARLIEST).await?
+            } else {
+                let records = home.checked(partition, |it| it.error_code)?.records.as_deref();
+                self.apply_all(home, records.unwrap_or_default(), from, logs, &mut refused)?
+            };
+            if next <= from {
+                return Err(unavailable(format_args!(
+                    "its partition {} has no record at offset {from}",
+                    home.index
+                )));
+            }
+            logs.iter().for_each(|remote| remote.state.lock().replay.advance(from, next));
+        }
+        Ok(())
+    }
+
+    /// Applies the whole batches of a response to a fetch from `from`, and returns the offset after them.
+    fn apply_all(
+        &self,
+        home: Home,
+        bytes: &[u8],
+        from: i64,
+        logs: &mut Vec<Arc<RemoteLog>>,
+        refused: &mut impl FnMut(&RemoteLog, TaskError),
+    ) -> Result<i64, TaskError> {
+        let (what, holder) = (format!("partition {}", home.index), Holder::new("remote log metadata", 0));
+        let mut lease = self.work.empty_lease(holder);
+        let mut next = from;
+        let each = |batch: &StoredBatch| {
+            next = next.max(batch.header.next_offset());
+            if batch.header.is_control() {
+                return Ok(());
+            }
+            batch.for_each_record(&what, |view| -> Result<(), TaskError> {
+                let value = view.value.unwrap_or_default();
+                let cover = || self.work.try_lease((value.len() * DECODE_FACTOR) as u64, holder);
+                let _lease = (value.len() > SMALL_VALUE_BYTES).then(cover).transpose()?;
+                let decoded = record::decode(value)
+                    .map_err(|error| unavailable(format_args!("{what} at offset {}: {error}", view.offset)));
+                let Some(record) = decoded? else { return Ok(()) };
+                let key = (record.partition.topic_id, record.partition.partition);
+                if let Ok(at) = logs.binary_search_by_key(&key, |remote| remote.key())
+                    && let Err(error) = logs[at].apply(record, from, view.offset, &batch.header)
+                {
+                    refused(&logs.remove(at), error);
+                }
+                Ok(())
+            })
+        };
+        let read = |out: &mut [u8], at: u64| bytes.get(at as usize..).unwrap_or_default().read_exact(out);
+        let reserve = |bytes| lease.try_cover(bytes).map_err(TaskError::from);
+        for_each_batch_in(&read, whole_batches_bytes(bytes) as u64, &what, reserve, each)?;
+        Ok(next)
+    }
+
+    async fn list_offset(&self, home: Home, timestamp: i64) -> Result<i64, TaskError> {
+        let partition = ListOffsetsPartition {
+            partition_index: home.index,
+            current_leader_epoch: home.leader_epoch,
+            timestamp,
+            ..Default::default()
+        };
+        let topic = ListOffsetsTopic {
+            name: METADATA_TOPIC.to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = ListOffsetsRequest { replica_id: CONSUMER, topics: vec![topic], ..Default::default() };
+        let response = self.peers.call(home.leader, &request, REQUEST_TIMEOUT).await.map_err(unavailable)?;
+        let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+        Ok(home.checked(partition, |it| it.error_code)?.offset)
+    }
+
+    /// Asks a tiered partition's leader for its largest epoch up to `epoch`, and for the offset at which that ends.
+    pub(super) async fn end_of_epoch(
+        &self,
+        id: &PartitionId,
+        leader: LeaderStart,
+        epoch: i32,
+    ) -> Result<(i32, i64), TaskError> {
+        let partition = OffsetForLeaderPartition {
+            partition: id.partition,
+            current_leader_epoch: leader.leader_epoch,
+            leader_epoch: epoch,
+            ..Default::default()
+        };
+        let topic = OffsetForLeaderTopic {
+            topic: id.topic.to_string(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: self.node_id,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let failed = |reason: String| TaskError::Restore(format!("OffsetForLeaderEpoch failed: {reason}"));
+        let response = self.peers.call(leader.node_id, &request, REQUEST_TIMEOUT).await;
+        let response = response.map_err(|error| failed(error.to_string()))?;
+        match response.topics.first().and_then(|topic| topic.partitions.first()) {
+            Some(found) if found.error_code == ErrorCode::NONE => Ok((found.leader_epoch, found.end_offset)),
+            Some(found) => Err(failed(format!("{:?}", found.error_code))),
+            None => Err(failed("the response has no partition".to_owned())),
+        }
+    }
+}
+
+fn fetch_request(home: Home, fetch_offset: i64) -> FetchRequest {
+    let partition = FetchPartition {
+        partition: home.index,
+        current_leader_epoch: home.leader_epoch,
+        fetch_offset,
+        partition_max_bytes: FETCH_BYTES,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: METADATA_TOPIC.to_owned(),
+        topic_id: home.topic_id,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    FetchRequest {
+        replica_id: CONSUMER,
+        max_wait_ms: 0,
+        max_bytes: FETCH_BYTES,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+/// A fetch response may end within a batch. A malformed header is included, so that the reader reports it.
+fn whole_batches_bytes(bytes: &[u8]) -> usize {
+    let mut end = 0;
+    loop {
+        match BatchHeader::parse_prefix(&bytes[end..]) {
+            Some(Ok(header)) if header.size_bytes() <= bytes.len() - end => end += header.size_bytes(),
+            Some(Err(_)) => return bytes.len(),
+            _ => return end,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_tier::metadata::SegmentState;
+
+    use super::*;
+
+    #[test]
+    fn a_response_cut_anywhere_yields_its_whole_batches() {
+        let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
+        let batch = batch_of(&id, &[Change::Moved(Uuid([2; 16]), SegmentState::CopyFinished)], 1).unwrap();
+        let three = batch.repeat(3);
+        for length in 0..=three.len() {
+            assert_eq!(whole_batches_bytes(&three[..length]), length / batch.len() * batch.len());
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! How far a cluster member has replayed the metadata of one remote log, and what its table may be used for.
+
+use std::time::{Duration, Instant};
+
+use weir_protocol::records::BatchHeader;
+use weir_tier::metadata::record::{Change, Record};
+use weir_tier::metadata::{SegmentState, SegmentTable};
+
+use super::TaskError;
+
+/// The progress of one table.
+#[derive(Debug, Default)]
+pub(super) struct Replay {
+    /// The table has every record of its metadata partition below this offset.
+    pub(super) position: i64,
+    /// The table was caught up after this leader epoch began, and the local log was fitted to it.
+    settled_epoch: Option<i32>,
+    /// Changes whenever the table loses that status.
+    pub(super) version: u32,
+    pub(super) failing_since: Option<Instant>,
+    /// Whether this broker led the partition in the last image that had it.
+    pub(super) was_leader: bool,
+    /// Once the topic is deleted: since when no other broker has made progress with its objects, and how long to wait.
+    deleted: Option<(Instant, Duration)>,
+}
+
+impl Replay {
+    pub(super) fn is_current(&self, leader_epoch: i32) -> bool {
+        self.settled_epoch == Some(leader_epoch)
+    }
+
+    /// False during a replay from the start, when the table shows segments that were deleted since.
+    pub(super) fn is_settled(&self) -> bool {
+        self.settled_epoch.is_some()
+    }
+
+    /// Has no effect if the table has lost its status since it had `version`.
+    pub(super) fn settle(&mut self, leader_epoch: i32, version: u32) {
+        if version == self.version {
+            self.settled_epoch = Some(leader_epoch);
+        }
+    }
+
+    fn unsettle(&mut self) {
+        (self.settled_epoch, self.version) = (None, self.version.wrapping_add(1));
+    }
+
+    /// Replays all records again. The table keeps the segments that they no longer mention.
+    pub(super) fn restart(&mut self) {
+        self.position = 0;
+        self.unsettle();
+    }
+
+    /// Notes that all records from `from` to below `next` were offered to the table.
+    pub(super) fn advance(&mut self, from: i64, next: i64) {
+        if (from..next).contains(&self.position) {
+            self.position = next;
+        }
+    }
+
+    /// The last leader deletes the objects at once. Any other replica takes over after `grace` without progress.
+    pub(super) fn note_deleted(&mut self, grace: Duration) {
+        let wait = if self.was_leader { Duration::ZERO } else { grace };
+        self.deleted.get_or_insert_with(|| (Instant::now(), wait));
+    }
+
+    /// Whether the topic was deleted and it is this broker's turn to delete its objects.
+    pub(super) fn may_delete_all(&self) -> bool {
+        self.deleted.is_some_and(|(since, wait)| since.elapsed() >= wait)
+    }
+
+    /// Applies the record at `offset`, of a fetch from `from`, unless the table has it or lacks earlier ones.
+    pub(super) fn apply(
+        &mut self,
+        table: &mut SegmentTable,
+        record: Record,
+        (from, offset): (i64, i64),
+        batch: &BatchHeader,
+    ) -> Result<(), TaskError> {
+        if !(from..=offset).contains(&self.position) {
+            return Ok(());
+        }
+        if record.has_custom_metadata {
+            return Err(TaskError::ForeignLayout);
+        }
+        match record.change {
+            Change::Added(mut segment, epochs) => {
+                // Kafka writes its records with an idempotent producer.
+                segment.has_txn_index = !batch.has_producer_id() && !segment.txn_index_empty;
+                table.add(segment, &epochs)?;
+            }
+            Change::Moved(id, state) => {
+                // A deposed leader's retention can delete a segment that this leader's log start still includes.
+                if state == SegmentState::DeleteStarted
+                    && self.was_leader
+                    && table.iter().find(|it| it.id == id).is_some_and(|it| it.is_finished())
+                {
+                    self.unsettle();
+                }
+                table.advance(id, state);
+            }
+        }
+        self.position = offset + 1;
+        if !self.may_delete_all()
+            && let Some((since, _)) = &mut self.deleted
+        {
+            *since = Instant::now();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_budget::{Budget, Holder};
+    use weir_protocol::wire::Uuid;
+    use weir_storage::leader_epoch::EpochEntry;
+    use weir_tier::metadata::{PartitionId, RemoteSegment, record};
+
+    use super::*;
+    use crate::replica::remote::batch_of;
+
+    struct Subject {
+        replay: Replay,
+        table: SegmentTable,
+    }
+
+    impl Subject {
+        fn new(budget_bytes: u64) -> Self {
+            let lease = Budget::root("test", budget_bytes).empty_lease(Holder::new("test", 0));
+            Self { replay: Replay::default(), table: SegmentTable::new(lease) }
+        }
+
+        /// Offers the records of one fetch.
+        fn fetch(&mut self, log: &[Change], from: usize, next: usize) -> Result<(), TaskError> {
+            let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
+            let header = BatchHeader::parse_prefix(&batch_of(&id, &log[..1], 1).unwrap()).unwrap().unwrap();
+            for (offset, change) in log.iter().enumerate().take(next).skip(from) {
+                let record = record::decode(&record::encode(&id, change, 1, 0).unwrap()).unwrap().unwrap();
+                self.replay.apply(&mut self.table, record, (from as i64, offset as i64), &header)?;
+            }
+            self.replay.advance(from as i64, next as i64);
+            Ok(())
+        }
+
+        fn segments(&self) -> Vec<(i64, SegmentState)> {
+            self.table.iter().map(|it| (it.start_offset, it.state)).collect()
+        }
+    }
+
+    /// Copies `count` segments, and deletes each one after `kept` more.
+    fn history(count: i64, kept: i64) -> Vec<Change> {
+        let id = |n: i64| Uuid::from_halves(7, n as u64);
+        let mut log = Vec::new();
+        for n in 0..count {
+            let segment = RemoteSegment::new(id(n), 10 * n..=10 * n + 9, 0, 1, true);
+            log.push(Change::Added(segment, vec![EpochEntry { epoch: 0, start_offset: 10 * n }]));
+            log.push(Change::Moved(id(n), SegmentState::CopyFinished));
+            if n >= kept {
+                log.push(Change::Moved(id(n - kept), SegmentState::DeleteStarted));
+                log.push(Change::Moved(id(n - kept), SegmentState::DeleteFinished));
+            }
+        }
+        log
+    }
+
+    #[test]
+    fn overlapping_and_premature_fetches_apply_each_record_once_and_in_order() {
+        let log = history(12, 3);
+        for seed in 0..200 {
+            let (mut random, mut subject) = (fastrand::Rng::with_seed(seed), Subject::new(1 << 20));
+            while (subject.replay.position as usize) < log.len() {
+                let from = random.usize(..log.len());
+                subject.fetch(&log, from, random.usize(from + 1..=log.len().min(from + 8))).unwrap();
+                let mut expected = Subject::new(1 << 20);
+                expected.fetch(&log, 0, subject.replay.position as usize).unwrap();
+                assert_eq!(subject.segments(), expected.segments(), "seed {seed}");
+            }
+            assert_eq!(subject.segments(), [90, 100, 110].map(|start| (start, SegmentState::CopyFinished)));
+        }
+    }
+
+    #[test]
+    fn a_table_without_memory_stops_at_the_record_that_does_not_fit() {
+        let (log, mut subject) = (history(100, 100), Subject::new(4096));
+        assert!(matches!(subject.fetch(&log, 0, log.len()), Err(TaskError::Memory(_))));
+        assert_eq!(subject.replay.position, 2 * subject.segments().len() as i64);
+    }
+
+    #[test]
+    fn a_leader_must_fit_its_log_again_after_another_broker_deleted_a_segment() {
+        let (log, mut subject) = (history(2, 1), Subject::new(1 << 20));
+        subject.replay.was_leader = true;
+        subject.fetch(&log, 0, 4).unwrap();
+        let version = subject.replay.version;
+        subject.replay.settle(5, version);
+        assert!(subject.replay.is_current(5) && !subject.replay.is_current(6));
+        subject.fetch(&log, 4, 5).unwrap();
+        subject.replay.settle(5, version);
+        assert!(!subject.replay.is_current(5));
+    }
+
+    #[test]
+    fn only_the_last_leader_deletes_a_topic_at_once() {
+        for was_leader in [false, true] {
+            let mut replay = Replay { was_leader, ..Replay::default() };
+            assert!(!replay.may_delete_all());
+            replay.note_deleted(Duration::from_secs(3600));
+            assert_eq!(replay.may_delete_all(), was_leader);
+        }
+    }
+}
