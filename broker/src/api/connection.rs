@@ -1,7 +1,8 @@
 //! One connection: frames in, replies out, in order.
 //!
 //! Method: one task reads a frame's size and header, streams a produce request through its handler, receives any
-//! other request whole under a lease, and sends the reply before it looks at the next frame, as Kafka does.
+//! other request whole under a lease, and sends the reply before it looks at the next frame, as Kafka does. Only in a
+//! cluster, produce requests are read while earlier ones wait for replication (`acks`).
 //! Invariants: a handler's future is on the heap only while it runs, so an idle connection costs its task, its socket
 //! and nothing else; what waits for the peer beyond the plan's charge of a connection holds a lease.
 
@@ -14,6 +15,7 @@ use weir_net::{ConnectionState, Frame, ReceiveError, Receiver, SMALL_BYTES, Tran
 use weir_protocol::messages::{ApiKey, ErrorCode, RequestHeader};
 use weir_protocol::wire::Reader;
 
+use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline};
 use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
 use super::error::ConnectionError;
 use super::login::{self, Session};
@@ -34,6 +36,7 @@ const STREAM_BYTES: u64 = 1536 + FREE_REPLY_BYTES as u64;
 
 /// What a connection's task owns; dropped in this order, so that a connection counts until all else of it is gone.
 struct Connection {
+    pipeline: Pipeline,
     receiver: Receiver,
     broker: Arc<Broker>,
     registered: Registered,
@@ -50,9 +53,9 @@ pub(crate) fn serve(
     let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
     // Counted before the next connection is admitted. TLS limits its own handshakes.
     let mut login = if is_tls { None } else { begin_login(&broker, &registered.state) };
-    let mut connection = Connection { receiver, broker, registered };
+    let mut connection = Connection { pipeline: Pipeline::default(), receiver, broker, registered };
     async move {
-        let Connection { receiver, broker, registered } = &mut connection;
+        let Connection { pipeline, receiver, broker, registered } = &mut connection;
         if is_tls {
             let tls = broker.tls.as_ref().expect("a TLS listener's stores are loaded at startup");
             if !Box::pin(tls.handshake(receiver, &broker.registry, &broker.telemetry)).await {
@@ -60,8 +63,11 @@ pub(crate) fn serve(
             }
             login = begin_login(broker, &registered.state);
         }
-        if let Err(error) = run(broker, receiver, login).await {
+        if let Err(error) = run(broker, receiver, pipeline, login).await {
             note_end(broker, &registered.state, error);
+        }
+        if pipeline.is_busy() {
+            Box::pin(pipeline.linger()).await;
         }
     }
 }
@@ -115,6 +121,7 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
 async fn run(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
+    pipeline: &mut Pipeline,
     login: Option<Box<Login>>,
 ) -> Result<(), ConnectionError> {
     let mut first = login.is_none();
@@ -151,6 +158,9 @@ async fn run(
         // A small frame is complete before anything is made for it: the small buffer may wait for the peer.
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
         let (api, version, correlation_id) = route(receiver.available(), size)?;
+        if pipeline.is_busy() && api.key != ApiKey::Produce {
+            pipeline.drain().await;
+        }
         if let Some(old) = &session
             && old.is_renewed_by(api.key, broker, receiver)?
         {
@@ -179,7 +189,15 @@ async fn run(
         broker.telemetry.metrics.apis.began(api.key, version);
         throttle.begin(broker, &context);
         let took = match api.handler {
-            Handler::Produce => serve_produce(broker, receiver, &context, size, &mut throttle).await,
+            Handler::Produce => {
+                match serve_produce(broker, receiver, pipeline, &context, size, &mut throttle)
+                    .await
+                    .transpose()
+                {
+                    Some(took) => took,
+                    None => continue,
+                }
+            }
             Handler::Buffered(handle) => {
                 serve_request(broker, receiver, (api, handle), context, size, &mut throttle).await
             }
@@ -209,41 +227,62 @@ fn route(prefix: &[u8], size: usize) -> Result<(&'static Api, i16, i32), Connect
     )))
 }
 
-/// Receives a produce request in a frame of `size` bytes, and answers it.
+/// Receives a produce request in a frame of `size` bytes, and answers it. `None`: the pipeline has taken the response over.
 async fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
+    pipeline: &mut Pipeline,
     context: &RequestContext,
     size: usize,
     throttle: &mut Throttle,
-) -> Result<Took, ConnectionError> {
+) -> Result<Option<Took>, ConnectionError> {
     let began = Instant::now();
     // One that has arrived whole waits for nobody between its batches.
-    let lease = match receiver.available().len() >= size {
-        true => None,
-        false => {
-            Some(broker.budgets.streams.lease(STREAM_BYTES, Holder::new("produce", receiver.state.id)).await?)
-        }
+    let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
+    let lease = match stream_bytes + if broker.member.is_some() { DELAYED_BYTES } else { 0 } {
+        0 => None,
+        bytes => Some(broker.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?),
     };
-    let reply = throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
+    let (reply, delayed) = throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
     let reply = throttle.charge(broker, (context.api, context.version), size, reply);
     receiver.release_if_empty();
     let local_us = micros(began);
-    let send_us = throttle.timed(answer(broker, receiver, ApiKey::Produce, reply)).await?;
-    Ok(Took { local_us, send_us, ..Took::default() })
+    match (reply, delayed) {
+        (Some(reply), Some(mut delayed))
+            if delayed.must_wait() || reply.first_error.is_some() || pipeline.is_busy() =>
+        {
+            delayed.begin(broker, reply, local_us);
+            pipeline.push(broker, receiver, delayed);
+        }
+        (reply, delayed) => {
+            drop(delayed);
+            let send_us = throttle.timed(answer(broker, receiver, ApiKey::Produce, reply)).await?;
+            return Ok(Some(Took { local_us, send_us, ..Took::default() }));
+        }
+    }
+    pipeline.ready().await;
+    Ok(None)
 }
 
-/// Streams a produce request under a lease for what it takes beside its batches.
+/// Streams a produce request under a lease for what it takes beside its batches. In a cluster, a part of the lease stays with
+/// the response.
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     context: &RequestContext,
     size: usize,
-    lease: Option<Lease>,
-) -> Result<Option<Reply>, ConnectionError> {
+    mut lease: Option<Lease>,
+) -> Result<(Option<Reply>, Option<Box<DelayedProduce>>), ConnectionError> {
+    let mut delayed = broker.member.as_ref().and_then(|_| {
+        let whole = lease.take_if(|lease| lease.bytes() == DELAYED_BYTES);
+        let own = whole.or_else(|| lease.as_mut().map(|lease| lease.split(DELAYED_BYTES)))?;
+        Some(DelayedProduce::new(context.head(), own))
+    });
     let _owes_progress = lease.is_some().then(|| receiver.state.holds(Holding::Stream));
     receiver.consume(FIXED_HEADER_BYTES);
-    k00_produce::stream(broker, context, Frame::new(receiver, size - FIXED_HEADER_BYTES)).await
+    let frame = Frame::new(receiver, size - FIXED_HEADER_BYTES);
+    let reply = k00_produce::stream(broker, context, frame, delayed.as_deref_mut()).await?;
+    Ok((reply, delayed))
 }
 
 /// Receives a request of `api` in a frame of `size` bytes, and answers it.

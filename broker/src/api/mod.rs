@@ -1,5 +1,6 @@
 //! The Kafka API: a connection's request loop, the API table, handlers and responses.
 
+mod acks;
 pub(crate) mod connection;
 mod context;
 mod denied;

@@ -24,6 +24,8 @@ pub(crate) enum Holding {
     Spool = 7,
     /// Files of the remote cache in a fetch response that is being sent.
     RemoteCache = 12,
+    /// Delayed produce responses, of which the first is being sent.
+    Acks = 20,
 }
 
 impl Holding {
@@ -34,6 +36,7 @@ impl Holding {
             (Holding::Control, &budgets.control),
             (Holding::Fetch, &budgets.fetch),
             (Holding::Stream, &budgets.streams),
+            (Holding::Acks, &budgets.streams),
             (Holding::Replies, &budgets.replies),
             (Holding::LargeFetch, &budgets.large_fetch),
             (Holding::Answers, &budgets.replies),

@@ -32,8 +32,8 @@ impl ReplicationThrottles {
     /// The lists of throttled replicas are charged to `budget`.
     pub(crate) fn new(config: &BrokerConfig, budget: &Budget) -> Self {
         let windows = Windows {
-            count: config.get(keys::QUOTA_WINDOW_NUM).max(1) as u64,
-            size_ms: config.get(keys::QUOTA_WINDOW_SIZE_SECONDS).max(1) as u64 * 1000,
+            count: config.get(keys::REPLICATION_QUOTA_WINDOW_NUM).max(1) as u64,
+            size_ms: config.get(keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS).max(1) as u64 * 1000,
         };
         let side = |rate, replicas| Arc::new(ReplicationThrottle::new(rate, replicas, windows, budget));
         Self {

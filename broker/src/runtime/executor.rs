@@ -264,8 +264,13 @@ impl Shared {
     }
 
     fn drop_tasks(&self) {
-        let tasks = std::mem::take(&mut self.queue.lock().tasks);
-        drop(tasks);
+        // A dropped task may cancel another one, which then comes into the queue.
+        loop {
+            let tasks = std::mem::take(&mut self.queue.lock().tasks);
+            if tasks.is_empty() {
+                return;
+            }
+        }
     }
 }
 

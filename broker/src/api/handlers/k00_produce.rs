@@ -17,6 +17,7 @@ use weir_protocol::wire::{
     EncodeError, Sink, Uuid, put_array_len, put_empty_tags, put_i32, put_string, put_uuid,
 };
 
+use crate::api::acks::DelayedProduce;
 use crate::api::context::RequestContext;
 use crate::api::error::ConnectionError;
 use crate::api::response::{Growing, Reply};
@@ -35,11 +36,12 @@ const TURN_BYTES: usize = 512 << 10;
 const FIRST_ZSTD: i16 = 7;
 
 /// Reads one produce request, behind its correlation id, and appends its batches. `None`: the client wants no response
-/// (acks=0).
-pub(crate) async fn stream(
+/// (acks=0). A cluster member passes `delayed`, which collects the batches that the response must wait for.
+pub(in crate::api) async fn stream(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut frame: Frame<'_>,
+    mut delayed: Option<&mut DelayedProduce>,
 ) -> Result<Option<Reply>, ConnectionError> {
     let connection = &context.connection;
     let version = context.version;
@@ -54,7 +56,10 @@ pub(crate) async fn stream(
     let permitted =
         transactional_id.map_or(Ok(()), |id| may_write(broker, context, Resource::TransactionalId(id)));
     let acks = frame.i16("acks").await?;
-    let _timeout_ms = frame.i32("timeout").await?;
+    let timeout_ms = frame.i32("timeout").await?;
+    if let Some(delayed) = &mut delayed {
+        delayed.set_timeout(timeout_ms);
+    }
 
     let mut responses =
         Responses { replies: &broker.budgets.replies, version, bytes: None, first_error: None };
@@ -88,16 +93,26 @@ pub(crate) async fn stream(
                 turn_bytes = 0;
                 tokio::task::yield_now().await;
             }
+            if let Some(delayed) = delayed.as_mut().filter(|delayed| delayed.is_full()) {
+                Box::pin(delayed.grow(responses.replies)).await?;
+            }
             let index = frame.i32("partition index").await?;
             let length = frame.bytes_length("records", flexible).await?;
             turn_bytes += length.unwrap_or(0);
             let target = Target { topic: &topic, index, version, acks, transactional_id };
-            let response = match length {
+            let mut response = match length {
                 None => {
                     PartitionResponse::error(ErrorCode::INVALID_RECORD, "the partition's records are null")
                 }
                 Some(length) => one_batch(broker, &mut frame, &target, length).await?,
             };
+            if let Some(mut uncommitted) = response.uncommitted.take() {
+                match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
+                    // The error code follows the partition's index.
+                    (None, Some(delayed), Some(bytes)) => delayed.push(uncommitted, bytes.position() + 4),
+                    (outcome, ..) => response.error_code = outcome.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
+                }
+            }
             frame.skip_tags(flexible).await?;
             note_limit(broker, context, &response);
             responses.push(index, response).await?;
@@ -184,6 +199,10 @@ async fn admit<'a>(
         Ok(partition) => partition,
         Err(code) => return Ok(Err(PartitionResponse::code(code))),
     };
+    let is_member = broker.member.is_some();
+    if is_member && let Err(code) = partition.check_leader(-1) {
+        return Ok(Err(PartitionResponse::code(code)));
+    }
     if !matches!(target.acks, -1..=1) {
         return refuse(ErrorCode::INVALID_REQUIRED_ACKS, format!("acks is {}, not -1, 0 or 1", target.acks));
     }
@@ -228,6 +247,17 @@ async fn admit<'a>(
             format!("zstd needs version {FIRST_ZSTD} of Produce, not {}", target.version),
         );
     }
+    let awaits_replicas = is_member && target.acks == -1;
+    if awaits_replicas {
+        let min = topic.settings.load().config.min_insync_replicas;
+        if let Err(code) = partition.check_min_isr(min) {
+            let name = partition.name();
+            return refuse(
+                code,
+                format!("{name} has fewer in-sync replicas than min.insync.replicas = {min}"),
+            );
+        }
+    }
     let mut guard = None;
     if let Some(id) = target.transactional_id.filter(|_| header.is_transactional()) {
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
@@ -236,7 +266,7 @@ async fn admit<'a>(
             Err(response) => return Ok(Err(response)),
         }
     }
-    Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard)))
+    Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard, awaits_replicas)))
 }
 
 /// The responses of a request, in its order.

@@ -1,7 +1,10 @@
-//! DeleteRecords: moves the log start of partitions, durably before the answer.
+//! DeleteRecords: moves the log start of partitions, durably before the answer. In a cluster, the response waits
+//! until every live replica has moved its log start too (the low watermark).
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use weir_budget::Holder;
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::tiering;
 use weir_protocol::messages::ErrorCode;
@@ -15,12 +18,15 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
 use crate::broker::Broker;
+use crate::plan::WAITING_BYTES;
 use crate::replica::Partition;
 use crate::replica::errors::storage_code;
 use crate::security::authorizer::Access;
 
 /// The low watermark of a partition whose records were not deleted.
 const NO_LOW_WATERMARK: i64 = -1;
+/// Followers report their log start with their next fetch; the request is rare, so it polls.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// A partition whose log start was moved, or why it was not.
 type Moved = Result<(Arc<Partition>, MovedLogStart), ErrorCode>;
@@ -32,12 +38,51 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let each = |topic: &DeleteRecordsTopic| size_of::<DeleteRecordsTopicResult>() + topic.name.len();
     let topics: usize = asked.topics.iter().map(each).sum();
     let one = size_of::<DeleteRecordsPartitionResult>() + size_of::<Moved>();
-    let partitions = partitions.saturating_mul(one);
-    request.lease_more(partitions.saturating_add(topics)).await?;
+    let bytes = partitions.saturating_mul(one).saturating_add(topics);
+    request.lease_more(bytes).await?;
+    let timeout = Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let broker = Arc::clone(&request.broker);
     let access = request.access();
-    let response = request.block(move || delete(&broker, &access, &asked)).await?;
+    let mut response = request.block(move || delete(&broker, &access, &asked)).await?;
+    let waiting_lease;
+    if request.broker.member.is_some() && !is_replicated(&request.broker, &mut response, false) {
+        // Without memory to wait, the request times out at once.
+        let holder = Holder::new(request.api.name(), request.connection.id);
+        waiting_lease = request.broker.budgets.waiting.try_lease(bytes as u64 + WAITING_BYTES, holder).ok();
+        if waiting_lease.is_some() {
+            request.park();
+            let began = Instant::now();
+            let _counted = request.broker.telemetry.metrics.replication.waiting_deletes.enter();
+            while began.elapsed() < timeout && !is_replicated(&request.broker, &mut response, false) {
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
+            request.connection.waited(began);
+        }
+        is_replicated(&request.broker, &mut response, true);
+    }
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+}
+
+/// Whether all live replicas have reached the log starts in `response`. A partition that is no longer led here gets its error,
+/// and with `is_timed_out` so does one that lags.
+fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed_out: bool) -> bool {
+    let (image, mut all) = (broker.image(), true);
+    for topic in &mut response.topics {
+        for result in topic.partitions.iter_mut().filter(|result| result.error_code == ErrorCode::NONE) {
+            let partition = broker.topics.led_partition(&topic.name, result.partition_index, -1);
+            result.error_code = match partition.map(|partition| partition.low_watermark(&image)) {
+                Ok(low_watermark) if low_watermark >= result.low_watermark => continue,
+                Ok(_) if !is_timed_out => {
+                    all = false;
+                    continue;
+                }
+                Ok(_) => ErrorCode::REQUEST_TIMED_OUT,
+                Err(code) => code,
+            };
+            result.low_watermark = NO_LOW_WATERMARK;
+        }
+    }
+    all
 }
 
 fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {

@@ -4,13 +4,13 @@ use std::os::fd::AsFd;
 
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_net::{Receiver, SMALL_BYTES};
-use weir_protocol::messages::ApiKey;
+use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{EncodeError, Sink};
 
 use super::header::ReplyHead;
 use super::memory::SEND_BYTES;
 use super::parts::Parts;
-use super::sinks::{Watched, count};
+use super::sinks::{Watched, count, note_error};
 use crate::api::error::ConnectionError;
 use crate::net::Holding;
 use crate::replica::RecordSource;
@@ -66,6 +66,26 @@ impl Reply {
             Some(parts) => parts.throttle_ms = throttle_ms,
             None => super::throttle_time::report(&mut self.bytes, api, version, throttle_ms),
         }
+    }
+
+    /// The whole frame of a response that consists of bytes alone.
+    pub(in crate::api) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Overwrites the error code at `position` of the frame, which was NONE.
+    pub(in crate::api) fn set_error(&mut self, position: usize, code: ErrorCode) {
+        self.bytes[position..position + 2].copy_from_slice(&code.0.to_be_bytes());
+        note_error(&mut self.first_error, code.0);
+    }
+
+    pub(in crate::api) fn leased_bytes(&self) -> u64 {
+        self.lease.as_ref().map_or(0, Lease::bytes)
+    }
+
+    /// The caller has leased [`Reply::leased_bytes`] elsewhere.
+    pub(in crate::api) fn release_lease(&mut self) {
+        self.lease = None;
     }
 
     /// Sends what its reader takes without a wait, where it is made of bytes alone. True when that was all.

@@ -32,6 +32,11 @@ impl Growing {
         self.lease.is_some()
     }
 
+    /// Where in the frame the next byte goes.
+    pub(crate) fn position(&self) -> usize {
+        self.sink.bytes.len()
+    }
+
     /// Appends what `encode` writes. Waits for memory where it needs more than it has: for the new block whole, while
     /// it still holds the old one, so the wait is bounded.
     pub(crate) async fn put(

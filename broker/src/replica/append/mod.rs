@@ -14,6 +14,7 @@ mod response;
 mod scratch_cache;
 mod spool_space;
 mod spooled;
+mod uncommitted;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
 use self::spool_space::SpoolSpace;
+pub(crate) use self::uncommitted::Uncommitted;
 use super::jobs::{JobQueue, UNLIMITED};
 use crate::plan::Memory;
 use crate::telemetry::Telemetry;

@@ -13,7 +13,7 @@ use weir_protocol::records::{
 };
 use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 
-use super::{Appender, FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PartitionResponse};
+use super::{Appender, FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PartitionResponse, Uncommitted};
 use crate::replica::jobs::JobError;
 use crate::replica::{Partition, Topic, TopicSettings, VerificationGuard};
 use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
@@ -22,6 +22,8 @@ use crate::runtime::{lease_or_retry, lease_with_timeout, now_ms};
 pub(super) struct Appended {
     pub(super) info: AppendInfo,
     pub(super) size_bytes: usize,
+    /// From [`PendingBatch::epoch_to_commit`].
+    pub(super) leader_epoch: Option<i32>,
 }
 
 /// An admitted batch, of which only the header has been seen.
@@ -33,6 +35,8 @@ pub(crate) struct PendingBatch<'a> {
     /// Set for a transactional batch.
     pub(super) guard: Option<VerificationGuard>,
     settings: Arc<TopicSettings>,
+    /// acks=all in a cluster.
+    awaits_replicas: bool,
 }
 
 impl<'a> PendingBatch<'a> {
@@ -42,12 +46,14 @@ impl<'a> PendingBatch<'a> {
         partition: Arc<Partition>,
         header: BatchHeader,
         guard: Option<VerificationGuard>,
+        awaits_replicas: bool,
     ) -> Self {
         Self {
             appender,
             partition,
             header,
             guard,
+            awaits_replicas,
             received_ms: now_ms(),
             settings: topic.settings.load_full(),
         }
@@ -177,20 +183,33 @@ impl<'a> PendingBatch<'a> {
         })
     }
 
+    /// The leader epoch, if the producer waits for replicas. Call it just before the append: a later epoch could vouch
+    /// for offsets that were truncated and written again.
+    pub(super) fn epoch_to_commit(&self) -> Option<i32> {
+        self.awaits_replicas.then(|| self.partition.leader_epoch())
+    }
+
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
+        let leader_epoch = self.epoch_to_commit();
         let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
             self.partition.append(header, body, AppendOrigin::Client, self.received_ms)
         })?;
-        Ok(Appended { info, size_bytes: header.size_bytes() })
+        Ok(Appended { info, size_bytes: header.size_bytes(), leader_epoch })
     }
 
-    fn acknowledge(&self, Appended { info, size_bytes }: &Appended) -> PartitionResponse {
+    fn acknowledge(&self, Appended { info, size_bytes, leader_epoch }: &Appended) -> PartitionResponse {
         let metrics = &self.appender.telemetry.metrics;
         metrics.produced(&self.partition.traffic, self.header.record_count as u32, *size_bytes);
         PartitionResponse {
             base_offset: info.first_offset,
             log_append_time_ms: info.log_append_time_ms,
             log_start_offset: info.log_start_offset.get(),
+            uncommitted: leader_epoch.map(|leader_epoch| Uncommitted {
+                partition: Arc::clone(&self.partition),
+                last_offset: info.last_offset,
+                leader_epoch,
+                min_insync_replicas: self.settings.config.min_insync_replicas,
+            }),
             ..PartitionResponse::code(ErrorCode::NONE)
         }
     }

@@ -5,6 +5,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::messages::k00_produce::BatchIndexAndErrorMessage;
 use weir_protocol::records::{BatchError, BatchErrorKind};
 
+use super::Uncommitted;
 use crate::replica::Partition;
 use crate::replica::errors::storage_code;
 use crate::replica::jobs::JobError;
@@ -20,6 +21,8 @@ pub(crate) struct PartitionResponse {
     /// The property whose limit rejected the batch.
     pub(crate) limit: Option<&'static str>,
     pub(crate) record_errors: Vec<BatchIndexAndErrorMessage>,
+    /// Set if the result holds only once the in-sync replicas have the batch.
+    pub(crate) uncommitted: Option<Uncommitted>,
 }
 
 impl PartitionResponse {
@@ -32,6 +35,7 @@ impl PartitionResponse {
             message: None,
             limit: (error_code == ErrorCode::MESSAGE_TOO_LARGE).then_some("max.message.bytes"),
             record_errors: Vec::new(),
+            uncommitted: None,
         }
     }
 

@@ -137,7 +137,7 @@ impl PendingBatch<'_> {
             recompressed = Some(turn.run(holder, extra_bytes as u64, recompress).await?);
         }
         let copying = self.partition.begin_copy().await;
-        let now_ms = now_ms();
+        let (now_ms, leader_epoch) = (now_ms(), self.epoch_to_commit());
         // Closing a large file blocks too.
         let (header, appended) = block_in_place(|| {
             let (header, spool) = recompressed.unwrap_or((self.stamped(&summary, now_ms), spool));
@@ -145,6 +145,6 @@ impl PendingBatch<'_> {
                 || self.partition.append_spooled(copying, &header, &spool, AppendOrigin::Client, now_ms);
             (header, VerificationGuard::protect(self.guard.as_ref(), &header, append))
         });
-        Ok(Appended { info: appended?, size_bytes: header.size_bytes() })
+        Ok(Appended { info: appended?, size_bytes: header.size_bytes(), leader_epoch })
     }
 }

@@ -1,0 +1,169 @@
+//! One produce response that waits for the high watermarks of its partitions.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_budget::{Budget, Holder, Lease};
+use weir_metadata::properties::keys;
+use weir_protocol::messages::ErrorCode;
+
+use super::leader_hints;
+use crate::api::error::ConnectionError;
+use crate::api::response::{Reply, ReplyHead};
+use crate::broker::Broker;
+use crate::replica::Watch;
+use crate::replica::append::Uncommitted;
+use crate::runtime::lease_with_timeout;
+use crate::telemetry::metrics::Took;
+
+/// Lease of a request with a short response: itself, its first batches, and the task that responds.
+pub(in crate::api) const DELAYED_BYTES: u64 = 2560;
+/// Batches that [`DELAYED_BYTES`] covers.
+pub(super) const FREE_BATCHES: usize = 8;
+/// A batch's entry here, in the watch and among its partition's watchers; the last two grow by doubling.
+pub(super) const BATCH_BYTES: usize = size_of::<Batch>() + 4 * size_of::<usize>();
+/// How often a response that occupies `replies` checks whether others need that memory.
+const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
+
+struct Batch {
+    uncommitted: Uncommitted,
+    /// Of its error code in the response.
+    error_position: usize,
+}
+
+/// A produce request of a cluster member, from its header until its response is sent.
+pub(in crate::api) struct DelayedProduce {
+    pub(super) reply: Reply,
+    pub(super) took: Took,
+    head: ReplyHead,
+    batches: Vec<Batch>,
+    timeout: Duration,
+    /// When the last batch was appended.
+    began: Instant,
+    /// Counts it in the purgatory's size.
+    waiting: Option<Arc<()>>,
+    /// Of `replies`, for a list beyond [`FREE_BATCHES`].
+    list_lease: Option<Lease>,
+    /// It could not move from `replies` to `streams`.
+    occupies_replies: bool,
+    lease: Lease,
+}
+
+impl DelayedProduce {
+    /// `lease` holds [`DELAYED_BYTES`] of `streams`.
+    pub(in crate::api) fn new(head: ReplyHead, lease: Lease) -> Box<Self> {
+        Box::new(Self {
+            reply: Reply::default(),
+            took: Took::default(),
+            head,
+            batches: Vec::new(),
+            timeout: Duration::ZERO,
+            began: Instant::now(),
+            waiting: None,
+            list_lease: None,
+            occupies_replies: false,
+            lease,
+        })
+    }
+
+    pub(in crate::api) fn set_timeout(&mut self, timeout_ms: i32) {
+        self.timeout = Duration::from_millis(timeout_ms.max(0) as u64);
+    }
+
+    /// Whether [`DelayedProduce::grow`] must precede the next batch.
+    pub(in crate::api) fn is_full(&self) -> bool {
+        self.batches.len() >= self.batches.capacity().max(FREE_BATCHES)
+    }
+
+    /// Doubles the list. While the request is read, the list is charged like the response that it belongs to.
+    pub(in crate::api) async fn grow(&mut self, replies: &Budget) -> Result<(), ConnectionError> {
+        let count = self.batches.len();
+        let holder = Holder::new("reply", self.head.connection);
+        let lease = lease_with_timeout(replies, (2 * count * BATCH_BYTES) as u64, holder).await?;
+        self.batches.reserve_exact(count);
+        self.list_lease = Some(lease);
+        Ok(())
+    }
+
+    /// Adds a batch whose error code is at `error_position` of the response.
+    pub(in crate::api) fn push(&mut self, uncommitted: Uncommitted, error_position: usize) {
+        self.batches.push(Batch { uncommitted, error_position });
+    }
+
+    /// Whether the response has to wait for replicas.
+    pub(in crate::api) fn must_wait(&self) -> bool {
+        !self.batches.is_empty()
+    }
+
+    /// The request is read and appended; its timeout begins.
+    pub(in crate::api) fn begin(&mut self, broker: &Broker, reply: Reply, local_us: u32) {
+        (self.reply, self.took.local_us, self.began) = (reply, local_us, Instant::now());
+        self.waiting =
+            self.must_wait().then(|| broker.telemetry.metrics.replication.waiting_produces.enter());
+        let bytes = self.reply.leased_bytes() + self.list_lease.as_ref().map_or(0, Lease::bytes);
+        if bytes > 0 {
+            self.occupies_replies = self.lease.try_grow(bytes).is_err();
+            if !self.occupies_replies {
+                self.reply.release_lease();
+                self.list_lease = None;
+            }
+        }
+    }
+
+    /// Whether it holds memory that other kinds of requests need too.
+    pub(super) fn occupies_replies(&self) -> bool {
+        self.occupies_replies
+    }
+
+    /// Writes the results that are known into the response. True once all are.
+    pub(super) fn settle(&mut self) -> bool {
+        self.batches.retain_mut(|batch| match batch.uncommitted.outcome() {
+            Some(code) => {
+                self.reply.set_error(batch.error_position, code);
+                false
+            }
+            None => true,
+        });
+        self.batches.is_empty()
+    }
+
+    /// Waits for every batch's result, or the request's timeout, and completes the response.
+    pub(super) async fn complete(&mut self, broker: &Broker, listener: usize) {
+        if !self.settle() {
+            self.wait(broker).await;
+        }
+        self.waiting = None;
+        self.took.remote_us = u32::try_from(self.began.elapsed().as_micros()).unwrap_or(u32::MAX);
+        if self.reply.first_error.is_some()
+            && let Some(reply) = leader_hints::add(broker, listener, self.head, &self.reply, &mut self.lease)
+        {
+            self.reply = reply;
+        }
+    }
+
+    async fn wait(&mut self, broker: &Broker) {
+        let mut watch = Watch::default();
+        self.batches.iter().for_each(|batch| watch.add(Arc::clone(&batch.uncommitted.partition)));
+        let deadline = self.began + self.timeout;
+        while !self.settle() {
+            let now = Instant::now();
+            if now >= deadline {
+                broker.telemetry.metrics.replication.expired_produces.inc_by(self.batches.len() as u64);
+                break;
+            }
+            if self.occupies_replies && broker.budgets.replies.is_contended() {
+                let what = format_args!(
+                    "a produce request on connection {} timed out early: there is no memory to wait for replicas",
+                    self.head.connection
+                );
+                broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
+                break;
+            }
+            let until = if self.occupies_replies { deadline.min(now + CHECK_MEMORY_EVERY) } else { deadline };
+            let _ = tokio::time::timeout_at(until.into(), watch.changed()).await;
+        }
+        for batch in self.batches.drain(..) {
+            self.reply.set_error(batch.error_position, ErrorCode::REQUEST_TIMED_OUT);
+        }
+    }
+}

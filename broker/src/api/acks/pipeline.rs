@@ -1,0 +1,201 @@
+//! A connection's delayed produce responses, sent in order by a task that exists only while there are any.
+//!
+//! Invariant: the connection's own task sends nothing while the pipeline is busy.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use weir_budget::Budget;
+use weir_net::{ConnectionState, Receiver, Transport};
+use weir_protocol::messages::ApiKey;
+
+use super::DelayedProduce;
+use crate::broker::Broker;
+use crate::net::Holding;
+use crate::runtime::executor::Task;
+
+/// Responses that one connection may have outstanding. Idempotent producers need 5; librdkafka sends a request for each
+/// partition.
+const MAX_RESPONSES: usize = 64;
+/// How long responses are still sent after the peer's last request, for a client that has closed only its sending side.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// Dropping it discards the outstanding responses.
+#[derive(Default)]
+pub(in crate::api) struct Pipeline(Option<(Arc<Shared>, Task)>);
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    sent: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Box<DelayedProduce>>,
+    /// Those in `waiting` and those that the task has taken. The task ends when it reaches 0.
+    unsent: usize,
+    /// The connection reads on once at most so many are unsent.
+    resume_at: usize,
+}
+
+impl Pipeline {
+    /// Whether responses are outstanding. Frees what an ended task left.
+    #[inline]
+    pub(in crate::api) fn is_busy(&mut self) -> bool {
+        self.0.take_if(|(shared, _)| shared.queue.lock().unsent == 0);
+        self.0.is_some()
+    }
+
+    /// Sends the response after all earlier ones, once it is complete.
+    pub(in crate::api) fn push(
+        &mut self,
+        broker: &Arc<Broker>,
+        receiver: &Receiver,
+        delayed: Box<DelayedProduce>,
+    ) {
+        let resume_at = if delayed.occupies_replies() { 0 } else { depth(&broker.budgets.streams) - 1 };
+        if let Some((shared, _)) = &self.0 {
+            let mut queue = shared.queue.lock();
+            if queue.unsent > 0 {
+                queue.unsent += 1;
+                queue.resume_at = resume_at;
+                return queue.waiting.push_back(delayed);
+            }
+        }
+        let queue = Mutex::new(Queue { waiting: VecDeque::new(), unsent: 1, resume_at });
+        let shared = Arc::new(Shared { queue, sent: Notify::new() });
+        let responder = Responder {
+            broker: Arc::clone(broker),
+            transport: Arc::clone(&receiver.transport),
+            state: Arc::clone(&receiver.state),
+            shared: Arc::clone(&shared),
+        };
+        // Boxed, so that the handle of an ended task keeps little.
+        self.0 = Some((shared, broker.executor.spawn(Box::pin(responder.run(delayed)))));
+    }
+
+    /// Waits until the connection may read another request.
+    pub(in crate::api) async fn ready(&self) {
+        let Some((shared, _)) = &self.0 else { return };
+        while shared.is_full() {
+            shared.sent.notified().await;
+        }
+    }
+
+    /// Makes [`Pipeline::ready`] wait until all responses are sent.
+    pub(in crate::api) fn drain(&self) -> impl Future<Output = ()> {
+        if let Some((shared, _)) = &self.0 {
+            shared.queue.lock().resume_at = 0;
+        }
+        self.ready()
+    }
+
+    /// Gives the outstanding responses of a connection that ends a moment to be sent.
+    pub(in crate::api) async fn linger(&self) {
+        let _ = tokio::time::timeout(LINGER, self.drain()).await;
+    }
+}
+
+/// Beyond half of the budget a connection gets one response at a time, so that the producers of a stalled partition
+/// leave memory for the others.
+fn depth(streams: &Budget) -> usize {
+    if streams.used() > streams.limit() / 2 || streams.is_contended() { 1 } else { MAX_RESPONSES }
+}
+
+impl Shared {
+    fn is_full(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.unsent > queue.resume_at
+    }
+
+    fn take(&self) -> Option<Box<DelayedProduce>> {
+        self.queue.lock().waiting.pop_front()
+    }
+
+    /// Counts a response as sent. Returns the next one, which is `taken` if the task has it already.
+    fn advance(&self, taken: Option<Box<DelayedProduce>>) -> Option<Box<DelayedProduce>> {
+        let mut queue = self.queue.lock();
+        queue.unsent -= 1;
+        let next = taken.or_else(|| queue.waiting.pop_front());
+        if next.is_none() {
+            queue.waiting = VecDeque::new();
+        }
+        let resumes = queue.unsent == queue.resume_at;
+        drop(queue);
+        if resumes {
+            self.sent.notify_one();
+        }
+        next
+    }
+}
+
+/// The task that sends the responses.
+struct Responder {
+    broker: Arc<Broker>,
+    transport: Arc<Transport>,
+    state: Arc<ConnectionState>,
+    shared: Arc<Shared>,
+}
+
+impl Responder {
+    async fn run(self, first: Box<DelayedProduce>) {
+        let mut next = Some(first);
+        while let Some(mut current) = next {
+            current.complete(&self.broker, self.state.listener).await;
+            next = self.shared.take();
+            // One fetch of the followers often commits several requests: their responses share a packet.
+            let more = next.as_mut().is_some_and(|next| next.settle());
+            let began = Instant::now();
+            let owes_progress = self.state.holds(Holding::Acks);
+            let sent = self.transport.send_bytes(&self.state, current.reply.bytes(), more).await;
+            drop(owes_progress);
+            current.took.send_us = u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX);
+            let apis = &self.broker.telemetry.metrics.apis;
+            apis.answered(ApiKey::Produce, current.reply.first_error);
+            apis.ended(ApiKey::Produce, sent.is_ok().then_some(current.took));
+            if let Err(error) = sent {
+                tracing::debug!(connection = self.state.id, peer = %self.state.peer, "connection ended: {error}");
+                return self.broker.registry.close(self.state.id);
+            }
+            drop(current);
+            next = self.shared.advance(next);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::acks::DELAYED_BYTES;
+    use crate::api::acks::delayed::{BATCH_BYTES, FREE_BATCHES};
+    use crate::api::context::{CLIENT_ID_BYTES, RequestContext};
+    use crate::api::response::FREE_REPLY_BYTES;
+
+    /// The shared queue and a task without its future.
+    const REMAINDER_BYTES: usize = size_of::<Shared>() + 16 + 128;
+
+    #[test]
+    fn a_delayed_response_and_its_task_fit_in_their_lease() {
+        fn size_of_task<A, B, F>(_: fn(A, B) -> F) -> usize {
+            size_of::<F>()
+        }
+        // What it is woken by, its place in the queue, the timer of a connection that lingers.
+        const OTHERWISE_BYTES: usize = 64 + 32 + 256;
+        let sum = size_of_task(Responder::run)
+            + size_of::<DelayedProduce>()
+            + FREE_REPLY_BYTES
+            + FREE_BATCHES * BATCH_BYTES
+            + REMAINDER_BYTES
+            + OTHERWISE_BYTES;
+        assert!(sum as u64 <= DELAYED_BYTES, "{sum}");
+    }
+
+    #[test]
+    fn an_ended_task_keeps_less_than_the_request_context_that_an_idle_connection_lacks() {
+        const { assert!(REMAINDER_BYTES <= size_of::<RequestContext>() + CLIENT_ID_BYTES) };
+    }
+}

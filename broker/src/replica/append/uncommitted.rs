@@ -1,0 +1,111 @@
+//! A batch that is in the leader's log, and whose producer waits for the in-sync replicas (acks=all).
+
+use std::sync::Arc;
+
+use weir_protocol::messages::ErrorCode;
+
+use crate::replica::Partition;
+
+/// A duplicate of an idempotent batch is one too: the original may not be replicated yet.
+#[derive(Debug)]
+pub(crate) struct Uncommitted {
+    pub(crate) partition: Arc<Partition>,
+    pub(super) last_offset: i64,
+    /// An epoch in which this broker led the partition and had the batch.
+    pub(super) leader_epoch: i32,
+    pub(super) min_insync_replicas: i32,
+}
+
+impl Uncommitted {
+    /// The producer's result, or `None` until the partition changes.
+    pub(crate) fn outcome(&mut self) -> Option<ErrorCode> {
+        let partition = &self.partition;
+        let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {
+            return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        };
+        if epoch != self.leader_epoch {
+            // A reassignment raises the epoch and keeps the leader. But this broker may also have followed another leader
+            // meanwhile, and hold that leader's records at these offsets.
+            let end = partition.end_offset_for_epoch(self.leader_epoch);
+            if !end.is_some_and(|(found, end)| found == self.leader_epoch && end > self.last_offset) {
+                return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            self.leader_epoch = epoch;
+        }
+        if partition.check_min_isr(self.min_insync_replicas) == Err(ErrorCode::NOT_ENOUGH_REPLICAS) {
+            return Some(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+        }
+        partition.is_committed(self.last_offset, epoch).then_some(ErrorCode::NONE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::IoSlice;
+
+    use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES};
+    use weir_replication::leader::PartitionState;
+    use weir_storage::disk::Disk;
+    use weir_storage::{AppendOrigin, LogManager, LogManagerConfig, TopicPartition};
+
+    use super::*;
+    use crate::replica::Leadership;
+
+    /// Broker 1's replica of a partition on brokers 1 and 2. It leads in epoch 1, and its producer waits for offset 0.
+    fn waiting(root: &std::path::Path, min_insync_replicas: i32) -> (LogManager, Uncommitted) {
+        let logs =
+            LogManager::lock(&Disk::new(), &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
+        let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
+        let partition = Arc::new(Partition::replica(log, Arc::default()));
+        let mut batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, min_insync_replicas };
+        apply(&batch, true, 1, &[1, 2]);
+        append(&batch.partition);
+        assert_eq!(batch.outcome(), None);
+        (logs, batch)
+    }
+
+    fn apply(batch: &Uncommitted, is_leader: bool, epoch: i32, isr: &[i32]) {
+        let state = PartitionState {
+            leader_epoch: epoch,
+            partition_epoch: epoch,
+            replicas: &[1, 2],
+            isr,
+            is_recovering: false,
+        };
+        batch.partition.apply(1, Leadership { is_leader, epoch }, state, batch.min_insync_replicas);
+    }
+
+    fn append(partition: &Partition) {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.append(0, None, Some(b"x"), &[]).unwrap();
+        let bytes = builder.build().unwrap();
+        let header = BatchHeader::parse(bytes.first_chunk().unwrap()).unwrap();
+        partition
+            .append(&header, &[IoSlice::new(&bytes[HEADER_SIZE_BYTES..])], AppendOrigin::Client, 0)
+            .unwrap();
+    }
+
+    #[test]
+    fn a_leader_that_was_deposed_and_wrote_the_offset_again_does_not_acknowledge_the_old_batch() {
+        let root = tempfile::tempdir().unwrap();
+        let (_logs, mut batch) = waiting(root.path(), 1);
+        apply(&batch, false, 2, &[1, 2]);
+        batch.partition.with_follower_role(2, |log| log.truncate_to(0, 0).unwrap()).unwrap();
+        apply(&batch, true, 3, &[1]);
+        append(&batch.partition);
+        assert_eq!(batch.partition.high_watermark().get(), 1);
+        assert_eq!(batch.outcome(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+
+    #[test]
+    fn a_new_epoch_of_the_same_leader_keeps_the_producer_waiting() {
+        for (min, code) in [(1, ErrorCode::NONE), (2, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)] {
+            let root = tempfile::tempdir().unwrap();
+            let (_logs, mut batch) = waiting(root.path(), min);
+            apply(&batch, true, 2, &[1, 2]);
+            assert_eq!(batch.outcome(), None);
+            apply(&batch, true, 3, &[1]);
+            assert_eq!(batch.outcome(), Some(code));
+        }
+    }
+}
