@@ -1,6 +1,7 @@
 //! Cluster metadata: the KRaft log, the controller, and what the broker asks of it.
 
 pub(crate) mod charge;
+pub(crate) mod directory_assignments;
 pub(crate) mod errors;
 pub(crate) mod link;
 pub(crate) mod member;

@@ -42,6 +42,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the metrics' clock", turn_windows(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("what looks after the logs", look_after_logs(Arc::clone(broker))),
+        failure.watch("the monitor of log directories", super::directory_failure::run(Arc::clone(broker))),
         failure.watch("the loading of groups", Arc::clone(&broker.groups).load_all()),
         failure.watch("the groups' clock", tick_groups(Arc::clone(broker))),
         failure.watch("the loading of transactions", Arc::clone(&broker.transactions).load_all()),

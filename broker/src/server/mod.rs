@@ -12,6 +12,7 @@ mod config;
 mod coordinators;
 mod descriptors;
 mod directories;
+mod directory_failure;
 mod error;
 mod listeners;
 mod machine;

@@ -13,7 +13,7 @@ use weir_metadata::image::{MetadataDelta, MetadataImage, Partition as PartitionS
 use weir_metadata::properties::{BrokerConfig, TopicConfig, keys};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
-use weir_storage::{StorageError, TopicPartition};
+use weir_storage::{LogDir, StorageError, TopicPartition};
 
 use super::config::connection_limits;
 use super::tiering;
@@ -331,6 +331,22 @@ impl Broker {
         self.transactions.follow(partition);
     }
 
+    /// Ends both roles of the replicas in a failed directory, and returns their number. Their files stay as they are.
+    pub(super) fn stop_replicas_in(&self, dir: &Arc<LogDir>) -> usize {
+        let _turn = self.following.lock();
+        let mut count = 0;
+        for topic in self.topics.all() {
+            for partition in topic.partitions() {
+                if self.logs.get(partition.name()).is_some_and(|log| Arc::ptr_eq(log.log_dir(), dir)) {
+                    topic.put(partition.index() as usize, None);
+                    self.on_partition_change(&topic, &partition, None);
+                    count += 1;
+                }
+            }
+        }
+        count
+    }
+
     /// Whether a cluster member has the memory for the log of `name`. Startup has charged those that it opened.
     fn admits_replica(&self, name: &TopicPartition) -> bool {
         if self.member.is_none() || self.logs.get(name).is_some() {
@@ -368,7 +384,9 @@ impl Broker {
         let Ok(position) = usize::try_from(index) else { return Ok(()) };
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
         let config = Arc::clone(&topic.settings.load().log_config);
-        if !self.admits_replica(&name) {
+        let has_failed =
+            self.member.is_some() && self.logs.get(&name).is_some_and(|log| !log.log_dir().is_online());
+        if has_failed || !self.admits_replica(&name) {
             topic.put(position, None);
             self.lacks_logs.store(true, Ordering::Release);
             return Ok(());

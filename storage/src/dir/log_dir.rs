@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{LazyLock, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -220,6 +220,9 @@ pub struct LogDir {
     previous_broker_epoch: Option<i64>,
     offline: AtomicBool,
     vanished: AtomicBool,
+    /// Once offline, it does not come back: the controller has moved its leaders for good.
+    pub(crate) stays_offline: AtomicBool,
+    pub(crate) failed_opens: AtomicU64,
     offline_reason: RwLock<String>,
     id: OnceLock<Uuid>,
     starts: Mutex<LogStarts>,
@@ -345,6 +348,8 @@ impl LogDir {
             previous_broker_epoch: None,
             offline: AtomicBool::new(false),
             vanished: AtomicBool::new(false),
+            stays_offline: AtomicBool::new(false),
+            failed_opens: AtomicU64::new(0),
             offline_reason: RwLock::default(),
             id: OnceLock::new(),
             starts: Mutex::default(),
@@ -392,6 +397,11 @@ impl LogDir {
         !self.offline.load(Ordering::Acquire)
     }
 
+    /// How often an I/O error has kept a log in it from being opened or created.
+    pub fn failed_opens(&self) -> u64 {
+        self.failed_opens.load(Ordering::Relaxed)
+    }
+
     /// Why the directory is offline.
     pub fn offline_reason(&self) -> Option<String> {
         (!self.is_online()).then(|| self.offline_reason.read().clone())
@@ -418,7 +428,7 @@ impl LogDir {
         let there = std::fs::metadata(self.path.join(LOCK_FILE))
             .is_ok_and(|found| (found.dev(), found.ino()) == (expected.dev(), expected.ino()));
         if !there && self.is_online() {
-            self.vanished.store(true, Ordering::Release);
+            self.vanished.store(!self.stays_offline.load(Ordering::Relaxed), Ordering::Release);
             self.mark_offline("the directory has vanished");
         } else if there && self.vanished.swap(false, Ordering::AcqRel) {
             tracing::info!(dir = %self.path.display(), "log directory is there again");

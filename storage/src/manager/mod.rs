@@ -258,8 +258,9 @@ impl LogManager {
     }
 
     /// For a member of a cluster, before [`Self::load`]: a log opens with the high watermark of its checkpoint, or at
-    /// its start without one, and only [`Log::advance_high_watermark`] moves it.
+    /// its start without one, and only [`Log::advance_high_watermark`] moves it. A directory that vanishes stays offline.
     pub fn enable_replication(&self) {
+        self.dirs.iter().for_each(|dir| dir.stays_offline.store(true, Ordering::Relaxed));
         self.is_replicated.store(true, Ordering::Relaxed);
     }
 
@@ -390,6 +391,9 @@ impl LogManager {
     ) -> Result<Arc<Log>, StorageError> {
         let high_watermark = self.is_replicated.load(Ordering::Relaxed).then_some(high_watermark);
         Log::open_as(Arc::clone(&self.shared), Arc::clone(dir), options.clone(), is_tiered, high_watermark)
+            .inspect_err(|error| {
+                dir.failed_opens.fetch_add(u64::from(error.is_disk_failure()), Ordering::Relaxed);
+            })
     }
 
     fn plan_dir(
@@ -503,6 +507,11 @@ impl LogManager {
             .take(most)
             .map(|(_, log)| Arc::clone(log))
             .collect()
+    }
+
+    /// Whether `condition` holds for a log. It must not block.
+    pub fn any_log(&self, condition: impl Fn(&Log) -> bool) -> bool {
+        self.logs.read().values().any(|log| condition(log))
     }
 
     /// How many logs there are.

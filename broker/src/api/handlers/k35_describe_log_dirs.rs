@@ -178,6 +178,7 @@ impl Described {
             DescribeLogDirsPartition {
                 partition_index: log.topic_partition().partition(),
                 partition_size: signed(log.size_bytes()),
+                // Kafka's lag is that of the log end behind the local high watermark, which only a future replica has.
                 offset_lag: 0,
                 ..DescribeLogDirsPartition::default()
             }

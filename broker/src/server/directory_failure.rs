@@ -1,0 +1,102 @@
+//! Takes a cluster member's failed log directory out of service until restart (KIP-858).
+//!
+//! A standalone server waits for its disk, because nobody else has the records. In a cluster, other replicas can take over:
+//! the heartbeats report every offline directory, and the controller then moves its leaders and shrinks its ISRs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_storage::LogDir;
+
+use super::directories::metadata_dir;
+use crate::broker::Broker;
+use crate::cluster::directory_assignments;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// Write errors that last this long fail a directory. Shorter ones, such as a full disk that retention frees, do not.
+const FAIL_AFTER: Duration = Duration::from_secs(5);
+/// Errors with shorter gaps count as lasting: a full disk passes a log's probe and fails its next append.
+const MAX_GAP: Duration = Duration::from_secs(3);
+
+/// What is known about one directory.
+#[derive(Clone, Debug, Default)]
+struct Health {
+    /// When the current run of errors was first and last seen.
+    errors: Option<(Instant, Instant)>,
+    failed_opens: u64,
+    is_retired: bool,
+}
+
+impl Health {
+    /// Notes an error. Returns whether the directory has failed.
+    fn note_error(&mut self, now: Instant) -> bool {
+        let first = self.errors.filter(|(_, last)| now - *last <= MAX_GAP).map_or(now, |(first, _)| first);
+        self.errors = Some((first, now));
+        now - first >= FAIL_AFTER
+    }
+}
+
+/// On a cluster member, reports where replicas are and watches the directories until it is aborted.
+pub(super) async fn run(broker: Arc<Broker>) {
+    let Some(member) = &broker.member else { return };
+    let assignments =
+        directory_assignments::run(member, broker.node_id, &broker.to_assign, &broker.budgets.controller);
+    tokio::join!(assignments, watch(&broker));
+}
+
+async fn watch(broker: &Arc<Broker>) {
+    let mut healths = vec![Health::default(); broker.logs.dirs().len()];
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        for (dir, health) in broker.logs.dirs().iter().zip(&mut healths).filter(|(_, it)| !it.is_retired) {
+            let cannot_open =
+                std::mem::replace(&mut health.failed_opens, dir.failed_opens()) != health.failed_opens;
+            if dir.is_online()
+                && (cannot_open || has_read_only_log(broker, dir))
+                && health.note_error(Instant::now())
+            {
+                dir.mark_offline(format!("writes have failed for {} s", FAIL_AFTER.as_secs()));
+            }
+            if !dir.is_online() {
+                health.is_retired = true;
+                let (broker, dir) = (Arc::clone(broker), Arc::clone(dir));
+                // It waits for the publisher, and for appends in progress.
+                let retired = tokio::task::spawn_blocking(move || retire(&broker, &dir)).await;
+                assert!(!retired.is_err_and(|error| error.is_panic()), "cannot retire a log directory");
+            }
+        }
+    }
+}
+
+fn has_read_only_log(broker: &Broker, dir: &Arc<LogDir>) -> bool {
+    let is_affected = |log: &weir_storage::Log| log.is_read_only() && Arc::ptr_eq(log.log_dir(), dir);
+    is_affected(&broker.metadata_log) || broker.logs.any_log(is_affected)
+}
+
+fn retire(broker: &Broker, dir: &Arc<LogDir>) {
+    if let Some(member) = &broker.member
+        && Arc::ptr_eq(dir, metadata_dir(&broker.logs, &broker.config.load()))
+    {
+        let (path, reason) = (dir.path().display(), dir.offline_reason().unwrap_or_default());
+        member.fail(format!(
+            "the log directory of the metadata log has failed, {path}: {reason}; repair or replace it"
+        ));
+    }
+    let replicas = broker.stop_replicas_in(dir);
+    if replicas > 0 {
+        tracing::warn!(dir = %dir.path().display(), replicas, "replicas are offline until the broker is restarted");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_errors_fail_a_directory() {
+        let (mut health, start) = (Health::default(), Instant::now());
+        let failed =
+            [0, 2, 4, 8, 10, 12, 13].map(|second| health.note_error(start + Duration::from_secs(second)));
+        assert_eq!(failed, [false, false, false, false, false, false, true]);
+    }
+}
