@@ -29,7 +29,8 @@ type Written = Result<(), Gone>;
 /// Writes the page.
 pub(super) async fn render(broker: Arc<Broker>, mut page: Page) -> Written {
     traffic(&mut page, &broker).await?;
-    replicas_and_controller(&mut page, &broker).await?;
+    super::replication_metrics::render(&mut page, &broker).await?;
+    disk(&mut page).await?;
     requests(&mut page, &broker).await?;
     network(&mut page, &broker).await?;
     super::sasl_metrics::render(&mut page, &broker).await?;
@@ -117,65 +118,12 @@ async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
     page.gauge("weir_metrics_topics_left_out", help, left_out).await
 }
 
-async fn replicas_and_controller(page: &mut Page, broker: &Broker) -> Written {
-    const ALONE: &str = "A single node has none";
-    let image = broker.image();
-    let partitions = broker.topics.partition_count() as u64;
-    // The metadata log is no partition of a topic.
-    let offline = broker.topics.offline_count() as u64;
-    let replicas = [
-        ("partitioncount", "Partitions on this broker", partitions),
-        ("leadercount", "Partitions that this broker leads", partitions),
-        ("offlinereplicacount", "Partitions whose log is not open", offline),
-        ("underreplicatedpartitions", ALONE, 0),
-        ("underminisrpartitioncount", ALONE, 0),
-        ("atminisrpartitioncount", ALONE, 0),
-        ("reassigningpartitions", ALONE, 0),
-        (
-            "produceridcount",
-            "Producer ids that are remembered",
-            broker.logs.shared().producer_ids.used() as u64,
-        ),
-    ];
-    for (name, help, value) in replicas {
-        page.gauge(&format!("kafka_server_replicamanager_{name}"), help, value).await?;
-    }
-    for name in ["isrshrinks", "isrexpands", "failedisrupdates"] {
-        page.counter(&format!("kafka_server_replicamanager_{name}"), ALONE, 0).await?;
-    }
-    page.gauge("kafka_server_kafkaserver_brokerstate", "3: the broker serves", 3).await?;
-    if let Some((read, written)) = disk_bytes() {
-        let help = "Bytes that this process had read from storage";
-        page.gauge("kafka_server_kafkaserver_linux_disk_read_bytes", help, read).await?;
-        let help = "Bytes that this process had written to storage";
-        page.gauge("kafka_server_kafkaserver_linux_disk_write_bytes", help, written).await?;
-    }
-    let last_offset = (broker.metadata_log.log_end_offset().get() - 1).max(0) as u64;
-    let controller = [
-        ("activecontrollercount", "1: this node is the active controller", 1),
-        ("activebrokercount", "Brokers that are not fenced", 1),
-        ("fencedbrokercount", "Brokers that are fenced", 0),
-        ("globaltopiccount", "Topics of the cluster", image.topics().len() as u64),
-        ("globalpartitioncount", "Partitions of the cluster", image.topics().partition_count() as u64),
-        ("offlinepartitionscount", "Partitions whose log is not open", offline),
-        ("preferredreplicaimbalancecount", "Partitions not led by their preferred replica", 0),
-        ("metadataerrorcount", "Errors while following the metadata", 0),
-        ("lastappliedrecordoffset", "Offset of the last record of the metadata log", last_offset),
-    ];
-    for (name, help, value) in controller {
-        page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value).await?;
-    }
-    page.counter("kafka_controller_controllerstats_uncleanleaderelections", ALONE, 0).await?;
-    let raft = [
-        ("current_leader", "Node that leads the metadata quorum: this one", broker.node_id as u64),
-        ("current_epoch", "Epoch of the metadata quorum", broker.metadata_epoch.max(0) as u64),
-        ("high_watermark", "End of what is committed in the metadata log", last_offset + 1),
-        ("log_end_offset", "End of the metadata log", last_offset + 1),
-    ];
-    for (name, help, value) in raft {
-        page.gauge(&format!("kafka_server_raft_metrics_{name}"), help, value).await?;
-    }
-    Ok(())
+async fn disk(page: &mut Page) -> Written {
+    let Some((read, written)) = disk_bytes() else { return Ok(()) };
+    let help = "Bytes that this process had read from storage";
+    page.gauge("kafka_server_kafkaserver_linux_disk_read_bytes", help, read).await?;
+    let help = "Bytes that this process had written to storage";
+    page.gauge("kafka_server_kafkaserver_linux_disk_write_bytes", help, written).await
 }
 
 /// The times of one kind of an API's requests.
@@ -263,15 +211,18 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     page.counter(name, "Connections accepted", metrics.connections_accepted.get()).await?;
     for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
-        page.family(&name, "Requests that wait for records or members", Kind::Gauge).await?;
+        page.family(&name, "Requests that wait for records, replicas or members", Kind::Gauge).await?;
         let fetches = metrics.waiting_fetches.load(Ordering::Relaxed);
         page.value(&[("delayedOperation", "Fetch")], fetches).await?;
-        page.value(&[("delayedOperation", "Produce")], 0).await?;
+        page.value(&[("delayedOperation", "Produce")], metrics.replication.waiting_produces.count()).await?;
+        page.value(&[("delayedOperation", "DeleteRecords")], metrics.replication.waiting_deletes.count())
+            .await?;
         page.value(&[("delayedOperation", "Rebalance")], broker.groups.waiting_count()).await?;
     }
     let name = "kafka_server_delayedfetchmetrics_expires";
     page.family(name, "Fetches whose wait ended with its time", Kind::Counter).await?;
     page.value(&[("fetcherType", "consumer")], metrics.expired_fetches.get()).await?;
+    page.value(&[("fetcherType", "follower")], metrics.replication.expired_follower_fetches.get()).await?;
     let (sessions, partitions, evictions) = broker.fetch_sessions.figures();
     let prefix = "kafka_server_fetchsessioncache_";
     page.gauge(&format!("{prefix}numincrementalfetchsessions"), "Fetch sessions", sessions).await?;
@@ -349,7 +300,7 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
 }
 
 /// A figure of a partition.
-type OfPartition = fn(&Partition) -> u64;
+pub(super) type OfPartition = fn(&Partition) -> u64;
 
 async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     let offline = broker.logs.dirs().iter().filter(|dir| !dir.is_online()).count();
@@ -369,7 +320,6 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
         page.value(&[("quantile", label)], took_ms).await?;
     }
     page.gauge(&format!("{name}_count"), "Syncs of logs", flushes.iter().sum::<u64>()).await?;
-    let shown = Shown::of(broker);
     let families: [(&str, &str, OfPartition); 4] = [
         ("kafka_log_log_size", "Bytes of a partition's log", |p| p.size_bytes()),
         ("kafka_log_log_numlogsegments", "Segments of a partition's log", |p| p.segment_count() as u64),
@@ -380,22 +330,32 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
             p.log_end_offset().get().max(0) as u64
         }),
     ];
-    for (name, help, figure) in families {
-        page.family(name, help, Kind::Gauge).await?;
-        let (mut left, mut topic) = (shown.most, None);
-        while left > 0 {
-            topic = shown.next(broker, topic.as_deref());
-            let Some(topic) = &topic else { break };
-            for index in 0..topic.partition_count() as i32 {
-                let Some(partition) = topic.partition(index).filter(|_| left > 0) else { continue };
-                left -= 1;
-                let index = Small::of(index);
-                page.value(&[("partition", index.as_str()), ("topic", &topic.name)], figure(&partition))
-                    .await?;
-            }
-        }
+    for family in families {
+        by_partition(page, broker, family).await?;
     }
-    let left_out = broker.topics.partition_count().saturating_sub(shown.most);
+    let left_out = broker.topics.partition_count().saturating_sub(Shown::of(broker).most);
     let help = "Partitions that have no series of their own here: max.metric.partitions";
     page.gauge("weir_metrics_partitions_left_out", help, left_out).await
+}
+
+/// Writes a gauge for each of the first `max.metric.partitions` partitions on this broker.
+pub(super) async fn by_partition(
+    page: &mut Page,
+    broker: &Broker,
+    (name, help, figure): (&str, &str, OfPartition),
+) -> Written {
+    page.family(name, help, Kind::Gauge).await?;
+    let shown = Shown::of(broker);
+    let (mut left, mut topic) = (shown.most, None);
+    while left > 0 {
+        topic = shown.next(broker, topic.as_deref());
+        let Some(topic) = &topic else { break };
+        for index in 0..topic.partition_count() as i32 {
+            let Some(partition) = topic.partition(index).filter(|_| left > 0) else { continue };
+            left -= 1;
+            let index = Small::of(index);
+            page.value(&[("partition", index.as_str()), ("topic", &topic.name)], figure(&partition)).await?;
+        }
+    }
+    Ok(())
 }

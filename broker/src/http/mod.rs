@@ -16,6 +16,7 @@ mod metrics_page;
 mod own_metrics;
 pub(crate) mod process;
 mod remote_metrics;
+mod replication_metrics;
 mod sasl_metrics;
 mod text;
 mod tls_metrics;
