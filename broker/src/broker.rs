@@ -28,6 +28,7 @@ use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
+use crate::replica::leader::fetch::Leaders;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
 use crate::replica::throttle::ReplicationThrottles;
@@ -71,6 +72,8 @@ pub(crate) struct Broker {
     pub(crate) executor: Executor,
     pub(crate) topics: Arc<Topics>,
     pub(crate) fetch_sessions: FetchSessions,
+    /// `None` on a standalone server.
+    pub(crate) leaders: Option<Leaders>,
     /// The controller in this process. A cluster member has none, and every command fails.
     pub(crate) controller: ControllerHandle,
     /// `None` on a standalone server.

@@ -6,6 +6,8 @@
 
 pub mod follower;
 pub mod leader;
+#[cfg(test)]
+mod simulation;
 
 /// Where a leader epoch ends in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

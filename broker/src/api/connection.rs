@@ -21,7 +21,7 @@ use super::error::ConnectionError;
 use super::login::{self, Session};
 use super::table::{self, Api, Handler, Handling};
 use super::throttle::{Throttle, mute};
-use crate::api::handlers::{k00_produce, k18_api_versions};
+use crate::api::handlers::{k00_produce, k01_fetch, k18_api_versions};
 use crate::api::request::{Request, lease_bytes};
 use crate::api::response::{FREE_REPLY_BYTES, Reply};
 use crate::broker::Broker;
@@ -295,7 +295,11 @@ async fn serve_request(
     throttle: &mut Throttle,
 ) -> Result<Took, ConnectionError> {
     let (began, version) = (Instant::now(), context.version);
-    let share = if size <= SMALL_BYTES { &broker.budgets.small } else { &broker.budgets.control };
+    let share = match size {
+        _ if k01_fetch::is_fetcher(broker, &context) => &broker.budgets.replication,
+        ..=SMALL_BYTES => &broker.budgets.small,
+        _ => &broker.budgets.control,
+    };
     let lease = lease_or_retry(
         share,
         lease_bytes(api.decode_factor, size),
@@ -392,7 +396,9 @@ async fn receive(
         frame.extend_from_slice(&receiver.available()[..size]);
         receiver.consume(size);
     } else {
-        let _owes_progress = receiver.state.holds(Holding::Control);
+        let is_replication = lease.budget().name() == broker.budgets.replication.name();
+        let _owes_progress =
+            receiver.state.holds(if is_replication { Holding::Replication } else { Holding::Control });
         receiver.read_into(&mut frame, size).await?;
     }
     let mut reader = Reader::new(&frame, SMALL_BYTES + frame.len());

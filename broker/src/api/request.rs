@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use weir_budget::{Holder, Lease};
+use weir_budget::{Budget, Holder, Lease};
 use weir_coordinator::{Command, Reply as GroupReply};
 use weir_metadata::controller::{Controller, ControllerResult};
 use weir_net::SMALL_BYTES;
@@ -191,6 +191,18 @@ impl Request {
         self.lease = lease;
         self.spare = 0;
         true
+    }
+
+    /// Returns a lease of `budget` for the decoded request and `more` bytes, and releases the request's own.
+    pub(crate) async fn move_to(&mut self, budget: &Budget, more: usize) -> Result<Lease, ConnectionError> {
+        let bytes = self.lease.bytes().saturating_sub(self.spare as u64).saturating_add(more as u64);
+        let lease = if self.lease.budget().name() == budget.name() && self.lease.try_cover(bytes).is_ok() {
+            self.lease.split(self.lease.bytes())
+        } else {
+            lease_with_timeout(budget, bytes, Holder::new(self.api.name(), self.connection.id)).await?
+        };
+        self.park();
+        Ok(lease)
     }
 
     /// Lets the controller decide for this request. The memory that was leased for that, and for its reply, is held until

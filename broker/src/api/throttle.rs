@@ -60,6 +60,9 @@ impl Throttle {
     ) -> Option<Reply> {
         let Some(client) = self.client else { return reply };
         let busy = Duration::from_micros(std::mem::take(&mut self.busy_us).into());
+        if reply.as_ref().is_some_and(|reply| reply.is_unmetered) {
+            return reply;
+        }
         let own_ms = match api {
             ApiKey::Produce => broker.quotas.produced(client, size),
             _ => reply.as_ref().map_or(0, |reply| reply.throttle_ms),

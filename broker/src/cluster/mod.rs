@@ -1,5 +1,6 @@
 //! Cluster metadata: the KRaft log, the controller, and what the broker asks of it.
 
+pub(crate) mod alter_partition;
 pub(crate) mod charge;
 pub(crate) mod directory_assignments;
 pub(crate) mod errors;

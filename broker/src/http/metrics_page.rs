@@ -223,7 +223,10 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     page.family(name, "Fetches whose wait ended with its time", Kind::Counter).await?;
     page.value(&[("fetcherType", "consumer")], metrics.expired_fetches.get()).await?;
     page.value(&[("fetcherType", "follower")], metrics.replication.expired_follower_fetches.get()).await?;
-    let (sessions, partitions, evictions) = broker.fetch_sessions.figures();
+    let (clients, followers) = (&broker.fetch_sessions, broker.leaders.as_ref().map(|it| &it.sessions));
+    let (of_clients, of_followers) = (clients.figures(), followers.map_or((0, 0, 0), |it| it.figures()));
+    let (sessions, partitions, evictions) =
+        (of_clients.0 + of_followers.0, of_clients.1 + of_followers.1, of_clients.2 + of_followers.2);
     let prefix = "kafka_server_fetchsessioncache_";
     page.gauge(&format!("{prefix}numincrementalfetchsessions"), "Fetch sessions", sessions).await?;
     let help = "Partitions of all fetch sessions";

@@ -18,6 +18,8 @@ pub(crate) enum Holding {
     Replies = 4,
     /// The heads of a fetch response of many partitions.
     LargeFetch = 5,
+    /// A response to a follower's fetch.
+    Replication = 16,
     /// The answers of a produce request that is being received.
     Answers = 6,
     /// Spool space for a batch that is being received.

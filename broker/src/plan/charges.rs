@@ -8,6 +8,8 @@ pub const CONNECTION_BYTES: u64 = 2688;
 /// its lines in a checkpoint. While it is created, the records of its creation take the room of what is not open yet.
 /// Includes a spare segment, so that retention can always roll.
 pub const PARTITION_BYTES: u64 = 2560 + SEGMENT_BYTES;
+/// A partition on a cluster member: it also has a leader's state, with the positions of its followers.
+pub(crate) const REPLICA_BYTES: u64 = PARTITION_BYTES + 448;
 /// One more segment of a partition: its sizes, its two indexes and the places of their files.
 pub const SEGMENT_BYTES: u64 = SegmentQuota::SEGMENT_BYTES;
 /// One producer id on one partition: its last five batches.

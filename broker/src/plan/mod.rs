@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use weir_budget::{Budget, BudgetError, Lifetime, Plan, PlanError, Pool};
 use weir_net::tls::TLS_WINDOW_BYTES;
 
+pub(crate) use self::charges::REPLICA_BYTES;
 pub use self::charges::{
     CONNECTION_BYTES, FILE_BYTES, PARTITION_BYTES, PRODUCER_ID_BYTES, SEGMENT_BYTES, SESSION_PARTITION_BYTES,
     WAITING_BYTES,

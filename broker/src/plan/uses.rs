@@ -36,6 +36,7 @@ pub(super) enum Use {
     TlsHandshakes,
     Peers,
     Replication,
+    Followers,
     ControllerLink,
     Controller,
     Cache,
@@ -109,6 +110,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::TlsHandshakes, "tls handshakes", Transient, 1280, 2, "TLS handshakes"),
     row(Use::Peers,          "peers",       State,      128, 2, "connections to other brokers"),
     row(Use::Replication,    "replication", Transient, 1024, 4, "replica fetches and requests to brokers"),
+    row(Use::Followers,      "followers",   State,      256, 2, "fetch sessions of followers"),
     row(Use::ControllerLink, "quorum link", State,      256, 1, "connections to controllers"),
     row(Use::Controller,     "controller",  Transient,  512, 6, "metadata fetches and controller requests"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
@@ -131,7 +133,9 @@ impl Use {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
             Use::RemoteSegments | Use::RemoteReads | Use::RemoteStore => Some(Feature::Remote),
-            Use::Peers | Use::Replication | Use::ControllerLink | Use::Controller => Some(Feature::Cluster),
+            Use::Peers | Use::Replication | Use::Followers | Use::ControllerLink | Use::Controller => {
+                Some(Feature::Cluster)
+            }
             _ => None,
         }
     }

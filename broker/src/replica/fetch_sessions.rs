@@ -18,6 +18,7 @@ use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::properties::keys;
 use weir_protocol::wire::Uuid;
 
+use super::leader::Inbox;
 use crate::plan::SESSION_PARTITION_BYTES;
 
 /// A session may be evicted for another one after idling this long; Kafka uses the same figure.
@@ -30,8 +31,10 @@ const NAME_UNITS: usize = 3;
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
+/// Memory of one partition in an [`Agenda`] and its inbox.
+pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
 /// Names of topics that were deleted stay with the sessions that hold them: an eighth of the plan's term is for them.
-const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16);
+const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + AGENDA_BYTES);
 
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +64,8 @@ pub(crate) struct Wanted {
     pub(crate) fetch_offset: i64,
     pub(crate) last_fetched_epoch: i32,
     pub(crate) max_bytes: i32,
+    /// A follower's own.
+    pub(crate) log_start_offset: i64,
 }
 
 /// A wanted partition and what the client was last told of it.
@@ -69,11 +74,53 @@ pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
     /// High watermark and log start offset of the last reply that named the partition; `None` before the first.
     pub(crate) told: Option<(i64, i64)>,
+    /// It is in [`Agenda::due`].
+    pub(crate) is_due: bool,
+    /// A follower's offset is known not to diverge under the leader epoch that it names.
+    pub(crate) is_checked: bool,
 }
 
 impl Cached {
+    fn new(wanted: Wanted) -> Self {
+        Cached { wanted, told: None, is_due: false, is_checked: false }
+    }
+
     fn key(&self) -> (&TopicKey, i32) {
         (&self.wanted.topic, self.wanted.partition)
+    }
+}
+
+/// The partitions that a follower's next response may have to name, by their positions in the session.
+#[derive(Debug)]
+pub(crate) struct Agenda {
+    pub(crate) inbox: Arc<Inbox>,
+    /// In the order in which they are served.
+    pub(crate) due: Vec<u32>,
+    swept: Option<Instant>,
+}
+
+impl Agenda {
+    fn add(due: &mut Vec<u32>, partitions: &mut [Cached], slot: u32) {
+        if !std::mem::replace(&mut partitions[slot as usize].is_due, true) {
+            due.push(slot);
+        }
+    }
+
+    /// Whether it is time to look at all partitions again.
+    pub(crate) fn begins_sweep(&mut self, now: Instant, every: Duration) -> bool {
+        let is_time = self.swept.is_none_or(|swept| now.duration_since(swept) >= every);
+        if is_time {
+            self.swept = Some(now);
+        }
+        is_time
+    }
+
+    /// Adds the partitions of the inbox, or all.
+    pub(crate) fn collect(&mut self, partitions: &mut [Cached], all: bool) {
+        self.inbox.drain(|slot| Self::add(&mut self.due, partitions, slot));
+        if all {
+            (0..partitions.len() as u32).for_each(|slot| Self::add(&mut self.due, partitions, slot));
+        }
     }
 }
 
@@ -88,6 +135,8 @@ pub(crate) struct Session {
     /// Names that are the session's own.
     own_names: usize,
     start: usize,
+    /// Only followers have one. It ends when the partitions change their positions.
+    agenda: Option<Box<Agenda>>,
 }
 
 impl Session {
@@ -101,10 +150,19 @@ impl Session {
         let mut new = Vec::with_capacity(wanted.len());
         for wanted in wanted {
             match self.find(&wanted.topic, wanted.partition) {
-                Ok(at) => self.partitions[at].wanted = wanted,
-                Err(_) => new.push(Cached { wanted, told: None }),
+                Ok(at) => {
+                    (self.partitions[at].wanted, self.partitions[at].is_checked) = (wanted, false);
+                    if let Some(agenda) = &mut self.agenda {
+                        Agenda::add(&mut agenda.due, &mut self.partitions, at as u32);
+                    }
+                }
+                Err(_) => new.push(Cached::new(wanted)),
             }
         }
+        if new.is_empty() {
+            return;
+        }
+        self.agenda = None;
         sort(&mut new);
         let room = self.partitions.capacity() - self.partitions.len();
         if new.len() > room {
@@ -124,6 +182,7 @@ impl Session {
         if forgotten.is_empty() {
             return;
         }
+        self.agenda = None;
         forgotten.sort_unstable();
         let is_forgotten = |cached: &Cached| {
             forgotten.binary_search_by(|(topic, partition)| (topic, *partition).cmp(&cached.key())).is_ok()
@@ -166,6 +225,20 @@ impl Session {
         let (behind, ahead) = self.partitions.split_at_mut(start);
         let ahead = ahead.iter_mut().enumerate().map(move |(i, cached)| (start + i, cached));
         ahead.chain(behind.iter_mut().enumerate())
+    }
+
+    /// A follower's partitions and its agenda. A new agenda begins with a sweep.
+    pub(crate) fn agenda(&mut self) -> (&mut [Cached], &mut Agenda) {
+        let agenda = self.agenda.get_or_insert_with(|| {
+            let count = self.partitions.len();
+            self.partitions.iter_mut().for_each(|cached| cached.is_due = false);
+            Box::new(Agenda {
+                inbox: Arc::new(Inbox::new(count)),
+                due: Vec::with_capacity(count),
+                swept: None,
+            })
+        });
+        (&mut self.partitions, agenda)
     }
 
     /// Lets the next reply begin after the partition at `position`: the last that gave data in this one, or that had
@@ -320,9 +393,10 @@ impl FetchSessions {
                 id: 0,
                 uses_topic_ids: request.uses_topic_ids,
                 next_epoch: 1,
-                partitions: request.wanted.into_iter().map(|wanted| Cached { wanted, told: None }).collect(),
+                partitions: request.wanted.into_iter().map(Cached::new).collect(),
                 own_names: request.own_names,
                 start: 0,
+                agenda: None,
             };
             let sessionless = |session| Context::Sessionless(Arc::new(Mutex::new(session)));
             let is_kept = request.epoch == INITIAL_EPOCH && !cannot_be_kept;
@@ -464,7 +538,8 @@ impl Table {
     /// be held.
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.slots.remove(&id) {
-            slot.session.lock().partitions = Vec::new();
+            let mut session = slot.session.lock();
+            (session.partitions, session.agenda) = (Vec::new(), None);
             self.partitions -= slot.partitions;
             self.set_units(self.units - slot.units);
         }
@@ -515,6 +590,7 @@ mod tests {
             fetch_offset,
             last_fetched_epoch: -1,
             max_bytes: 1,
+            log_start_offset: -1,
         }
     }
 

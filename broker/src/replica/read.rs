@@ -5,6 +5,8 @@ use std::time::Instant;
 
 use weir_budget::Lease;
 use weir_protocol::messages::ErrorCode;
+use weir_replication::EpochEnd;
+use weir_replication::leader::divergence;
 use weir_storage::transaction_index::AbortedTxn;
 use weir_storage::{FileHandles, Isolation};
 
@@ -36,6 +38,22 @@ pub(crate) struct FetchParams {
     pub(crate) min_bytes: u64,
     pub(crate) max_bytes: u64,
     pub(crate) deadline: Instant,
+    /// A follower may serve it (KIP-392).
+    pub(crate) reads_followers: bool,
+}
+
+/// Where a plan finds records.
+#[derive(Clone, Copy)]
+pub(crate) struct Sources<'a> {
+    pub(crate) topics: &'a Topics,
+    pub(crate) telemetry: &'a Telemetry,
+    pub(crate) files: &'a FileHandles,
+}
+
+impl Sources<'_> {
+    pub(super) fn find(&self, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
+        find(self.topics, wanted)
+    }
 }
 
 fn find(topics: &Topics, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
@@ -65,16 +83,18 @@ pub(crate) struct PartitionFetch {
     pub(crate) last_stable_offset: i64,
     pub(crate) log_start_offset: i64,
     /// Where the client's log and this one part, if the client names an epoch that says so (KIP-595).
-    pub(crate) diverging: Option<(i32, i64)>,
+    pub(crate) diverging: Option<EpochEnd>,
+    /// The follower that the client should fetch from instead, or -1.
+    pub(crate) preferred_replica: i32,
     pub(crate) records: Option<RecordSource>,
     /// That of the topic, if there is one.
-    traffic: Option<Arc<Traffic>>,
+    pub(super) traffic: Option<Arc<Traffic>>,
     /// What was aborted among the records; rarely anything.
     pub(crate) aborted: Vec<AbortedTxn>,
 }
 
 impl PartitionFetch {
-    fn error(wanted: &Wanted, error_code: ErrorCode) -> Self {
+    pub(super) fn error(wanted: &Wanted, error_code: ErrorCode) -> Self {
         PartitionFetch {
             topic: wanted.topic.clone(),
             partition: wanted.partition,
@@ -83,6 +103,7 @@ impl PartitionFetch {
             last_stable_offset: -1,
             log_start_offset: -1,
             diverging: None,
+            preferred_replica: -1,
             records: None,
             traffic: None,
             aborted: Vec::new(),
@@ -94,7 +115,7 @@ impl PartitionFetch {
     }
 
     /// Where the partition stands, without records.
-    fn of(wanted: &Wanted, partition: &Partition) -> Self {
+    pub(super) fn of(wanted: &Wanted, partition: &Partition) -> Self {
         PartitionFetch {
             high_watermark: partition.high_watermark().get(),
             last_stable_offset: partition.last_stable_offset().get(),
@@ -103,25 +124,47 @@ impl PartitionFetch {
             ..PartitionFetch::error(wanted, ErrorCode::NONE)
         }
     }
+
+    /// Tells a follower to rebuild its state from the remote store, and to go on at the leader's local log start.
+    pub(super) fn moved_to_tiered_storage(wanted: &Wanted, partition: &Partition) -> Self {
+        let error_code = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+        PartitionFetch { error_code, ..PartitionFetch::of(wanted, partition) }
+    }
+
+    /// Whether the client must act on it at once.
+    fn is_urgent(&self) -> bool {
+        self.error_code != ErrorCode::NONE || self.diverging.is_some() || self.preferred_replica >= 0
+    }
+
+    /// Whether an incremental response must name it.
+    pub(super) fn is_news_to(&self, cached: &Cached) -> bool {
+        self.is_urgent()
+            || self.records.is_some()
+            || cached.told != Some((self.high_watermark, self.log_start_offset))
+    }
 }
 
 /// Where the log that the client has read parts from this one, by the epoch of the last record that it read.
-fn diverging(wanted: &Wanted, partition: &Partition) -> Result<Option<(i32, i64)>, ErrorCode> {
-    if wanted.last_fetched_epoch < 0 {
+pub(super) fn diverging(wanted: &Wanted, partition: &Partition) -> Result<Option<EpochEnd>, ErrorCode> {
+    let epoch = wanted.last_fetched_epoch;
+    if epoch < 0 {
         return Ok(None);
     }
-    match partition.end_offset_for_epoch(wanted.last_fetched_epoch) {
-        None => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        // Where the logs parted is of no use to a reader whose next record is gone.
-        Some(_) if wanted.fetch_offset < partition.log_start_offset().get() => {
-            Err(ErrorCode::OFFSET_OUT_OF_RANGE)
-        }
-        Some((epoch, end_offset))
-            if epoch < wanted.last_fetched_epoch || end_offset < wanted.fetch_offset =>
-        {
-            Ok(Some((epoch, end_offset)))
-        }
-        Some(_) => Ok(None),
+    let end = partition.end_offset_for_epoch(epoch).map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
+    divergence(epoch, wanted.fetch_offset, partition.log_start_offset().get(), end)
+}
+
+/// Checks that a consumer may read this replica.
+fn check_readable(wanted: &Wanted, partition: &Partition, params: &FetchParams) -> Result<(), ErrorCode> {
+    if partition.role(wanted.current_leader_epoch.max(-1))?.is_leader {
+        Ok(())
+    } else if !params.reads_followers || !partition.is_replicated() {
+        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    } else if wanted.fetch_offset >= partition.high_watermark().get() && !partition.is_in_isr() {
+        // The leader may well have the offset: the consumer must neither wait here nor reset its position.
+        Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+    } else {
+        Ok(())
     }
 }
 
@@ -133,16 +176,30 @@ pub(crate) struct FetchPlan {
     /// minimum near the maximum would be waited for though the log has it.
     withheld_bytes: u64,
     /// Something that the client should hear of at once: an error, or that nothing is asked for.
-    is_urgent: bool,
+    pub(super) is_urgent: bool,
+    /// Those of `record_bytes` that count against the leader's replication throttle.
+    pub(super) throttled_bytes: u64,
     /// Covers the plan, and the response that is made from it.
     pub(crate) lease: Lease,
 }
 
 impl FetchPlan {
+    /// An empty plan with space for `capacity` partitions.
+    pub(super) fn new(capacity: usize, lease: Lease) -> FetchPlan {
+        let answers = Vec::with_capacity(capacity);
+        FetchPlan { answers, record_bytes: 0, withheld_bytes: 0, is_urgent: false, throttled_bytes: 0, lease }
+    }
+
+    pub(super) fn push(&mut self, answer: PartitionFetch) {
+        self.is_urgent |= answer.is_urgent();
+        self.record_bytes += answer.record_bytes();
+        self.answers.push(answer);
+    }
+
+    /// The plan for a consumer. `is_near` says whether a broker is in its rack, if that is not this broker's.
     pub(crate) fn make(
-        topics: &Topics,
-        telemetry: &Telemetry,
-        files: &FileHandles,
+        sources: Sources<'_>,
+        is_near: Option<&dyn Fn(i32) -> bool>,
         context: &Context,
         params: &FetchParams,
         lease: Lease,
@@ -152,14 +209,8 @@ impl FetchPlan {
         let mut session = context.session().lock();
         let most = if incremental { session.len().min(MAX_INCREMENTAL_ANSWERS) } else { session.len() };
         let first = if incremental { most.min(FEW_ANSWERS) } else { most };
-        let is_urgent = session.len() == 0;
-        let mut plan = FetchPlan {
-            answers: Vec::with_capacity(first),
-            record_bytes: 0,
-            withheld_bytes: 0,
-            is_urgent,
-            lease,
-        };
+        let mut plan = FetchPlan::new(first, lease);
+        plan.is_urgent = session.len() == 0;
         let (mut last, mut last_told) = (None, 0);
         for (position, cached) in session.visit() {
             if plan.answers.len() >= most {
@@ -168,27 +219,19 @@ impl FetchPlan {
                 break;
             }
             let answer = match may_read(&cached.wanted.topic) {
-                Ok(()) => plan.ask(topics, telemetry, files, cached, params),
+                Ok(()) => plan.ask(sources, is_near, &cached.wanted, params),
                 Err(code) => PartitionFetch::error(&cached.wanted, code),
             };
-            plan.is_urgent |= answer.error_code != ErrorCode::NONE || answer.diverging.is_some();
-            plan.record_bytes += answer.record_bytes();
             if answer.records.is_some() {
                 last = Some(position);
             }
-            let said = (answer.high_watermark, answer.log_start_offset);
-            if incremental
-                && answer.records.is_none()
-                && cached.told == Some(said)
-                && answer.error_code == ErrorCode::NONE
-                && answer.diverging.is_none()
-            {
+            if incremental && !answer.is_news_to(cached) {
                 continue;
             }
             if plan.answers.len() == plan.answers.capacity() {
                 plan.answers.reserve_exact(most - plan.answers.len());
             }
-            plan.answers.push(answer);
+            plan.push(answer);
             last_told = position;
         }
         if let Some(position) = last {
@@ -199,18 +242,16 @@ impl FetchPlan {
 
     fn ask(
         &mut self,
-        topics: &Topics,
-        telemetry: &Telemetry,
-        files: &FileHandles,
-        cached: &Cached,
+        sources: Sources<'_>,
+        is_near: Option<&dyn Fn(i32) -> bool>,
+        wanted: &Wanted,
         params: &FetchParams,
     ) -> PartitionFetch {
-        let wanted = &cached.wanted;
-        let partition = match find(topics, wanted) {
+        let partition = match sources.find(wanted) {
             Ok(partition) => partition,
             Err(code) => return PartitionFetch::error(wanted, code),
         };
-        if let Err(code) = partition.check_leader(wanted.current_leader_epoch.max(-1)) {
+        if let Err(code) = check_readable(wanted, &partition, params) {
             return PartitionFetch::error(wanted, code);
         }
         match diverging(wanted, &partition) {
@@ -218,25 +259,45 @@ impl FetchPlan {
             Ok(diverging) => return PartitionFetch { diverging, ..PartitionFetch::of(wanted, &partition) },
             Err(code) => return PartitionFetch::error(wanted, code),
         }
+        if let Some(preferred_replica) =
+            is_near.and_then(|it| partition.read_replica(wanted.fetch_offset, it))
+        {
+            return PartitionFetch { preferred_replica, ..PartitionFetch::of(wanted, &partition) };
+        }
+        let isolation = if params.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
+        self.read(sources, wanted, &partition, params, isolation)
+    }
+
+    /// Locates as many of a partition's records as the plan's limits leave.
+    pub(super) fn read(
+        &mut self,
+        Sources { telemetry, files, .. }: Sources<'_>,
+        wanted: &Wanted,
+        partition: &Arc<Partition>,
+        params: &FetchParams,
+        isolation: Isolation,
+    ) -> PartitionFetch {
         let left = params.max_bytes.saturating_sub(self.record_bytes + self.withheld_bytes);
         let first = self.record_bytes == 0;
         if left == 0 && !first {
-            return PartitionFetch::of(wanted, &partition);
+            return PartitionFetch::of(wanted, partition);
         }
         if !first && files.open_count() >= files.limit() + files.limit() / EVICTED_FILES_DIVISOR {
             // Waiting for `min_bytes` would not add these records; the client fetches them next.
             self.is_urgent |= wanted.fetch_offset < partition.high_watermark().get();
-            return PartitionFetch::of(wanted, &partition);
+            return PartitionFetch::of(wanted, partition);
         }
         let max_bytes = (wanted.max_bytes.max(0) as u64).min(left) as u32;
-        let isolation = if params.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         let FetchParams { connection, read_committed, .. } = *params;
         let offset = wanted.fetch_offset;
         let local = partition.read(offset, max_bytes, first, isolation);
         // Asked afterwards, since local retention may delete the segment during the read.
         let read = match partition.remote_holding(offset) {
+            Some(_) if isolation == Isolation::LogEnd => {
+                return PartitionFetch::moved_to_tiered_storage(wanted, partition);
+            }
             Some(remote) => remote.fetch(
-                &partition,
+                partition,
                 RemoteFetch { connection, offset, max_bytes, min_one_batch: first, read_committed },
             ),
             None => local.map_err(|error| {
@@ -251,7 +312,7 @@ impl FetchPlan {
                 let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
                 if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {
                     // Records must not be sent without their aborted transactions; the client fetches again.
-                    return PartitionFetch::of(wanted, &partition);
+                    return PartitionFetch::of(wanted, partition);
                 }
                 // A range ends with its segment, so waiting would not add to one in a sealed segment.
                 self.is_urgent |= params.min_bytes > 1
@@ -278,6 +339,11 @@ impl FetchPlan {
             let failed = answer.error_code != ErrorCode::NONE;
             metrics.fetched(answer.traffic.as_deref(), answer.record_bytes(), failed);
         }
+    }
+
+    /// Frees the rest of the plan.
+    pub(crate) fn into_lease(self) -> Lease {
+        self.lease
     }
 
     pub(crate) fn first_error(&self) -> Option<i16> {

@@ -224,7 +224,7 @@ pub(crate) fn for_each_batch<E: From<ReplayError>>(
 }
 
 /// Fills `out` from a position in `range`.
-pub(super) fn read_exact_at(range: &FileRange, out: &mut [u8], position: u64) -> io::Result<()> {
+pub(crate) fn read_exact_at(range: &FileRange, out: &mut [u8], position: u64) -> io::Result<()> {
     let count = range.read_at(out, u32::try_from(position).map_err(io::Error::other)?)?;
     if count == out.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }

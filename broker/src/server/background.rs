@@ -15,6 +15,7 @@ use weir_storage::Scrubber;
 
 use super::pressure;
 use crate::broker::Broker;
+use crate::cluster::alter_partition::IsrUpdates;
 use crate::http::process::process_memory;
 use crate::net::Holding;
 use crate::runtime::now_ms;
@@ -43,6 +44,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("what looks after the logs", look_after_logs(Arc::clone(broker))),
         failure.watch("the monitor of log directories", super::directory_failure::run(Arc::clone(broker))),
+        failure.watch("the ISR updates", update_isrs(Arc::clone(broker))),
         failure.watch("the loading of groups", Arc::clone(&broker.groups).load_all()),
         failure.watch("the groups' clock", tick_groups(Arc::clone(broker))),
         failure.watch("the loading of transactions", Arc::clone(&broker.transactions).load_all()),
@@ -68,6 +70,9 @@ async fn reap(broker: Arc<Broker>) {
         }
         let mut contended = Holding::contended(&broker.budgets);
         contended.extend(broker.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")));
+        contended.extend(
+            broker.budgets.replication.is_contended().then_some((Holding::Replication, "replication")),
+        );
         let cache_is_full = broker.remote.as_ref().is_some_and(|it| it.reads.segments.cache().is_contended());
         contended.extend(cache_is_full.then_some((Holding::RemoteCache, "the remote cache")));
         broker.registry.reap(&broker.telemetry, &contended, max_idle, stall);
@@ -119,6 +124,16 @@ async fn turn_windows(broker: Arc<Broker>) {
             remote.reads.counters.fetch_times.turn();
         }
     }
+}
+
+async fn update_isrs(broker: Arc<Broker>) {
+    let Some((member, leaders)) = broker.member.as_deref().zip(broker.leaders.as_ref()) else {
+        return std::future::pending().await;
+    };
+    let Broker { node_id, topics, image, telemetry, budgets, .. } = &*broker;
+    IsrUpdates { node_id: *node_id, member, leaders, topics, image, telemetry, budget: &budgets.controller }
+        .run()
+        .await;
 }
 
 async fn run_transactions(broker: Arc<Broker>) {

@@ -20,7 +20,7 @@ use crate::cluster::link::ControllerLink;
 use crate::cluster::member::{self, Member, Observer, Phase, Registration};
 use crate::cluster::quorum::ObservedLog;
 use crate::net::peer::{Dialer, Peers};
-use crate::plan::{Layout, Memory, PARTITION_BYTES};
+use crate::plan::{Layout, Memory, REPLICA_BYTES};
 
 /// As `/health` names it once it has failed.
 pub(super) const PART: &str = "cluster membership";
@@ -139,7 +139,7 @@ impl Joining {
         if count > limit && config.written().get(property).is_some() {
             return Err(ServerError::Limit { what: "replicas on this broker", count, property, limit });
         }
-        memory.partitions.try_lease(count * PARTITION_BYTES, Holder::new("replicas", 0)).map_err(|_| {
+        memory.partitions.try_lease(count * REPLICA_BYTES, Holder::new("replicas", 0)).map_err(|_| {
             ServerError::Metadata(format!(
                 "this broker's {count} replicas do not fit in memory.budget.bytes = {}: raise it",
                 layout.plan.limit

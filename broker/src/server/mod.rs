@@ -56,6 +56,7 @@ use crate::net::registry::Registry;
 use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::fetch_sessions::FetchSessions;
+use crate::replica::leader::fetch::Leaders;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
 use crate::replica::throttle::ReplicationThrottles;
@@ -194,6 +195,7 @@ impl Server {
             quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
             throttles: ReplicationThrottles::new(&config, &budgets.metadata),
             executor,
+            leaders: Leaders::new(&config, &budgets),
             fetch_sessions: FetchSessions::new(
                 config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,
                 layout.counts.session_partitions as usize,

@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
-use crate::plan::PARTITION_BYTES;
+use crate::plan::REPLICA_BYTES;
 use crate::replica::{Leadership, Partition, Topic, TopicSettings, is_internal};
 use crate::runtime::now_ms;
 
@@ -129,7 +129,7 @@ impl Broker {
         }
         if self.member.is_some() {
             let mut charge = self.replica_charge.lock();
-            let bytes = charge.bytes().min(self.logs.log_count() as u64 * PARTITION_BYTES);
+            let bytes = charge.bytes().min(self.logs.log_count() as u64 * REPLICA_BYTES);
             charge.shrink_to(bytes);
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
@@ -352,7 +352,7 @@ impl Broker {
         if self.member.is_none() || self.logs.get(name).is_some() {
             return true;
         }
-        let bytes = (self.logs.log_count() as u64 + 1) * PARTITION_BYTES;
+        let bytes = (self.logs.log_count() as u64 + 1) * REPLICA_BYTES;
         let Err(error) = self.replica_charge.lock().try_cover(bytes) else { return true };
         let is_capped = self.logs.log_count() as u64 >= self.layout.counts.partitions
             && self.config.load().written().get(keys::MAX_PARTITIONS.name).is_some();

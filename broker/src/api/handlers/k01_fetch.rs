@@ -6,48 +6,42 @@
 //! a request that waits for data or for that share holds a lease of the `waiting` term, which is never waited for: where
 //! `max.waiting.requests` wait already, the answer is what there is, with a throttle time.
 
+mod follower;
+mod response;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_budget::{BudgetError, Holder, Lease};
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::keys;
-use weir_protocol::messages::k01_fetch::{FetchRequest, FetchResponse, FetchResponseEpochEndOffset};
-use weir_protocol::messages::{ApiKey, ErrorCode};
-use weir_protocol::wire::{
-    EncodeError, put_array_len, put_bytes_len, put_empty_tags, put_i16, put_i32, put_i64, put_string,
-    put_uuid, put_uvarint,
-};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::k01_fetch::{FetchRequest, FetchResponse};
+use weir_protocol::messages::metadata_records::RegisterBrokerRecord;
 
+pub(crate) use self::follower::is_fetcher;
+use self::response::{ANSWER_BYTES, REPLY_BYTES, Sending};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::response::{Reply, ReplyHead};
+use crate::api::response::Reply;
+use crate::broker::Broker;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
+use crate::replica::Watch;
 use crate::replica::fetch_sessions::{Cached, Context, SessionError, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::{
-    FEW_ANSWERS, FetchParams, FetchPlan, MAX_INCREMENTAL_ANSWERS, PartitionFetch, watch_all,
+    FEW_ANSWERS, FetchParams, FetchPlan, MAX_INCREMENTAL_ANSWERS, Sources, watch_all,
 };
-use crate::replica::{RecordSource, Watch};
 use crate::runtime::lease_or_retry;
 use crate::runtime::lease_with_timeout;
 
 /// Most bytes of records in one reply, whatever client and broker allow: with its heads it must have a size.
 const MOST_RECORD_BYTES: i32 = i32::MAX - (512 << 20);
 
-/// Clients read from this broker, there is no other one.
-const NO_PREFERRED_REPLICA: i32 = -1;
-/// Tag of a partition's diverging epoch.
-const DIVERGING_EPOCH_TAG: u32 = 0;
-/// Most bytes of one partition's head as it is encoded, its part of the topic's without the name included.
-const HEAD_BYTES: usize = 96;
-/// Memory of one partition in a reply: its place in the plan, its encoded head and its file range.
-const ANSWER_BYTES: usize = size_of::<PartitionFetch>() + HEAD_BYTES + size_of::<(usize, RecordSource)>();
-/// Memory of a reply beside its partitions: its fields, a name that the moving start makes it repeat, and the future
-/// that sends it.
-const REPLY_BYTES: usize = 1280;
-/// Encoded size of an aborted transaction.
-const ENCODED_ABORTED_BYTES: usize = 17;
+/// From this version on a consumer may read from followers (KIP-392).
+const FIRST_WITH_RACK: i16 = 11;
+/// `replica_id` of a tool that compares replicas.
+const DEBUGGER: i32 = -2;
 /// Longest name of a topic.
 const MAX_NAME_BYTES: usize = 249;
 /// Memory of a waiting request for each partition that it watches: two lists that double as they grow.
@@ -63,25 +57,17 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.authorized();
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
-    let max_bytes = fetch.max_bytes.min(broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
-    let client = broker.quotas.client(&request.connection, &request.client_id);
-    let max_bytes = max_bytes.min(broker.quotas.max_fetch_bytes(client));
-    let params = FetchParams {
-        connection: request.connection.id,
-        version: request.version,
-        read_committed: fetch.isolation_level == 1,
-        // More than there may be in a reply is never there.
-        min_bytes: (fetch.min_bytes.max(0) as u64).min(max_bytes),
-        max_bytes,
-        deadline: Instant::now() + Duration::from_millis(fetch.max_wait_ms.max(0) as u64),
-    };
-    let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();
-    let forgotten_bytes = forgotten.saturating_mul(size_of::<(TopicKey, i32)>());
-    // As they are decoded, as a session has them, and while these are sorted.
-    let wanted_bytes = partitions.saturating_mul(size_of::<Wanted>() + 2 * size_of::<Cached>());
-    request.lease_more(wanted_bytes.saturating_add(forgotten_bytes)).await?;
     let is_follower = fetch.replica_id >= 0 || fetch.replica_state.replica_id >= 0;
+    if is_follower
+        && let Some(leaders) = &broker.leaders
+        && request.access().allows(Operation::ClusterAction, Resource::Cluster)
+    {
+        return Box::pin(follower::serve(&mut request, leaders, fetch)).await.map(Some);
+    }
+    let client = broker.quotas.client(&request.connection, &request.client_id);
+    let params = FetchParams::new(&request, &fetch, broker.quotas.max_fetch_bytes(client));
+    let neighbour = neighbour(&broker, &fetch.rack_id);
+    request.lease_more(session_request_bytes(&fetch, size_of::<Cached>())).await?;
     let session = session_request(&request, fetch);
     let context = match broker.fetch_sessions.begin(session, Instant::now(), || broker.random_i32()) {
         Ok((context, limit)) => {
@@ -90,7 +76,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
         }
         Err(error) => {
             note_limit(&request, (error == SessionError::Full).then_some("max.fetch.session.partitions"));
-            return refuse(&request, error).await;
+            return refuse(&request, error).map(Some);
         }
     };
     let needs = Needs::of(&context);
@@ -123,10 +109,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             Err(error) => return Err(error.into()),
         };
         request.park();
-        let files = &broker.logs.shared().handles;
-        let may_read = authorize(&request, is_follower);
-        let plan =
-            FetchPlan::make(&broker.topics, &broker.telemetry, files, &context, &params, lease, may_read);
+        let plan = make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
         let is_due = plan.is_due(&params) || Instant::now() >= params.deadline;
         if !is_due && waiting.is_none() {
             waiting = may_wait(&request, needs);
@@ -138,7 +121,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             };
             plan.count(&broker.telemetry.metrics);
             let throttle = if is_due { Duration::ZERO } else { params.throttle() };
-            let reply = plan.into_reply(&context, &params, throttle, request.head(), needs.holding())?;
+            let throttle_ms = throttle.as_millis() as i32;
+            let sending = Sending { throttle_ms, holding: needs.holding(), copy_bytes: 0 };
+            let reply = plan.into_reply(&request, &context, &params, sending)?;
             return Ok(Some(reply.throttled(delay_ms)));
         }
         drop(plan);
@@ -162,6 +147,42 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             watch = None;
         }
     }
+}
+
+fn sources(broker: &Broker) -> Sources<'_> {
+    Sources { topics: &broker.topics, telemetry: &broker.telemetry, files: &broker.logs.shared().handles }
+}
+
+/// A broker in a consumer's rack, if the consumer is to be sent there. It stands for the rack while the fetch waits.
+fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
+    let selects = broker.leaders.as_ref().is_some_and(|leaders| leaders.selects_by_rack);
+    if !selects || rack.is_empty() || broker.rack.as_deref() == Some(rack) {
+        return None;
+    }
+    broker.image.load().cluster().brokers().values().find(|it| it.rack.as_deref() == Some(rack)).cloned()
+}
+
+fn make_plan(
+    request: &Request,
+    context: &Context,
+    params: &FetchParams,
+    neighbour: Option<&RegisterBrokerRecord>,
+    lease: Lease,
+    is_follower: bool,
+) -> FetchPlan {
+    let broker = &request.broker;
+    let is_near = neighbour.map(|neighbour| {
+        let (image, listener) = (broker.image.load(), broker.listener_name(request.connection.listener));
+        move |id| {
+            image.cluster().broker(id).is_some_and(|it| {
+                !it.fenced
+                    && it.rack == neighbour.rack
+                    && it.end_points.iter().any(|end| end.name == listener)
+            })
+        }
+    });
+    let is_near = is_near.as_ref().map(|it| it as &dyn Fn(i32) -> bool);
+    FetchPlan::make(sources(broker), is_near, context, params, lease, authorize(request, is_follower))
 }
 
 /// The check of one plan. It covers every partition of the session, so a revoked ACL stops incremental and waiting fetches.
@@ -191,6 +212,23 @@ fn authorize(request: &Request, is_follower: bool) -> impl FnMut(&TopicKey) -> R
 }
 
 impl FetchParams {
+    /// `quota_bytes` is the largest response that the client's quota allows.
+    fn new(request: &Request, fetch: &FetchRequest, quota_bytes: u64) -> Self {
+        let max_bytes =
+            fetch.max_bytes.min(request.broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
+        let max_bytes = max_bytes.min(quota_bytes);
+        FetchParams {
+            connection: request.connection.id,
+            version: request.version,
+            read_committed: fetch.isolation_level == 1,
+            // More than there may be in a reply is never there.
+            min_bytes: (fetch.min_bytes.max(0) as u64).min(max_bytes),
+            max_bytes,
+            deadline: Instant::now() + Duration::from_millis(fetch.max_wait_ms.max(0) as u64),
+            reads_followers: request.version >= FIRST_WITH_RACK || fetch.replica_id == DEBUGGER,
+        }
+    }
+
     /// How long the client is asked to stay away where it may not wait here.
     fn throttle(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).min(THROTTLE)
@@ -281,6 +319,15 @@ async fn nothing_new(
     Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
 }
 
+/// Memory of a request's partitions as they are decoded and as a session has them, and `extra_bytes` for each: at least
+/// that of sorting them.
+fn session_request_bytes(fetch: &FetchRequest, extra_bytes: usize) -> usize {
+    let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();
+    let wanted_bytes = partitions.saturating_mul(size_of::<Wanted>() + size_of::<Cached>() + extra_bytes);
+    wanted_bytes.saturating_add(forgotten.saturating_mul(size_of::<(TopicKey, i32)>()))
+}
+
 fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
     let (broker, version) = (&request.broker, request.version);
     let uses_topic_ids = version >= 13;
@@ -303,6 +350,7 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
             fetch_offset: partition.fetch_offset,
             last_fetched_epoch: if version >= 12 { partition.last_fetched_epoch } else { -1 },
             max_bytes: partition.partition_max_bytes,
+            log_start_offset: partition.log_start_offset,
         }));
     }
     let count = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();
@@ -316,154 +364,12 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
     SessionRequest { session_id, epoch, uses_topic_ids, wanted, forgotten, own_names, owner }
 }
 
-async fn refuse(request: &Request, error: SessionError) -> Result<Option<Reply>, ConnectionError> {
+fn refuse(request: &Request, error: SessionError) -> Result<Reply, ConnectionError> {
     let error_code = match error {
         SessionError::NotFound | SessionError::Full => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
         SessionError::InvalidEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
         SessionError::TopicIdMode => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
     };
     let response = FetchResponse { error_code, ..FetchResponse::default() };
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
-}
-
-impl FetchPlan {
-    /// Encodes the heads, notes what the session was told, and joins the file ranges.
-    fn into_reply(
-        mut self,
-        context: &Context,
-        params: &FetchParams,
-        throttle: Duration,
-        head: ReplyHead,
-        holding: Holding,
-    ) -> Result<Reply, ConnectionError> {
-        if !matches!(context, Context::Sessionless(_)) {
-            let mut session = context.session().lock();
-            for answer in &self.answers {
-                // A partition in error is told again once it is well.
-                let told = match answer.error_code {
-                    ErrorCode::NONE => Some((answer.high_watermark, answer.log_start_offset)),
-                    _ => None,
-                };
-                session.tell(&answer.topic, answer.partition, told);
-            }
-        }
-        let first_error = self.first_error();
-        let record_bytes = self.record_bytes as usize;
-        let names: usize = self
-            .by_topic()
-            .filter_map(<[PartitionFetch]>::first)
-            .map(|answer| answer.topic.name_bytes())
-            .sum();
-        let ranges = self.answers.iter().filter(|answer| answer.records.is_some()).count();
-        let aborted: usize = self.answers.iter().map(|answer| answer.aborted.len()).sum();
-        let mut bytes = Vec::with_capacity(
-            64 + self.answers.len() * HEAD_BYTES + names + aborted * ENCODED_ABORTED_BYTES,
-        );
-        head.put(&mut bytes, 0);
-        let mut files = Vec::with_capacity(ranges);
-        put_i32(&mut bytes, throttle.as_millis() as i32);
-        self.encode(&mut bytes, &mut files, params, context.session_id())?;
-        let frame_bytes = (bytes.len() - 4 + record_bytes) as i32;
-        bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
-        let FetchPlan { answers, mut lease, .. } = self;
-        drop(answers);
-        lease.shrink_to(
-            (REPLY_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>()) as u64,
-        );
-        Ok(Reply::with_files(bytes, files, (Some(lease), holding), first_error))
-    }
-
-    /// The answers of one topic after the other.
-    fn by_topic(&self) -> impl Iterator<Item = &[PartitionFetch]> {
-        self.answers.chunk_by(|a, b| a.topic == b.topic)
-    }
-
-    /// Writes the body behind the throttle time without the records, and notes before which byte each file range belongs.
-    fn encode(
-        &mut self,
-        bytes: &mut Vec<u8>,
-        files: &mut Vec<(usize, RecordSource)>,
-        params: &FetchParams,
-        session_id: i32,
-    ) -> Result<(), EncodeError> {
-        let flexible = ApiKey::Fetch.is_flexible(params.version);
-        if params.version >= 7 {
-            put_i16(bytes, ErrorCode::NONE.0);
-            put_i32(bytes, session_id);
-        }
-        let topics = self.by_topic().count();
-        put_array_len(bytes, flexible, Some(topics))?;
-        for answers in self.answers.chunk_by_mut(|a, b| a.topic == b.topic) {
-            match answers.first().map(|answer| &answer.topic) {
-                Some(TopicKey::Id(id)) => put_uuid(bytes, *id),
-                Some(TopicKey::Name(name)) => put_string(bytes, flexible, name)?,
-                None => continue,
-            }
-            put_array_len(bytes, flexible, Some(answers.len()))?;
-            for answer in answers {
-                answer.encode(bytes, files, params.version, flexible, params.read_committed)?;
-            }
-            if flexible {
-                put_empty_tags(bytes);
-            }
-        }
-        if flexible {
-            put_empty_tags(bytes);
-        }
-        Ok(())
-    }
-}
-
-impl PartitionFetch {
-    fn encode(
-        &mut self,
-        bytes: &mut Vec<u8>,
-        files: &mut Vec<(usize, RecordSource)>,
-        version: i16,
-        flexible: bool,
-        read_committed: bool,
-    ) -> Result<(), EncodeError> {
-        put_i32(bytes, self.partition);
-        put_i16(bytes, self.error_code.0);
-        put_i64(bytes, self.high_watermark);
-        put_i64(bytes, self.last_stable_offset);
-        if version >= 5 {
-            put_i64(bytes, self.log_start_offset);
-        }
-        // A reader of uncommitted records is told nothing about them. Where there was nothing to read from, Kafka has an
-        // empty list.
-        let unknown = matches!(
-            self.error_code,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                | ErrorCode::UNKNOWN_TOPIC_ID
-                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
-                | ErrorCode::INCONSISTENT_TOPIC_ID
-        );
-        let has_list = unknown || (read_committed && self.error_code == ErrorCode::NONE);
-        let aborted = &self.aborted;
-        put_array_len(bytes, flexible, has_list.then_some(aborted.len()))?;
-        for aborted in aborted {
-            put_i64(bytes, aborted.producer_id);
-            put_i64(bytes, aborted.first_offset);
-            if flexible {
-                put_empty_tags(bytes);
-            }
-        }
-        if version >= 11 {
-            put_i32(bytes, NO_PREFERRED_REPLICA);
-        }
-        put_bytes_len(bytes, flexible, Some(self.record_bytes() as usize))?;
-        files.extend(self.records.take().map(|range| (bytes.len(), range)));
-        if let Some((epoch, end_offset)) = self.diverging {
-            let tag = FetchResponseEpochEndOffset { epoch, end_offset, ..Default::default() };
-            let length = tag.encoded_len(version)?;
-            put_uvarint(bytes, 1);
-            put_uvarint(bytes, DIVERGING_EPOCH_TAG);
-            put_uvarint(bytes, length as u32);
-            tag.encode(bytes, version)?;
-        } else if flexible {
-            put_empty_tags(bytes);
-        }
-        Ok(())
-    }
+    Reply::small(request.head(), |w| response.encode(w, request.version))
 }

@@ -31,6 +31,8 @@ pub(crate) struct Reply {
     pub(crate) first_error: Option<i16>,
     /// The delay that the handler's own quota demands.
     pub(crate) throttle_ms: u32,
+    /// Client quotas do not apply to its request.
+    pub(crate) is_unmetered: bool,
 }
 
 impl Reply {
@@ -58,6 +60,11 @@ impl Reply {
     /// The same response, after which the client must pause for `throttle_ms`.
     pub(crate) fn throttled(self, throttle_ms: u32) -> Reply {
         Reply { throttle_ms, ..self }
+    }
+
+    /// The same response, to a request that client quotas do not apply to.
+    pub(crate) fn unmetered(self) -> Reply {
+        Reply { is_unmetered: true, ..self }
     }
 
     /// Sets `throttle_time_ms`, if this version of the response has it.

@@ -3,7 +3,10 @@
 //! Locks are taken in the order: the partition's leadership, [`Replication`], the log. The high watermark is published under
 //! the second, so a deposed leader cannot move it.
 
+pub(crate) mod fetch;
 mod inbox;
+#[cfg(test)]
+mod tests;
 
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Instant;
@@ -300,11 +303,14 @@ impl Partition {
             == Some(true)
     }
 
-    /// Proposes to remove the followers that lag by more than `max_lag_ms` from the ISR.
-    pub(crate) fn check_lag(&self, image: &MetadataImage, max_lag_ms: i64) {
-        self.change_leader(|leader| {
+    /// Proposes to remove the followers that lag by more than `max_lag_ms` from the ISR. Returns whether any proposal is to
+    /// be sent.
+    pub(crate) fn check_lag(&self, image: &MetadataImage, max_lag_ms: i64) -> bool {
+        let has_proposal = self.change_leader(|leader| {
             leader.check_lag(self.moment(clock_ms(), max_lag_ms), |id| active_epoch(image, id));
+            leader.proposal().is_some()
         });
+        has_proposal == Some(true)
     }
 
     /// The ISR change to send to the controller.

@@ -1,0 +1,141 @@
+//! The fetch of another broker's replica fetcher.
+//!
+//! It shares nothing with clients: its memory is the replication budget's, its session is in a table of its own, and client
+//! quotas do not apply.
+
+use std::time::{Duration, Instant};
+
+use weir_metadata::acl::{Operation, Resource};
+use weir_metadata::properties::keys;
+use weir_protocol::messages::ApiKey;
+use weir_protocol::messages::k01_fetch::FetchRequest;
+
+use super::response::{ANSWER_BYTES, REPLY_BYTES, Sending};
+use super::{MAX_NAME_BYTES, refuse, session_request, session_request_bytes, sources};
+use crate::api::context::RequestContext;
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::Reply;
+use crate::broker::Broker;
+use crate::net::Holding;
+use crate::plan::WAITING_BYTES;
+use crate::replica::fetch_sessions::{AGENDA_BYTES, Context};
+use crate::replica::leader::News;
+use crate::replica::leader::fetch::{FIRST_ANSWERS, FollowerFetch, Leaders};
+use crate::replica::read::FetchParams;
+
+/// Memory of [`serve`]'s future, and of a throw-away session without its partitions.
+const FUTURE_BYTES: usize = 2048;
+/// Small ranges are copied into a response up to this total, so that it leaves in one packet.
+const COPY_BYTES: u64 = 64 * 1024;
+/// A new high watermark waits this long after the request's arrival for records to go with. Under load that halves the
+/// number of fetches.
+const LINGER: Duration = Duration::from_millis(25);
+/// The same where consumers read from followers, and wait for it.
+const SHORT_LINGER: Duration = Duration::from_millis(2);
+
+/// Whether a request is a replica fetcher's Fetch, as far as its header tells. Kafka's and weir's have the client id
+/// `broker-<id>-fetcher-<number>`.
+pub(crate) fn is_fetcher(broker: &Broker, context: &RequestContext) -> bool {
+    broker.leaders.is_some()
+        && context.api == ApiKey::Fetch
+        && context.client_id.strip_prefix("broker-").is_some_and(|rest| rest.contains("-fetcher-"))
+        && (broker.authorizer.access(&context.connection, context.api))
+            .allows(Operation::ClusterAction, Resource::Cluster)
+}
+
+/// Serves a follower that has ClusterAction.
+pub(super) async fn serve(
+    request: &mut Request,
+    leaders: &Leaders,
+    fetch: FetchRequest,
+) -> Result<Reply, ConnectionError> {
+    let arrived = Instant::now();
+    let mut params = FetchParams { read_committed: false, ..FetchParams::new(request, &fetch, u64::MAX) };
+    params.deadline = params.deadline.min(arrived + leaders.max_lag);
+    let (replica_id, broker_epoch) = match fetch.replica_id {
+        0.. => (fetch.replica_id, -1),
+        _ => (fetch.replica_state.replica_id, fetch.replica_state.replica_epoch),
+    };
+    let answer_bytes = ANSWER_BYTES + if request.version >= 13 { 0 } else { MAX_NAME_BYTES };
+    let own_bytes = FUTURE_BYTES + REPLY_BYTES + FIRST_ANSWERS * answer_bytes;
+    let more = session_request_bytes(&fetch, answer_bytes + AGENDA_BYTES).saturating_add(own_bytes);
+    let mut lease = request.move_to(&leaders.budget, more).await?;
+    let (request, broker) = (&*request, &*request.broker);
+    let context =
+        match leaders.sessions.begin(session_request(request, fetch), arrived, || broker.random_i32()) {
+            Ok((context, limit)) => {
+                if limit.is_some() {
+                    let what =
+                        format_args!("follower {replica_id} gets no fetch session, which slows replication");
+                    broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
+                }
+                context
+            }
+            Err(error) => return refuse(request, error).map(Reply::unmetered),
+        };
+    let resting_bytes = match context {
+        Context::Incremental(_) => WAITING_BYTES + own_bytes as u64,
+        _ => lease.bytes(),
+    };
+    let (image, throttle) = (&*broker.image, &*broker.throttles.leader);
+    let follower = FollowerFetch {
+        leaders,
+        sources: sources(broker),
+        image,
+        throttle,
+        replica_id,
+        broker_epoch,
+        answer_bytes,
+    };
+    let lingers_until = arrived + if leaders.selects_by_rack { SHORT_LINGER } else { LINGER };
+    let (mut now, mut is_first) = (arrived, true);
+    loop {
+        lease.shrink_to(resting_bytes);
+        let (plan, inbox) =
+            follower.plan(&context, &params, lease, std::mem::take(&mut is_first).then_some(now));
+        let tells_offsets = match context {
+            Context::Incremental(_) => {
+                now >= lingers_until && plan.answers.iter().any(|answer| answer.records.is_none())
+            }
+            // The next request, which is incremental, can wait with less memory.
+            Context::Full(_) => true,
+            Context::Sessionless(_) => false,
+        };
+        let is_due = tells_offsets || plan.is_due(&params);
+        if is_due || now >= params.deadline {
+            broker.telemetry.metrics.replication.expired_follower_fetches.inc_by(u64::from(!is_due));
+            follower.count(&plan);
+            let sending = Sending { throttle_ms: 0, holding: Holding::Replication, copy_bytes: COPY_BYTES };
+            return Ok(plan.into_reply(request, &context, &params, sending)?.unmetered());
+        }
+        lease = plan.into_lease();
+        lease.shrink_to(resting_bytes);
+        let (awaited, until) = match context {
+            Context::Incremental(_) if now < lingers_until => {
+                (News::Urgent, lingers_until.min(params.deadline))
+            }
+            Context::Incremental(_) => (News::Offsets, params.deadline),
+            _ => (News::Urgent, params.deadline),
+        };
+        let _waiting = broker.telemetry.metrics.waiting_fetch();
+        // After a timeout too, the plan is made once more.
+        let _ = tokio::time::timeout_at(until.into(), inbox.wait(awaited)).await;
+        request.connection.waited(now);
+        now = Instant::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_followers_fetch_fits_in_its_lease() {
+        fn size<'a, F>(_: impl Fn(&'a mut Request, &'a Leaders, FetchRequest) -> F) -> usize {
+            size_of::<F>()
+        }
+        const SESSION_BYTES: usize = 384;
+        assert!(size(serve) + SESSION_BYTES <= FUTURE_BYTES, "{}", size(serve));
+    }
+}

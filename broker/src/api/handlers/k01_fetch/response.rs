@@ -1,0 +1,282 @@
+//! Encodes a fetch plan: headers in memory, and between them the file ranges of the records.
+
+use std::sync::Arc;
+
+use weir_metadata::image::MetadataImage;
+use weir_protocol::messages::k01_fetch::{
+    FetchResponseEpochEndOffset, FetchResponseLeaderIdAndEpoch, FetchResponseNodeEndpoint,
+};
+use weir_protocol::messages::{ApiKey, ErrorCode};
+use weir_protocol::wire::{
+    Sink, put_array_len, put_bytes_len, put_empty_tags, put_i16, put_i32, put_i64, put_string, put_uuid,
+    put_uvarint,
+};
+use weir_replication::EpochEnd;
+
+use crate::api::error::ConnectionError;
+use crate::api::request::Request;
+use crate::api::response::{Reply, count};
+use crate::net::Holding;
+use crate::replica::RecordSource;
+use crate::replica::fetch_sessions::{Context, TopicKey};
+use crate::replica::read::{FetchParams, FetchPlan, PartitionFetch};
+use crate::replica::replay::read_exact_at;
+
+const DIVERGING_EPOCH_TAG: u32 = 0;
+const CURRENT_LEADER_TAG: u32 = 1;
+const NODE_ENDPOINTS_TAG: u32 = 0;
+/// From this version on, an error about the leader names the current one (KIP-951).
+const FIRST_WITH_LEADER_HINTS: i16 = 16;
+/// Most bytes of one partition's head as it is encoded, its part of the topic's without the name included.
+const HEAD_BYTES: usize = 96;
+/// Memory of one partition in a reply: its place in the plan, its encoded head and its file range.
+pub(super) const ANSWER_BYTES: usize =
+    size_of::<PartitionFetch>() + HEAD_BYTES + size_of::<(usize, RecordSource)>();
+/// Memory of a reply beside its partitions: its fields, a name that the moving start makes it repeat, and the future
+/// that sends it.
+pub(super) const REPLY_BYTES: usize = 1280;
+/// Encoded size of an aborted transaction.
+const ENCODED_ABORTED_BYTES: usize = 17;
+/// A range up to this size is cheaper to copy than to send with system calls and a packet of its own.
+const SMALL_RANGE_BYTES: u64 = 16 * 1024;
+
+/// How a plan is sent.
+#[derive(Clone, Copy)]
+pub(super) struct Sending {
+    pub(super) throttle_ms: i32,
+    pub(super) holding: Holding,
+    /// Small ranges are copied into the response up to this total, if its lease can grow.
+    pub(super) copy_bytes: u64,
+}
+
+/// A response in the making.
+struct Encoder<'a> {
+    params: &'a FetchParams,
+    flexible: bool,
+    bytes: Vec<u8>,
+    /// Each with the position in `bytes` before which it is sent.
+    files: Vec<(usize, RecordSource)>,
+    /// What is left of [`Sending::copy_bytes`].
+    copy_bytes: u64,
+    /// Set if the response names leaders.
+    image: Option<Arc<MetadataImage>>,
+}
+
+/// Whether a range is copied; if so, it is taken from `copy_bytes`.
+fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
+    let is_copied = size_bytes <= SMALL_RANGE_BYTES.min(*copy_bytes);
+    if is_copied {
+        *copy_bytes -= size_bytes;
+    }
+    is_copied
+}
+
+impl FetchPlan {
+    /// Encodes the heads, notes what the session was told, and joins the file ranges.
+    pub(super) fn into_reply(
+        mut self,
+        request: &Request,
+        context: &Context,
+        params: &FetchParams,
+        sending: Sending,
+    ) -> Result<Reply, ConnectionError> {
+        if !matches!(context, Context::Sessionless(_)) {
+            let mut session = context.session().lock();
+            for answer in &self.answers {
+                // A partition in error is told again once it is well.
+                let told = match answer.error_code {
+                    ErrorCode::NONE => Some((answer.high_watermark, answer.log_start_offset)),
+                    _ => None,
+                };
+                session.tell(&answer.topic, answer.partition, told);
+            }
+        }
+        let first_error = self.first_error();
+        let has_hints = first_error.is_some()
+            && params.version >= FIRST_WITH_LEADER_HINTS
+            && request.broker.leaders.is_some();
+        let image = has_hints.then(|| request.broker.image());
+        let endpoints = image.as_ref().map_or(Vec::new(), |image| self.leader_endpoints(request, image));
+        let endpoints_bytes: usize = endpoints.iter().map(endpoint_bytes).sum();
+        let copy_bytes = self.lease_copies(sending.copy_bytes);
+        let (mut topics, mut names) = (0, 0);
+        for answers in self.answers.chunk_by(|a, b| a.topic == b.topic) {
+            (topics, names) = (topics + 1, names + answers[0].topic.name_bytes());
+        }
+        let ranges = self.answers.iter().filter(|answer| answer.records.is_some()).count();
+        let aborted: usize = self.answers.iter().map(|answer| answer.aborted.len()).sum();
+        let heads = 64 + self.answers.len() * HEAD_BYTES + names + aborted * ENCODED_ABORTED_BYTES;
+        let mut encoder = Encoder {
+            params,
+            flexible: ApiKey::Fetch.is_flexible(params.version),
+            bytes: Vec::with_capacity(heads + endpoints_bytes + copy_bytes as usize),
+            files: Vec::with_capacity(ranges),
+            copy_bytes,
+            image,
+        };
+        request.head().put(&mut encoder.bytes, 0);
+        put_i32(&mut encoder.bytes, sending.throttle_ms);
+        if params.version >= 7 {
+            put_i16(&mut encoder.bytes, ErrorCode::NONE.0);
+            put_i32(&mut encoder.bytes, context.session_id());
+        }
+        put_array_len(&mut encoder.bytes, encoder.flexible, Some(topics))?;
+        for answers in self.answers.chunk_by_mut(|a, b| a.topic == b.topic) {
+            encoder.topic(answers)?;
+        }
+        encoder.end(&endpoints)?;
+        let Encoder { mut bytes, files, .. } = encoder;
+        let file_bytes: u64 = files.iter().map(|(_, records)| records.size_bytes()).sum();
+        let frame_bytes = (bytes.len() - 4 + file_bytes as usize) as i32;
+        bytes[..4].copy_from_slice(&frame_bytes.to_be_bytes());
+        let FetchPlan { answers, mut lease, .. } = self;
+        drop((answers, endpoints));
+        lease.shrink_to(
+            (REPLY_BYTES + bytes.capacity() + files.capacity() * size_of::<(usize, RecordSource)>()) as u64,
+        );
+        Ok(Reply::with_files(bytes, files, (Some(lease), sending.holding), first_error))
+    }
+
+    /// Leases memory for the small ranges that fit in `limit`, and returns their total.
+    fn lease_copies(&mut self, limit: u64) -> u64 {
+        let mut left = limit;
+        for answer in &self.answers {
+            takes_copy(&mut left, answer.record_bytes());
+        }
+        let total = limit - left;
+        if total > 0 && self.lease.try_grow(total).is_ok() { total } else { 0 }
+    }
+
+    /// The endpoints of the leaders that the response names, as far as the lease can grow. Clients can do without.
+    fn leader_endpoints(
+        &mut self,
+        request: &Request,
+        image: &MetadataImage,
+    ) -> Vec<FetchResponseNodeEndpoint> {
+        let listener = request.broker.listener_name(request.connection.listener);
+        let mut endpoints: Vec<FetchResponseNodeEndpoint> = Vec::new();
+        for (node_id, _) in self.answers.iter().filter_map(|answer| current_leader(image, answer)) {
+            let is_new = endpoints.iter().all(|known| known.node_id != node_id);
+            let Some(leader) = image.cluster().broker(node_id).filter(|_| is_new) else { continue };
+            let Some(address) = leader.end_points.iter().find(|it| it.name == listener) else { continue };
+            let (host, port, rack) = (address.host.clone(), address.port.into(), leader.rack.clone());
+            let endpoint = FetchResponseNodeEndpoint { node_id, host, port, rack, ..Default::default() };
+            // As a value in a list that doubles, and encoded.
+            if self.lease.try_grow(2 * (size_of_val(&endpoint) + endpoint_bytes(&endpoint)) as u64).is_ok() {
+                endpoints.push(endpoint);
+            }
+        }
+        endpoints
+    }
+}
+
+/// At least its encoded size.
+fn endpoint_bytes(endpoint: &FetchResponseNodeEndpoint) -> usize {
+    16 + endpoint.host.len() + endpoint.rack.as_ref().map_or(0, String::len)
+}
+
+/// The leader and its epoch, if the partition's error is about them.
+fn current_leader(image: &MetadataImage, answer: &PartitionFetch) -> Option<(i32, i32)> {
+    match (&answer.topic, answer.error_code) {
+        (TopicKey::Id(id), ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH) => {
+            image.topics().partition(*id, answer.partition).map(|it| (it.leader, it.leader_epoch))
+        }
+        _ => None,
+    }
+}
+
+impl Encoder<'_> {
+    fn topic(&mut self, answers: &mut [PartitionFetch]) -> Result<(), ConnectionError> {
+        match &answers[0].topic {
+            TopicKey::Id(id) => put_uuid(&mut self.bytes, *id),
+            TopicKey::Name(name) => put_string(&mut self.bytes, self.flexible, name)?,
+        }
+        put_array_len(&mut self.bytes, self.flexible, Some(answers.len()))?;
+        for answer in answers {
+            self.partition(answer)?;
+        }
+        self.no_tags();
+        Ok(())
+    }
+
+    fn partition(&mut self, answer: &mut PartitionFetch) -> Result<(), ConnectionError> {
+        let (version, flexible, bytes) = (self.params.version, self.flexible, &mut self.bytes);
+        put_i32(bytes, answer.partition);
+        put_i16(bytes, answer.error_code.0);
+        put_i64(bytes, answer.high_watermark);
+        put_i64(bytes, answer.last_stable_offset);
+        if version >= 5 {
+            put_i64(bytes, answer.log_start_offset);
+        }
+        // A reader of uncommitted records is told nothing about them. Where there was nothing to read from, Kafka has an
+        // empty list.
+        let unknown = matches!(
+            answer.error_code,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::INCONSISTENT_TOPIC_ID
+        );
+        let has_list = unknown || (self.params.read_committed && answer.error_code == ErrorCode::NONE);
+        put_array_len(bytes, flexible, has_list.then_some(answer.aborted.len()))?;
+        for aborted in &answer.aborted {
+            put_i64(bytes, aborted.producer_id);
+            put_i64(bytes, aborted.first_offset);
+            if flexible {
+                put_empty_tags(bytes);
+            }
+        }
+        if version >= 11 {
+            put_i32(bytes, answer.preferred_replica);
+        }
+        put_bytes_len(bytes, flexible, Some(answer.record_bytes() as usize))?;
+        match answer.records.take() {
+            Some(RecordSource::Local(range)) if takes_copy(&mut self.copy_bytes, range.length.into()) => {
+                let start = bytes.len();
+                bytes.resize(start + range.length as usize, 0);
+                read_exact_at(&range, &mut bytes[start..], 0)?;
+            }
+            records => self.files.extend(records.map(|records| (bytes.len(), records))),
+        }
+        let leader = self.image.as_ref().and_then(|image| current_leader(image, answer));
+        if let Some(EpochEnd { epoch, end_offset }) = answer.diverging {
+            let value = FetchResponseEpochEndOffset { epoch, end_offset, ..Default::default() };
+            self.begin_only_tag(DIVERGING_EPOCH_TAG, value.encoded_len(version)?);
+            value.encode(&mut self.bytes, version)?;
+        } else if let Some((leader_id, leader_epoch)) = leader {
+            let value = FetchResponseLeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+            self.begin_only_tag(CURRENT_LEADER_TAG, value.encoded_len(version)?);
+            value.encode(&mut self.bytes, version)?;
+        } else {
+            self.no_tags();
+        }
+        Ok(())
+    }
+
+    /// The response's own tagged fields.
+    fn end(&mut self, endpoints: &[FetchResponseNodeEndpoint]) -> Result<(), ConnectionError> {
+        if endpoints.is_empty() {
+            self.no_tags();
+            return Ok(());
+        }
+        let version = self.params.version;
+        let encode = |sink: &mut dyn Sink| {
+            put_array_len(sink, true, Some(endpoints.len()))?;
+            endpoints.iter().try_for_each(|endpoint| endpoint.encode(sink, version))
+        };
+        self.begin_only_tag(NODE_ENDPOINTS_TAG, count(&encode)?);
+        Ok(encode(&mut self.bytes)?)
+    }
+
+    fn begin_only_tag(&mut self, tag: u32, size_bytes: usize) {
+        for number in [1, tag, size_bytes as u32] {
+            put_uvarint(&mut self.bytes, number);
+        }
+    }
+
+    fn no_tags(&mut self) {
+        if self.flexible {
+            put_empty_tags(&mut self.bytes);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Plans the response to a follower's fetch, and records the follower's positions.
+//!
+//! A fetch looks only at the partitions that its request names and those that have changed, so its cost does not depend on
+//! the size of the session. About once a second a fetch looks at all of them: that keeps idle followers caught up, and
+//! adds those to the ISR that have become eligible.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use tokio::sync::Notify;
+use weir_budget::{Budget, Lease};
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::cluster::selects_replicas_by_rack;
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::messages::ErrorCode;
+use weir_replication::leader::Position;
+use weir_storage::Isolation;
+
+use super::{Inbox, News, active_epoch, clock_ms};
+use crate::plan::Memory;
+use crate::replica::Partition;
+use crate::replica::fetch_sessions::{Cached, Context, FetchSessions, Wanted};
+use crate::replica::read::{
+    FetchParams, FetchPlan, MAX_INCREMENTAL_ANSWERS, PartitionFetch, Sources, diverging,
+};
+use crate::replica::throttle::ReplicationThrottle;
+
+/// Partitions of an incremental response for which a waiting fetch keeps memory.
+pub(crate) const FIRST_ANSWERS: usize = 4;
+
+/// What the partitions that this broker leads have in common.
+#[derive(Debug)]
+pub(crate) struct Leaders {
+    /// Covers the requests and responses of followers.
+    pub(crate) budget: Budget,
+    /// Apart from the clients' sessions, and limited by memory only.
+    pub(crate) sessions: FetchSessions,
+    /// `replica.lag.time.max.ms`.
+    pub(crate) max_lag: Duration,
+    /// Consumers are sent to followers in their rack.
+    pub(crate) selects_by_rack: bool,
+    /// A fetch has led to an ISR proposal.
+    pub(crate) proposed: Notify,
+}
+
+impl Leaders {
+    /// `None` on a standalone server.
+    pub(crate) fn new(config: &BrokerConfig, budgets: &Memory) -> Option<Self> {
+        (budgets.replication.limit() > 0).then(|| Leaders {
+            budget: budgets.replication.clone(),
+            sessions: FetchSessions::new(usize::MAX, usize::MAX, &budgets.followers),
+            max_lag: Duration::from_millis(
+                config.get(keys::REPLICA_LAG_TIME_MAX_MS).clamp(1, i32::MAX.into()) as u64,
+            ),
+            selects_by_rack: selects_replicas_by_rack(config),
+            proposed: Notify::new(),
+        })
+    }
+}
+
+/// One fetch request of a follower.
+pub(crate) struct FollowerFetch<'a> {
+    pub(crate) leaders: &'a Leaders,
+    pub(crate) sources: Sources<'a>,
+    pub(crate) image: &'a ArcSwap<MetadataImage>,
+    pub(crate) throttle: &'a ReplicationThrottle,
+    pub(crate) replica_id: i32,
+    pub(crate) broker_epoch: i64,
+    /// Memory of one partition in the response.
+    pub(crate) answer_bytes: usize,
+}
+
+impl FollowerFetch<'_> {
+    /// What the response would hold now, and the inbox that tells of changes. `lease` covers [`FIRST_ANSWERS`] partitions of
+    /// an incremental session, and all of another. With `arrived`, the request has just come: its positions are recorded.
+    pub(crate) fn plan(
+        &self,
+        context: &Context,
+        params: &FetchParams,
+        lease: Lease,
+        arrived: Option<Instant>,
+    ) -> (FetchPlan, Arc<Inbox>) {
+        let is_incremental = matches!(context, Context::Incremental(_));
+        let mut session = context.session().lock();
+        let sweep_every = (self.leaders.max_lag / 8).min(Duration::from_secs(1));
+        let (partitions, agenda) = session.agenda();
+        let is_sweep = arrived.is_some_and(|now| agenda.begins_sweep(now, sweep_every));
+        agenda.collect(partitions, is_sweep || !is_incremental);
+        let mut plan = FetchPlan::new(if is_incremental { FIRST_ANSWERS } else { partitions.len() }, lease);
+        plan.is_urgent = partitions.is_empty();
+        let (inbox, now_ms) = (Arc::clone(&agenda.inbox), arrived.map(|_| clock_ms()));
+        agenda.due.retain(|slot| {
+            let cached = &mut partitions[*slot as usize];
+            let found = self.check(cached, now_ms, (&inbox, *slot));
+            if !self.has_capacity(&mut plan) {
+                plan.is_urgent = true;
+                return true;
+            }
+            let (answer, has_more) = match found {
+                Ok(partition) => {
+                    let has_more = cached.wanted.fetch_offset < partition.log_end_offset().get();
+                    (self.read(&mut plan, &cached.wanted, &partition, params, has_more), has_more)
+                }
+                Err(answer) => (*answer, false),
+            };
+            let is_told = !is_incremental || answer.is_news_to(cached);
+            cached.is_due = (is_told || has_more) && answer.records.is_none();
+            if answer.records.is_some() {
+                // To the end of the queue: only the first partition may exceed the limits with a large batch.
+                inbox.post(*slot, News::None);
+            }
+            if is_told {
+                plan.push(answer);
+            }
+            cached.is_due
+        });
+        (plan, inbox)
+    }
+
+    /// Whether the plan can take one more partition.
+    fn has_capacity(&self, plan: &mut FetchPlan) -> bool {
+        let count = plan.answers.len();
+        if count < plan.answers.capacity() {
+            return true;
+        }
+        let more = (3 * count).min(MAX_INCREMENTAL_ANSWERS.saturating_sub(count));
+        // While the list moves, both copies exist.
+        let bytes = more * self.answer_bytes + count * size_of::<PartitionFetch>();
+        let grows = more > 0 && plan.lease.try_grow(bytes as u64).is_ok();
+        if grows {
+            plan.answers.reserve_exact(more);
+        }
+        grows
+    }
+
+    /// The partition if the follower can go on from its offset, or else the answer. With `now_ms`, records the position.
+    fn check(
+        &self,
+        cached: &mut Cached,
+        now_ms: Option<i64>,
+        subscriber: (&Arc<Inbox>, u32),
+    ) -> Result<Arc<Partition>, Box<PartitionFetch>> {
+        let wanted = &cached.wanted;
+        let refuse = |code| Box::new(PartitionFetch::error(wanted, code));
+        let partition = self.sources.find(wanted).map_err(refuse)?;
+        let epoch = partition.leading_epoch(wanted.current_leader_epoch.max(-1)).map_err(refuse)?;
+        let at = partition.moment(now_ms.unwrap_or(0), self.leaders.max_lag.as_millis() as i64);
+        let offset = wanted.fetch_offset;
+        // What this leader has written cannot diverge. That spares the usual fetch the lock of the log's writer.
+        let is_checked = cached.is_checked || (wanted.last_fetched_epoch == epoch && offset <= at.log_end);
+        if !is_checked {
+            if let diverging @ Some(_) = diverging(wanted, &partition).map_err(refuse)? {
+                return Err(Box::new(PartitionFetch { diverging, ..PartitionFetch::of(wanted, &partition) }));
+            }
+            if offset > partition.log_end_offset().get() {
+                return Err(refuse(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
+        }
+        if offset < partition.local_start_offset() {
+            return Err(match partition.remote_holding(offset) {
+                Some(_) => Box::new(PartitionFetch::moved_to_tiered_storage(wanted, &partition)),
+                None => refuse(ErrorCode::OFFSET_OUT_OF_RANGE),
+            });
+        }
+        if now_ms.is_some() {
+            let position = Position {
+                replica_id: self.replica_id,
+                broker_epoch: self.broker_epoch,
+                fetch_offset: offset,
+                log_start_offset: wanted.log_start_offset,
+            };
+            let active_epoch = || active_epoch(&self.image.load(), self.replica_id);
+            if partition.follower_fetched(epoch, position, at, subscriber, active_epoch).map_err(refuse)? {
+                self.leaders.proposed.notify_one();
+            }
+        }
+        cached.is_checked = wanted.current_leader_epoch == epoch;
+        Ok(partition)
+    }
+
+    fn read(
+        &self,
+        plan: &mut FetchPlan,
+        wanted: &Wanted,
+        partition: &Arc<Partition>,
+        params: &FetchParams,
+        has_more: bool,
+    ) -> PartitionFetch {
+        let is_throttled = has_more && self.throttle.is_throttled(partition.name().topic(), wanted.partition);
+        if !has_more
+            || (is_throttled && !partition.has_in_sync(self.replica_id) && self.throttle.is_exceeded())
+        {
+            return PartitionFetch::of(wanted, partition);
+        }
+        let answer = plan.read(self.sources, wanted, partition, params, Isolation::LogEnd);
+        plan.throttled_bytes += if is_throttled { answer.record_bytes() } else { 0 };
+        answer
+    }
+
+    /// Counts a plan that is going to be sent.
+    pub(crate) fn count(&self, plan: &FetchPlan) {
+        let metrics = &self.sources.telemetry.metrics;
+        for answer in &plan.answers {
+            metrics.fetched(answer.traffic.as_deref(), 0, answer.error_code != ErrorCode::NONE);
+        }
+        metrics.replication.bytes_out.inc_by(plan.record_bytes);
+        self.throttle.record(plan.throttled_bytes);
+    }
+}

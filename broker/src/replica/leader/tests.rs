@@ -1,0 +1,202 @@
+//! Broker 1 leads one topic, and the test fetches as its follower 2.
+
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::Notify;
+use weir_budget::{Budget, Holder};
+use weir_metadata::properties::{BrokerConfig, PropertySet, TopicConfig};
+use weir_protocol::records::{BatchBuilder, Codec};
+use weir_protocol::wire::Uuid;
+use weir_replication::leader::Follower;
+use weir_storage::disk::Disk;
+use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
+
+use super::fetch::{FIRST_ANSWERS, FollowerFetch, Leaders};
+use super::*;
+use crate::plan::{PARTITION_BYTES, REPLICA_BYTES};
+use crate::replica::fetch_sessions::{Context, FetchSessions, SessionRequest, TopicKey, Wanted};
+use crate::replica::read::{FetchParams, FetchPlan, Sources};
+use crate::replica::throttle::ReplicationThrottles;
+use crate::replica::{Topic, Topics};
+use crate::telemetry::Telemetry;
+
+const TOPIC_ID: Uuid = Uuid([1; 16]);
+const PARTITIONS: i32 = 40;
+
+struct Fixture {
+    _root: tempfile::TempDir,
+    logs: LogManager,
+    topics: Topics,
+    leaders: Leaders,
+    throttles: ReplicationThrottles,
+    session_epoch: i32,
+    /// The time of every request, so that only the first is a sweep.
+    now: Instant,
+}
+
+fn elect(partition: &Partition, is_leader: bool, epoch: i32) {
+    let (replicas, is_recovering) = (&[1, 2], false);
+    let state = PartitionState {
+        leader_epoch: epoch,
+        partition_epoch: epoch,
+        replicas,
+        isr: replicas,
+        is_recovering,
+    };
+    partition.apply(1, Leadership { is_leader, epoch }, state, 2);
+}
+
+impl Fixture {
+    /// With a session of all partitions, whose follower knows their offsets. `budget_bytes` is for responses.
+    fn new(budget_bytes: u64) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let logs =
+            LogManager::lock(&Disk::new(), &[root.path().into()], &LogManagerConfig::default()).unwrap();
+        let config = BrokerConfig::from_properties(&PropertySet::embedded()).unwrap().config;
+        let topic =
+            Topic::new("t".into(), TOPIC_ID, false, TopicConfig::resolve(&config, &Default::default()));
+        for index in 0..PARTITIONS {
+            let log =
+                logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
+            let partition = Partition::replica(log, Arc::default());
+            elect(&partition, true, 0);
+            topic.put(index as usize, Some(Arc::new(partition)));
+        }
+        let (topics, unlimited) = (Topics::default(), Budget::root("test", u64::MAX));
+        topics.put(Arc::new(topic));
+        let leaders = Leaders {
+            budget: Budget::root("replication", budget_bytes),
+            sessions: FetchSessions::new(1, usize::MAX, &unlimited),
+            max_lag: Duration::from_secs(30),
+            selects_by_rack: false,
+            proposed: Notify::new(),
+        };
+        let throttles = ReplicationThrottles::new(&config, &unlimited);
+        let mut fixture =
+            Fixture { _root: root, logs, topics, leaders, throttles, session_epoch: 0, now: Instant::now() };
+        assert_eq!(
+            fixture.fetch((0..PARTITIONS).map(|index| (index, 0))).0.answers.len(),
+            PARTITIONS as usize
+        );
+        assert!(fixture.fetch([]).0.answers.is_empty());
+        fixture
+    }
+
+    fn partition(&self, index: i32) -> Arc<Partition> {
+        self.topics.by_id(TOPIC_ID).unwrap().partition(index).unwrap()
+    }
+
+    fn append(&self, index: i32) {
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.append(0, None, Some(b"value"), &[]).unwrap();
+        self.partition(index).append_built(batch.build(), None, 0).unwrap();
+    }
+
+    /// Sends these partitions and offsets, and takes the plan for the response.
+    fn fetch(&mut self, offsets: impl IntoIterator<Item = (i32, i64)>) -> (FetchPlan, Context) {
+        let wanted = offsets.into_iter().map(|(partition, fetch_offset)| Wanted {
+            topic: TopicKey::Id(TOPIC_ID),
+            partition,
+            current_leader_epoch: 0,
+            fetch_offset,
+            last_fetched_epoch: if fetch_offset > 0 { 0 } else { -1 },
+            max_bytes: 1 << 20,
+            log_start_offset: 0,
+        });
+        let request = SessionRequest {
+            session_id: 1,
+            epoch: self.session_epoch,
+            uses_topic_ids: true,
+            wanted: wanted.collect(),
+            forgotten: Vec::new(),
+            own_names: 0,
+            owner: 0,
+        };
+        self.session_epoch += 1;
+        let context = self.leaders.sessions.begin(request, self.now, || 1).unwrap().0;
+        let fetch = FollowerFetch {
+            leaders: &self.leaders,
+            sources: Sources {
+                topics: &self.topics,
+                telemetry: &Telemetry::new([]),
+                files: &self.logs.shared().handles,
+            },
+            image: &ArcSwap::from_pointee(MetadataImage::empty()),
+            throttle: &self.throttles.leader,
+            replica_id: 2,
+            broker_epoch: -1,
+            answer_bytes: 300,
+        };
+        let params = FetchParams {
+            connection: 0,
+            version: 17,
+            read_committed: false,
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            deadline: self.now,
+            reads_followers: true,
+        };
+        let lease = self.leaders.budget.empty_lease(Holder::new("test", 0));
+        let plan = fetch.plan(&context, &params, lease, Some(self.now)).0;
+        for it in &plan.answers {
+            context.session().lock().tell(
+                &it.topic,
+                it.partition,
+                Some((it.high_watermark, it.log_start_offset)),
+            );
+        }
+        (plan, context)
+    }
+}
+
+#[test]
+fn between_sweeps_a_fetch_looks_only_at_what_has_changed() {
+    let mut fixture = Fixture::new(1 << 20);
+    // A look at this partition would find an error.
+    fixture.topics.by_id(TOPIC_ID).unwrap().put(5, None);
+    fixture.append(7);
+    let told = |plan: FetchPlan| -> Vec<_> {
+        plan.answers.iter().map(|it| (it.partition, it.high_watermark, it.records.is_some())).collect()
+    };
+    assert_eq!(told(fixture.fetch([]).0), [(7, 0, true)]);
+    assert_eq!(told(fixture.fetch([(7, 1)]).0), [(7, 1, false)]);
+    assert_eq!(told(fixture.fetch([]).0), []);
+    fixture.now += Duration::from_secs(1);
+    assert_eq!(told(fixture.fetch([]).0), [(5, -1, false)]);
+}
+
+#[test]
+fn without_memory_for_a_large_response_all_partitions_are_served_in_turns() {
+    let mut fixture = Fixture::new(0);
+    (0..PARTITIONS).for_each(|index| fixture.append(index));
+    let mut replicated = Vec::new();
+    for _ in 0..2 * PARTITIONS as usize / FIRST_ANSWERS + 1 {
+        let plan = fixture.fetch(std::mem::take(&mut replicated)).0;
+        assert!(plan.answers.len() <= FIRST_ANSWERS);
+        replicated.extend(plan.answers.iter().filter(|it| it.records.is_some()).map(|it| (it.partition, 1)));
+    }
+    assert!((0..PARTITIONS).all(|index| fixture.partition(index).is_committed(0, 0)));
+}
+
+#[tokio::test]
+async fn a_deposed_leader_dismisses_its_followers_and_commits_nothing() {
+    let mut fixture = Fixture::new(1 << 20);
+    fixture.append(3);
+    let inbox = Arc::clone(&fixture.fetch([]).1.session().lock().agenda().1.inbox);
+    let partition = fixture.partition(3);
+    assert_eq!(partition.with_follower_role(0, |_| ()), None);
+    let depose = async { elect(&partition, false, 1) };
+    let ((), committed, ()) =
+        tokio::join!(biased; inbox.wait(News::Urgent), partition.committed(0, 0), depose);
+    assert_eq!(committed, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    assert_eq!(fixture.fetch([(3, 1)]).0.first_error(), Some(ErrorCode::FENCED_LEADER_EPOCH.0));
+    assert_eq!(partition.high_watermark().get(), 0);
+    assert_eq!([0, 1].map(|epoch| partition.with_follower_role(epoch, |_| ())), [None, Some(())]);
+}
+
+#[test]
+fn a_leader_of_five_replicas_fits_in_its_charge() {
+    let bytes = size_of::<Replication>() + 4 * (size_of::<Follower>() + size_of::<Subscription>());
+    assert!(bytes as u64 <= REPLICA_BYTES - PARTITION_BYTES, "{bytes}");
+}

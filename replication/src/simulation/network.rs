@@ -1,0 +1,76 @@
+//! Messages, and a network that delays, reorders, loses and duplicates them.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use weir_protocol::messages::ErrorCode;
+
+use super::broker::Record;
+use super::controller::Image;
+use crate::EpochEnd;
+use crate::leader::{Position, Proposal};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fetch {
+    pub(super) position: Position,
+    pub(super) leader_epoch: i32,
+    pub(super) last_fetched_epoch: Option<i32>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Fetched {
+    Records { offset: i64, records: Vec<Record>, high_watermark: i64 },
+    Diverging(EpochEnd),
+    OutOfRange { log_end: i64 },
+}
+
+/// A leading `u64` is a correlation id.
+#[derive(Clone, Debug)]
+pub(super) enum Message {
+    Heartbeat {
+        incarnation: u32,
+        was_clean: bool,
+    },
+    Metadata {
+        incarnation: u32,
+        broker_epoch: i64,
+        image: Image,
+    },
+    Fetch(u64, Fetch),
+    Fetched(u64, Result<Fetched, ErrorCode>),
+    /// With the sender's broker epoch.
+    Alter(u64, i64, Proposal),
+    Altered(u64, Result<Image, ErrorCode>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Network {
+    /// By time of arrival: sender, receiver and message.
+    in_transit: BTreeMap<i64, Vec<(i32, i32, Message)>>,
+    /// Until when nothing passes from one node to another.
+    cuts: BTreeMap<(i32, i32), i64>,
+    /// The chance of a loss, of a duplicate, and of a long delay.
+    pub(super) fault_percent: u32,
+}
+
+impl Network {
+    pub(super) fn cut(&mut self, from: i32, to: i32, until_ms: i64) {
+        self.cuts.insert((from, to), until_ms);
+    }
+
+    pub(super) fn send(&mut self, rng: &mut Rng, from: i32, to: i32, message: Message, now_ms: i64) {
+        let [is_lost, is_doubled, is_slow] = [(); 3].map(|()| rng.u32(..100) < self.fault_percent);
+        if is_lost || self.cuts.get(&(from, to)).is_some_and(|until_ms| now_ms < *until_ms) {
+            return;
+        }
+        if is_doubled {
+            self.in_transit.entry(now_ms + rng.i64(1..300)).or_default().push((from, to, message.clone()));
+        }
+        let delay_ms = rng.i64(1..if is_slow { 60 } else { 4 });
+        self.in_transit.entry(now_ms + delay_ms).or_default().push((from, to, message));
+    }
+
+    pub(super) fn arrivals(&mut self, now_ms: i64) -> Vec<(i32, i32, Message)> {
+        self.in_transit.remove(&now_ms).unwrap_or_default()
+    }
+}
