@@ -227,6 +227,8 @@ impl Broker {
             config: &self.config,
             telemetry: &self.telemetry,
             quota: None,
+            forwarder: self.member.as_ref().map(|member| &member.forwarder),
+            client: None,
         }
     }
 

@@ -157,7 +157,7 @@ async fn run(
         broker.telemetry.metrics.requests.inc();
         // A small frame is complete before anything is made for it: the small buffer may wait for the peer.
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
-        let (api, version, correlation_id) = route(receiver.available(), size)?;
+        let (api, version, correlation_id) = route(receiver.available(), size, broker.member.is_some())?;
         if pipeline.is_busy() && api.key != ApiKey::Produce {
             pipeline.drain().await;
         }
@@ -188,7 +188,7 @@ async fn run(
         });
         broker.telemetry.metrics.apis.began(api.key, version);
         throttle.begin(broker, &context);
-        let took = match api.handler {
+        let took = match api.handler(broker.member.is_some()) {
             Handler::Produce => {
                 match serve_produce(broker, receiver, pipeline, &context, size, &mut throttle)
                     .await
@@ -208,12 +208,12 @@ async fn run(
 }
 
 /// The API, version and correlation id of a frame of `size` bytes. Only ApiVersions passes with an unsupported version.
-fn route(prefix: &[u8], size: usize) -> Result<(&'static Api, i16, i32), ConnectionError> {
+fn route(prefix: &[u8], size: usize, is_member: bool) -> Result<(&'static Api, i16, i32), ConnectionError> {
     let &[k0, k1, v0, v1, c0, c1, c2, c3, ..] = prefix else {
         return Err(ConnectionError::Receive(ReceiveError::Closed));
     };
     let (key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-    let supported = match table::find(key) {
+    let supported = match table::find(key).filter(|api| api.is_supported(is_member)) {
         Some(api) if api.versions.contains(version) || api.key == ApiKey::ApiVersions => {
             return Ok((api, version, i32::from_be_bytes([c0, c1, c2, c3])));
         }

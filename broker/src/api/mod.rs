@@ -5,6 +5,7 @@ pub(crate) mod connection;
 mod context;
 mod denied;
 mod error;
+mod forward;
 mod handlers;
 mod login;
 mod request;

@@ -11,6 +11,7 @@ use std::time::Instant;
 use weir_budget::{Budget, Holder, Lease};
 use weir_coordinator::{Command, Reply as GroupReply};
 use weir_metadata::controller::{Controller, ControllerResult};
+use weir_metadata::properties::keys;
 use weir_net::SMALL_BYTES;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::{DecodeError, Reader};
@@ -27,6 +28,9 @@ use crate::security::quotas::Mutations;
 
 /// A handler's future, on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
+
+/// The futures and timers of a wait for other nodes.
+const PEER_WAIT_BYTES: u64 = 2048;
 
 /// What decoding a frame of up to [`SMALL_BYTES`] bytes may allocate.
 const SMALL_DECODE_BYTES: u64 = 15 * 1024;
@@ -73,7 +77,7 @@ struct Held {
 }
 
 /// Runs `work` on a thread that may block. `held` is dropped after it and after its result, where nobody takes that.
-async fn block_holding<R: Send + 'static>(
+pub(super) async fn block_holding<R: Send + 'static>(
     held: impl Send + 'static,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, ConnectionError> {
@@ -205,6 +209,40 @@ impl Request {
         Ok(lease)
     }
 
+    /// In a cluster, before a wait for replication or for the controller. A follower's fetch needs the budgets that the
+    /// request holds, so all of it moves to that of waiting requests. False if there is no room; then it must not wait.
+    pub(crate) fn may_wait_for_peers(&mut self) -> bool {
+        let waiting = &self.broker.budgets.waiting;
+        if self.broker.member.is_none() || self.lease.budget().name() == waiting.name() {
+            return true;
+        }
+        let own = self.lease.bytes().saturating_sub(self.spare as u64);
+        let bytes = own + self.work.as_ref().map_or(0, Lease::bytes) + PEER_WAIT_BYTES;
+        let Ok(lease) = waiting.try_lease(bytes, Holder::new(self.api.name(), self.connection.id)) else {
+            let what = format_args!("no memory for a {} request to wait", self.api.name());
+            self.broker.telemetry.limit_reached(keys::MAX_WAITING_REQUESTS.name, &what);
+            return false;
+        };
+        (self.lease, self.work, self.spare) = (lease, None, 0);
+        true
+    }
+
+    /// Like [`Request::may_wait_for_peers`], with the error that makes a coordinator's client retry.
+    pub(crate) fn prepare_to_replicate(&mut self) -> Result<(), ErrorCode> {
+        self.may_wait_for_peers().then_some(()).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+    }
+
+    /// The bytes after the header, until they are decoded.
+    pub(super) fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// Declares that the request holds only its body and `more_bytes`, in place of decoded values.
+    pub(super) fn keep_undecoded(&mut self, more_bytes: usize) {
+        let held = FUTURE_BYTES as usize + self.body.capacity() + more_bytes;
+        self.spare = (self.lease.bytes() as usize).saturating_sub(held);
+    }
+
     /// Lets the controller decide for this request. The memory that was leased for that, and for its reply, is held until
     /// the controller is done, also when the connection goes before.
     pub(crate) async fn command<R: Send + 'static>(
@@ -235,7 +273,10 @@ impl Request {
             Ok(reply) => return Ok(reply),
             Err(pending) => pending,
         };
-        self.park();
+        match self.broker.member {
+            Some(_) => self.prepare_to_replicate()?,
+            None => self.park(),
+        }
         let began = Instant::now();
         let reply = pending.reply().await;
         self.connection.waited(began);

@@ -9,7 +9,7 @@ use weir_protocol::messages::api_key::VersionRange;
 use super::error::ConnectionError;
 use super::request::Request;
 use super::response::Reply;
-use super::{denied, handlers};
+use super::{denied, forward, handlers};
 
 /// What a handler comes to.
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Reply>, ConnectionError>> + Send>>;
@@ -32,7 +32,11 @@ pub(super) struct Api {
     pub(super) key: ApiKey,
     pub(super) versions: VersionRange,
     advertised_min: i16,
-    pub(super) handler: Handler,
+    handler: Handler,
+    /// What handles it instead on a cluster member: it is the active controller's.
+    forwarded: Option<fn(Request) -> Handling>,
+    /// A standalone server does not support it.
+    is_for_members: bool,
     /// The handler may wait for minutes, and is cancelled when the peer disconnects.
     pub(super) is_delayed: bool,
     /// Bytes leased for decoded values, per byte of the frame.
@@ -46,9 +50,28 @@ impl Api {
             versions: VersionRange { min, max },
             advertised_min: min,
             handler,
+            forwarded: None,
+            is_for_members: false,
             is_delayed: false,
             decode_factor: 6,
         }
+    }
+
+    /// An API of the controller quorum.
+    const fn of_quorum(key: ApiKey, max: i16, forward: fn(Request) -> Handling) -> Self {
+        Api { is_for_members: true, ..Api::new(key, 0, max, Handler::Buffered(forward)).forwarded(forward) }
+    }
+
+    const fn forwarded(self, forward: fn(Request) -> Handling) -> Self {
+        Api { forwarded: Some(forward), ..self }
+    }
+
+    pub(super) fn handler(&self, is_member: bool) -> Handler {
+        self.forwarded.filter(|_| is_member).map_or(self.handler, Handler::Buffered)
+    }
+
+    pub(super) fn is_supported(&self, is_member: bool) -> bool {
+        is_member || !self.is_for_members
     }
 
     const fn delayed(self) -> Self {
@@ -78,7 +101,7 @@ macro_rules! api {
         api!(@row $key, $min, $max, |request| {
             match request.access().check(Operation::$operation, Resource::Cluster) {
                 Ok(()) => Box::pin(handlers::$module::handle(request)),
-                Err(_) => Box::pin(denied::$denied(request)),
+                Err(code) => Box::pin(denied::$denied(request, code.into())),
             }
         })
     };
@@ -87,6 +110,13 @@ macro_rules! api {
     };
     (@row $key:ident, $min:literal, $max:literal, $handle:expr) => {
         Api::new(ApiKey::$key, $min, $max, Handler::Buffered($handle))
+    };
+}
+
+/// Forwards a request unchanged. The controller authorizes it; if that does not respond, the named function of `denied` does.
+macro_rules! forward {
+    ($failed:ident) => {
+        |request| Box::pin(forward::handle(request, denied::$failed))
     };
 }
 
@@ -109,8 +139,8 @@ static APIS: &[Api] = &[
     api!(ListGroups, 0..=5, k16_list_groups, resources),
     api!(SaslHandshake, 0..=1, k17_sasl_handshake, open),
     api!(ApiVersions, 0..=5, k18_api_versions, open),
-    api!(CreateTopics, 0..=7, k19_create_topics, resources),
-    api!(DeleteTopics, 0..=6, k20_delete_topics, resources),
+    api!(CreateTopics, 0..=7, k19_create_topics, resources).forwarded(forward!(create_topics)),
+    api!(DeleteTopics, 0..=6, k20_delete_topics, resources).forwarded(forward!(delete_topics)),
     api!(DeleteRecords, 0..=2, k21_delete_records, resources),
     api!(InitProducerId, 0..=5, k22_init_producer_id, resources),
     api!(OffsetForLeaderEpoch, 0..=4, k23_offset_for_leader_epoch, resources),
@@ -120,28 +150,33 @@ static APIS: &[Api] = &[
     api!(WriteTxnMarkers, 0..=2, k27_write_txn_markers, resources),
     api!(TxnOffsetCommit, 0..=6, k28_txn_offset_commit, resources),
     api!(DescribeAcls, 0..=3, k29_describe_acls, cluster(Describe, describe_acls)),
-    api!(CreateAcls, 0..=3, k30_create_acls, cluster(Alter, create_acls)),
-    api!(DeleteAcls, 0..=3, k31_delete_acls, cluster(Alter, delete_acls)),
+    api!(CreateAcls, 0..=3, k30_create_acls, cluster(Alter, create_acls)).forwarded(forward!(create_acls)),
+    api!(DeleteAcls, 0..=3, k31_delete_acls, cluster(Alter, delete_acls)).forwarded(forward!(delete_acls)),
     api!(DescribeConfigs, 0..=4, k32_describe_configs, resources),
-    api!(AlterConfigs, 0..=2, k33_alter_configs, resources),
+    api!(AlterConfigs, 0..=2, k33_alter_configs, resources)
+        .forwarded(|request| Box::pin(forward::alter_configs(request))),
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
     api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
-    api!(CreatePartitions, 0..=3, k37_create_partitions, resources),
+    api!(CreatePartitions, 0..=3, k37_create_partitions, resources).forwarded(forward!(create_partitions)),
     api!(DeleteGroups, 0..=3, k42_delete_groups, resources),
-    api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders)),
-    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources),
+    api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders))
+        .forwarded(forward!(elect_leaders)),
+    api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources)
+        .forwarded(|request| Box::pin(forward::incremental_alter_configs(request))),
     api!(
         AlterPartitionReassignments,
         0..=1,
         k45_alter_partition_reassignments,
         cluster(Alter, alter_partition_reassignments)
-    ),
+    )
+    .forwarded(forward!(alter_partition_reassignments)),
     api!(
         ListPartitionReassignments,
         0..=0,
         k46_list_partition_reassignments,
         cluster(Describe, list_partition_reassignments)
-    ),
+    )
+    .forwarded(forward!(list_partition_reassignments)),
     api!(OffsetDelete, 0..=0, k47_offset_delete, resources),
     api!(
         DescribeClientQuotas,
@@ -149,7 +184,8 @@ static APIS: &[Api] = &[
         k48_describe_client_quotas,
         cluster(DescribeConfigs, describe_client_quotas)
     ),
-    api!(AlterClientQuotas, 0..=1, k49_alter_client_quotas, cluster(AlterConfigs, alter_client_quotas)),
+    api!(AlterClientQuotas, 0..=1, k49_alter_client_quotas, cluster(AlterConfigs, alter_client_quotas))
+        .forwarded(forward!(alter_client_quotas)),
     api!(
         DescribeUserScramCredentials,
         0..=0,
@@ -161,12 +197,16 @@ static APIS: &[Api] = &[
         0..=0,
         k51_alter_user_scram_credentials,
         cluster(Alter, alter_user_scram_credentials)
-    ),
-    api!(DescribeQuorum, 0..=2, k55_describe_quorum, cluster(Describe, describe_quorum)),
-    api!(UpdateFeatures, 0..=2, k57_update_features, cluster(Alter, update_features)),
+    )
+    .forwarded(forward!(alter_user_scram_credentials)),
+    api!(DescribeQuorum, 0..=2, k55_describe_quorum, cluster(Describe, describe_quorum))
+        .forwarded(forward!(describe_quorum)),
+    api!(UpdateFeatures, 0..=2, k57_update_features, cluster(Alter, update_features))
+        .forwarded(forward!(update_features)),
     api!(DescribeCluster, 0..=2, k60_describe_cluster, open),
     api!(DescribeProducers, 0..=0, k61_describe_producers, resources),
-    api!(UnregisterBroker, 0..=0, k64_unregister_broker, cluster(Alter, unregister_broker)),
+    api!(UnregisterBroker, 0..=0, k64_unregister_broker, cluster(Alter, unregister_broker))
+        .forwarded(forward!(unregister_broker)),
     api!(DescribeTransactions, 0..=0, k65_describe_transactions, resources),
     api!(ListTransactions, 0..=2, k66_list_transactions, resources),
     api!(ConsumerGroupHeartbeat, 0..=1, k68_consumer_group_heartbeat, resources),
@@ -178,6 +218,9 @@ static APIS: &[Api] = &[
         cluster(DescribeConfigs, list_config_resources)
     ),
     api!(DescribeTopicPartitions, 0..=0, k75_describe_topic_partitions, resources),
+    Api::of_quorum(ApiKey::AddRaftVoter, 1, forward!(add_raft_voter)),
+    Api::of_quorum(ApiKey::RemoveRaftVoter, 0, forward!(remove_raft_voter)),
+    Api::of_quorum(ApiKey::UnregisterController, 0, forward!(unregister_controller)),
 ];
 
 /// The row of the API with this wire code.
@@ -185,9 +228,16 @@ pub(super) fn find(code: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key.code() == code)
 }
 
-/// What ApiVersions advertises.
-pub(crate) fn advertised() -> impl Iterator<Item = (ApiKey, VersionRange)> {
-    APIS.iter().map(|api| (api.key, VersionRange { min: api.advertised_min, ..api.versions }))
+/// Whether a cluster member sends this API to the active controller.
+pub(super) fn is_forwarded(key: ApiKey) -> bool {
+    find(key.code()).is_some_and(|api| api.forwarded.is_some())
+}
+
+/// What ApiVersions advertises, on a cluster member or a standalone server.
+pub(crate) fn advertised(is_member: bool) -> impl Iterator<Item = (ApiKey, VersionRange)> {
+    APIS.iter()
+        .filter(move |api| api.is_supported(is_member))
+        .map(|api| (api.key, VersionRange { min: api.advertised_min, ..api.versions }))
 }
 
 #[cfg(test)]

@@ -79,7 +79,10 @@ pub(super) async fn verify(
 
 /// A producer id that was never used.
 pub(super) async fn new_producer_id(broker: &Broker) -> Result<i64, ErrorCode> {
-    broker.producer_ids.next(&broker.controller, broker.node_id, broker.broker_epoch).await
+    match &broker.member {
+        Some(member) => member.forwarder.producer_ids.next(member.broker_epoch()).await,
+        None => broker.producer_ids.next(&broker.controller, broker.node_id, broker.broker_epoch).await,
+    }
 }
 
 /// Runs a command that may need a new producer id.

@@ -4,6 +4,7 @@ pub(crate) mod alter_partition;
 pub(crate) mod charge;
 pub(crate) mod directory_assignments;
 pub(crate) mod errors;
+pub(crate) mod forwarder;
 pub(crate) mod link;
 pub(crate) mod member;
 pub(crate) mod producer_ids;

@@ -4,16 +4,26 @@
 //! first id is used. What is left of a block at a stop is not used again.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use weir_metadata::controller::ApiError;
-use weir_protocol::messages::ErrorCode;
+use weir_protocol::messages::{AllocateProducerIdsRequest, ErrorCode};
 
+use super::link::ControllerChannel;
 use super::quorum::ControllerHandle;
 use crate::cluster::errors::controller_code;
 
-/// The rest of the current block.
+/// The next block is requested when this few ids are left.
+const PREFETCH_BELOW: i64 = 100;
+/// How long a request waits for a block before its client is told to retry.
+const BLOCK_WAIT: Duration = Duration::from_secs(2);
+/// The pause after a failed allocation.
+const BACKOFF: Duration = Duration::from_millis(200);
+
+/// The rest of the current block, on a standalone server.
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,
@@ -63,5 +73,76 @@ impl ProducerIds {
                 Err(error) => return Err(controller_code(&error)),
             }
         }
+    }
+}
+
+/// The ids of a cluster member, which requests each block before it needs it.
+#[derive(Debug)]
+pub(crate) struct RemoteProducerIds {
+    channel: ControllerChannel,
+    broker_id: i32,
+    timeout: Duration,
+    blocks: Mutex<Blocks>,
+    allocated: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Blocks {
+    current: Range<i64>,
+    next: Range<i64>,
+    is_allocating: bool,
+}
+
+impl RemoteProducerIds {
+    pub(super) fn new(channel: ControllerChannel, broker_id: i32, timeout: Duration) -> Self {
+        Self { channel, broker_id, timeout, blocks: Mutex::default(), allocated: Notify::new() }
+    }
+
+    /// An id that no producer has had, or COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
+    pub(crate) async fn next(self: &Arc<Self>, broker_epoch: i64) -> Result<i64, ErrorCode> {
+        let wait = async {
+            loop {
+                let allocated = self.allocated.notified();
+                if let Some(id) = self.take(broker_epoch) {
+                    return id;
+                }
+                allocated.await;
+            }
+        };
+        tokio::time::timeout(BLOCK_WAIT, wait).await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+    }
+
+    fn take(self: &Arc<Self>, broker_epoch: i64) -> Option<i64> {
+        let blocks = &mut *self.blocks.lock();
+        if blocks.current.is_empty() {
+            blocks.current = std::mem::take(&mut blocks.next);
+        }
+        let is_low = blocks.next.is_empty() && blocks.current.end - blocks.current.start < PREFETCH_BELOW;
+        if is_low && !std::mem::replace(&mut blocks.is_allocating, true) {
+            tokio::spawn(Arc::clone(self).allocate(broker_epoch));
+        }
+        blocks.current.next()
+    }
+
+    async fn allocate(self: Arc<Self>, broker_epoch: i64) {
+        let request =
+            AllocateProducerIdsRequest { broker_id: self.broker_id, broker_epoch, ..Default::default() };
+        let block = match self.channel.call(&request, self.timeout).await {
+            Ok(it) if !it.error_code.is_ok() => Err(it.error_code.to_string()),
+            Ok(it) => (it.producer_id_start.checked_add(it.producer_id_len.into()))
+                .map(|end| it.producer_id_start..end)
+                .filter(|block| block.start >= 0 && !block.is_empty())
+                .ok_or_else(|| {
+                    format!("a block of {} from {} is invalid", it.producer_id_len, it.producer_id_start)
+                }),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = &block {
+            tracing::warn!("cannot allocate producer ids: {error}");
+            tokio::time::sleep(BACKOFF).await;
+        }
+        let mut blocks = self.blocks.lock();
+        (blocks.next, blocks.is_allocating) = (block.unwrap_or_default(), false);
+        self.allocated.notify_waiters();
     }
 }

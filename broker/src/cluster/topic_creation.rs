@@ -4,25 +4,41 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use weir_budget::Holder;
 use weir_metadata::controller::{Controller, ControllerResult, MutationQuota};
 use weir_metadata::properties::{BrokerConfig, keys, tiering};
-use weir_protocol::messages::ErrorCode;
+use weir_net::ConnectionState;
 use weir_protocol::messages::k19_create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
+use weir_protocol::messages::{ApiKey, ErrorCode};
+use weir_protocol::wire::Reader;
 
+use super::forwarder::{Client, ForwardError, Forwarder};
 use super::random_uuid;
 use crate::cluster::quorum::{ControllerError, ControllerHandle};
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
+use crate::net::peer::PeerError;
 use crate::telemetry::Telemetry;
+
+/// The task of a creation in a cluster.
+const TASK_BYTES: usize = 4096;
+/// One topic of it: in the set, the request and its envelope.
+const TOPIC_BYTES: usize = 1536;
+/// The version of CreateTopics that every controller has.
+const VERSION: i16 = 7;
 
 /// Creates topics through the controller.
 pub(crate) struct TopicCreator<'a> {
     pub(crate) controller: &'a ControllerHandle,
     pub(crate) config: &'a ArcSwap<BrokerConfig>,
-    pub(crate) telemetry: &'a Telemetry,
+    pub(crate) telemetry: &'a Arc<Telemetry>,
     pub(crate) quota: Option<Arc<dyn MutationQuota + Send>>,
+    /// `None` on a standalone server.
+    pub(crate) forwarder: Option<&'a Arc<Forwarder>>,
+    /// Without one, the controller authorizes the broker itself.
+    pub(crate) client: Option<Client>,
 }
 
 impl TopicCreator<'_> {
@@ -31,50 +47,89 @@ impl TopicCreator<'_> {
         TopicCreator { quota: Some(quota), ..self }
     }
 
+    /// The same creator for a client, whom a cluster's controller authorizes.
+    pub(crate) fn on_behalf_of(self, connection: &ConnectionState, client_id: &str) -> Self {
+        TopicCreator { client: self.forwarder.map(|_| Client::new(connection, client_id)), ..self }
+    }
+
     /// Creates the topics with the broker's defaults; a coordinator's topic with its own settings. What fails is logged.
-    /// `held` covers their memory, if it is not small.
+    /// `held` covers their memory, if it is not small. A cluster member only begins the creation, as Kafka does.
     pub(crate) async fn create_topics_on_demand(
         &self,
         names: BTreeSet<String>,
         held: impl Clone + Send + 'static,
     ) {
+        if let Some(forwarder) = self.forwarder {
+            return self.begin_creation(forwarder, names);
+        }
         let topics = names.into_iter().map(|name| self.on_demand(name)).collect();
         let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
         match self.create_topics(request, held.clone()).await {
-            Ok(response) => {
-                for topic in response.topics {
-                    match topic.error_code {
-                        ErrorCode::NONE => tracing::info!(topic = topic.name, "created on demand"),
-                        ErrorCode::TOPIC_ALREADY_EXISTS => {}
-                        // The limit behind it, if there is one, has its own line.
-                        code => {
-                            if let Some(unsaid) = self.telemetry.client_log.allow() {
-                                let why = topic.error_message.unwrap_or_default();
-                                tracing::warn!(
-                                    topic = topic.name,
-                                    ?code,
-                                    unsaid,
-                                    "cannot create a topic on demand: {why}"
-                                );
-                            }
-                        }
-                    }
-                }
-            }
+            Ok(response) => log_results(self.telemetry, &response),
             Err(error) => tracing::warn!("cannot create topics on demand: {error}"),
         }
     }
 
+    /// Without memory it does nothing: clients keep asking for a topic that they miss.
+    fn begin_creation(&self, forwarder: &Arc<Forwarder>, mut names: BTreeSet<String>) {
+        let mut creating = forwarder.creating.lock();
+        names.retain(|name| !creating.contains(name));
+        let bytes =
+            TASK_BYTES + names.len() * TOPIC_BYTES + self.client.as_ref().map_or(0, Client::envelope_bytes);
+        let lease = forwarder.waiting.try_lease(bytes as u64, Holder::new("topic creation", 0));
+        let (false, Ok(lease)) = (names.is_empty(), lease) else { return };
+        creating.extend(names.iter().cloned());
+        drop(creating);
+        let topics = names.into_iter().map(|name| self.on_demand(name)).collect();
+        let timeout_ms = i32::try_from(forwarder.timeout.as_millis()).unwrap_or(i32::MAX);
+        let request = CreateTopicsRequest { topics, timeout_ms, ..CreateTopicsRequest::default() };
+        let (forwarder, client, telemetry) =
+            (Arc::clone(forwarder), self.client.clone(), Arc::clone(self.telemetry));
+        tokio::spawn(async move {
+            if let Err(error) = create_remotely(&forwarder, client, &request, &telemetry).await
+                && let Some(suppressed) = telemetry.client_log.allow()
+            {
+                tracing::warn!(suppressed, "cannot create topics on demand: {error}");
+            }
+            let mut creating = forwarder.creating.lock();
+            for topic in request.topics {
+                creating.remove(&topic.name);
+            }
+            drop(lease);
+        });
+    }
+
     fn on_demand(&self, name: String) -> CreatableTopic {
         let config = self.config.load();
-        let broker_default =
-            CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
+        // A cluster's controller has its own defaults, which apply where the broker's properties are silent.
+        let is_set = |property: &str| self.forwarder.is_some() && config.written().get(property).is_some();
+        let broker_default = CreatableTopic {
+            name,
+            num_partitions: if is_set(keys::NUM_PARTITIONS.name) {
+                config.get(keys::NUM_PARTITIONS)
+            } else {
+                -1
+            },
+            replication_factor: match is_set(keys::DEFAULT_REPLICATION_FACTOR.name) {
+                true => config.default_replication_factor(),
+                false => -1,
+            },
+            ..CreatableTopic::default()
+        };
         let setting = |name: &str, value: String| CreatableTopicConfig {
             name: name.to_string(),
             value: Some(value),
             ..CreatableTopicConfig::default()
         };
         if tiering::is_protected(&config, &broker_default.name) {
+            let prefix =
+                config.get(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX) + "remote.log.metadata.topic.";
+            let written = |name: &str, default: &'static str| match self.forwarder {
+                Some(_) => {
+                    config.written().get(&format!("{prefix}{name}")).map_or(default, |it| it.value.trim())
+                }
+                None => "1",
+            };
             let settings = [
                 ("cleanup.policy", "delete"),
                 ("retention.ms", "-1"),
@@ -84,30 +139,47 @@ impl TopicCreator<'_> {
             ];
             return CreatableTopic {
                 num_partitions: tiering::metadata_partitions(&config),
-                configs: settings.map(|(name, value)| setting(name, value.to_string())).into(),
+                // The controller refuses 0, and with it a value that is not a number.
+                replication_factor: written("replication.factor", "3").parse().unwrap_or(0),
+                configs: (settings.into_iter())
+                    .chain(self.forwarder.map(|_| ("min.insync.replicas", written("min.isr", "2"))))
+                    .map(|(name, value)| setting(name, value.to_string()))
+                    .collect(),
                 ..broker_default
             };
         }
-        let (partitions, segment_bytes, compression) = match broker_default.name.as_str() {
-            OFFSETS_TOPIC => {
-                (keys::OFFSETS_TOPIC_NUM_PARTITIONS, keys::OFFSETS_TOPIC_SEGMENT_BYTES, "producer")
-            }
+        let (partitions, replicas, segment_bytes, compression) = match broker_default.name.as_str() {
+            OFFSETS_TOPIC => (
+                keys::OFFSETS_TOPIC_NUM_PARTITIONS,
+                keys::OFFSETS_TOPIC_REPLICATION_FACTOR,
+                keys::OFFSETS_TOPIC_SEGMENT_BYTES,
+                "producer",
+            ),
             TRANSACTION_STATE_TOPIC => (
                 keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+                keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
                 keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES,
                 "uncompressed",
             ),
             _ => return broker_default,
         };
+        let mut configs = vec![
+            setting("cleanup.policy", "compact".to_string()),
+            setting("compression.type", compression.to_string()),
+            setting("segment.bytes", config.get(segment_bytes).to_string()),
+        ];
+        if self.forwarder.is_some() && broker_default.name == TRANSACTION_STATE_TOPIC {
+            configs.push(setting(
+                "min.insync.replicas",
+                config.get(keys::TRANSACTION_STATE_LOG_MIN_ISR).to_string(),
+            ));
+            configs.push(setting("unclean.leader.election.enable", "false".to_string()));
+        }
         CreatableTopic {
             num_partitions: config.get(partitions),
-            // Whatever the topic's own replication factor says: startup has warned of it.
-            replication_factor: config.default_replication_factor(),
-            configs: vec![
-                setting("cleanup.policy", "compact".to_string()),
-                setting("compression.type", compression.to_string()),
-                setting("segment.bytes", config.get(segment_bytes).to_string()),
-            ],
+            // A standalone server has one replica, whatever the property says: startup has warned of it.
+            replication_factor: if self.forwarder.is_some() { config.get(replicas) } else { 1 },
+            configs,
             ..broker_default
         }
     }
@@ -126,5 +198,48 @@ impl TopicCreator<'_> {
             controller.create_topics(&request, &mut random_uuid)
         };
         self.controller.run_holding(held, create).await
+    }
+}
+
+async fn create_remotely(
+    forwarder: &Forwarder,
+    client: Option<Client>,
+    request: &CreateTopicsRequest,
+    telemetry: &Telemetry,
+) -> Result<(), ForwardError> {
+    let Some(client) = client else {
+        log_results(telemetry, &forwarder.channel.call(request, forwarder.timeout).await?.body);
+        return Ok(());
+    };
+    let api = (ApiKey::CreateTopics, VERSION);
+    let envelope = client.envelope(api, 0, |out| request.encode(out, VERSION));
+    let envelope = envelope.map_err(|error| PeerError::Protocol(error.to_string()))?;
+    let mut response = forwarder.forward(api, &envelope).await?;
+    // Each topic comes with all its configs.
+    let decoded_bytes = 8 * response.len() + TOPIC_BYTES;
+    response.lease.try_grow(decoded_bytes as u64).map_err(PeerError::from)?;
+    let decoded = CreateTopicsResponse::decode(&mut Reader::new(&response, decoded_bytes), VERSION);
+    log_results(telemetry, &decoded.map_err(|_| ForwardError::Malformed)?);
+    Ok(())
+}
+
+fn log_results(telemetry: &Telemetry, response: &CreateTopicsResponse) {
+    for topic in &response.topics {
+        match topic.error_code {
+            ErrorCode::NONE => tracing::info!(topic = topic.name, "created on demand"),
+            ErrorCode::TOPIC_ALREADY_EXISTS => {}
+            // The limit behind it, if there is one, has its own line.
+            code => {
+                if let Some(unsaid) = telemetry.client_log.allow() {
+                    let why = topic.error_message.as_deref().unwrap_or_default();
+                    tracing::warn!(
+                        topic = topic.name,
+                        ?code,
+                        unsaid,
+                        "cannot create a topic on demand: {why}"
+                    );
+                }
+            }
+        }
     }
 }

@@ -70,12 +70,14 @@ pub(crate) struct Memory {
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
     pub(crate) cleaner: Budget,
-    /// Connections to other brokers. This and the next four have a limit of 0 on a standalone server.
+    /// Connections to other brokers. This and the next five have a limit of 0 on a standalone server.
     pub(crate) peers: Budget,
     /// Replica fetches, and other requests between brokers. No client request leases from it.
     pub(crate) replication: Budget,
     /// Fetch sessions of followers.
     pub(crate) followers: Budget,
+    /// Transaction markers and verifications on their way to other brokers.
+    pub(crate) markers: Budget,
     /// Connections to controllers, apart from `controller` so that a reconnection never waits behind a metadata fetch.
     pub(crate) controller_link: Budget,
     /// Requests to the controller and their responses. No client request leases from it.
@@ -134,6 +136,7 @@ impl Memory {
             peers: of_cluster(Use::Peers),
             replication: of_cluster(Use::Replication),
             followers: of_cluster(Use::Followers),
+            markers: of_cluster(Use::Transactions),
             controller_link: of_cluster(Use::ControllerLink),
             controller: of_cluster(Use::Controller),
             cache: uses[&Use::Cache].clone(),

@@ -37,6 +37,7 @@ pub(super) enum Use {
     Peers,
     Replication,
     Followers,
+    Transactions,
     ControllerLink,
     Controller,
     Cache,
@@ -111,6 +112,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Peers,          "peers",       State,      128, 2, "connections to other brokers"),
     row(Use::Replication,    "replication", Transient, 1024, 4, "replica fetches and requests to brokers"),
     row(Use::Followers,      "followers",   State,      256, 2, "fetch sessions of followers"),
+    row(Use::Transactions,   "markers",     Transient,  256, 2, "transaction markers and verifications"),
     row(Use::ControllerLink, "quorum link", State,      256, 1, "connections to controllers"),
     row(Use::Controller,     "controller",  Transient,  512, 6, "metadata fetches and controller requests"),
     row(Use::Cache,       "cache",       Cache,        0, 2, "idle buffers"),
@@ -133,9 +135,12 @@ impl Use {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
             Use::RemoteSegments | Use::RemoteReads | Use::RemoteStore => Some(Feature::Remote),
-            Use::Peers | Use::Replication | Use::Followers | Use::ControllerLink | Use::Controller => {
-                Some(Feature::Cluster)
-            }
+            Use::Peers
+            | Use::Replication
+            | Use::Followers
+            | Use::Transactions
+            | Use::ControllerLink
+            | Use::Controller => Some(Feature::Cluster),
             _ => None,
         }
     }

@@ -20,6 +20,10 @@ use crate::runtime::executor::block_in_place;
 struct Permit {
     producer_id: i64,
     bumps_epoch: bool,
+    /// It stands for a marker that is being appended, and allows nothing.
+    is_marker: bool,
+    /// A follower's copy of a marker revokes no guard, so a guard ends with the leadership.
+    leader_epoch: i32,
     /// Locked for the duration of the append.
     is_valid: Mutex<bool>,
 }
@@ -38,9 +42,32 @@ pub(crate) struct VerificationGuard {
 impl VerificationGuard {
     /// With `bumps_epoch`, the producer starts every transaction at sequence 0.
     pub(crate) fn new(partition: &Arc<Partition>, producer_id: i64, bumps_epoch: bool) -> Self {
-        let permit = Arc::new(Permit { producer_id, bumps_epoch, is_valid: Mutex::new(true) });
+        Self::register(partition, producer_id, bumps_epoch, false)
+    }
+
+    fn register(partition: &Arc<Partition>, producer_id: i64, bumps_epoch: bool, is_marker: bool) -> Self {
+        let leader_epoch = partition.leader_epoch();
+        let permit = Arc::new(Permit {
+            producer_id,
+            bumps_epoch,
+            is_marker,
+            leader_epoch,
+            is_valid: Mutex::new(true),
+        });
         partition.guards.0.lock().push(Arc::clone(&permit));
         VerificationGuard { partition: Arc::clone(partition), permit }
+    }
+
+    /// Whether the producer has an open transaction of this epoch in the partition, so that its coordinator need not be
+    /// asked again. Any marker that ends that transaction revokes this guard.
+    pub(crate) fn continues_transaction(&self, epoch: i16) -> bool {
+        let producer_id = self.permit.producer_id;
+        // A marker in progress may have revoked the others before this one existed.
+        let is_ending =
+            self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer_id == producer_id);
+        !is_ending
+            && (self.partition.active_producer(producer_id))
+                .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
     }
 
     /// Runs `append` under `guard`, if there is one.
@@ -51,6 +78,9 @@ impl VerificationGuard {
     ) -> Result<AppendInfo, StorageError> {
         let Some(Self { partition, permit }) = guard else { return append() };
         let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+        if partition.leader_epoch() != permit.leader_epoch {
+            return Err(StorageError::Closed { topic_partition: partition.name().clone() });
+        }
         let is_valid = permit.is_valid.lock();
         if !*is_valid {
             let topic_partition = partition.name().clone();
@@ -107,7 +137,7 @@ impl Partition {
 
     /// Ends a producer's transaction in this partition.
     pub(crate) fn append_marker(
-        &self,
+        self: &Arc<Self>,
         Marker { producer, commit, bumps_epoch }: Marker,
         coordinator_epoch: i32,
         now_ms: i64,
@@ -127,6 +157,7 @@ impl Partition {
                     });
                 }
             }
+            let _in_progress = VerificationGuard::register(self, producer.id, bumps_epoch, true);
             let permits: Vec<_> =
                 self.guards.0.lock().iter().filter(|it| it.producer_id == producer.id).cloned().collect();
             for permit in permits {

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use weir_budget::PlanError;
 use weir_coordinator::{GroupConfig, Limits};
+use weir_metadata::properties::cluster::controller_listener;
 use weir_metadata::properties::{BrokerConfig, FromValue, Key, keys};
 use weir_storage::LogManagerConfig;
 
 use super::descriptors::{Descriptors, MIN_FILES};
-use crate::net::peer::controller_listener;
 use crate::net::registry::ConnectionLimits;
 use crate::plan::{Feature, Layout, PlanInputs};
 
@@ -37,7 +37,7 @@ pub fn plan_of(config: &BrokerConfig) -> Result<Layout, PlanError> {
     if is_member {
         features.push(Feature::Cluster);
     }
-    let dials_tls = is_member && controller_listener(config).is_ok_and(|(_, protocol)| protocol.uses_tls());
+    let dials_tls = is_member && controller_listener(config).is_some_and(|(_, protocol)| protocol.uses_tls());
     if dials_tls || config.listeners().bind.iter().any(|listener| listener.security_protocol.uses_tls()) {
         features.push(Feature::Tls);
     }

@@ -11,16 +11,17 @@ use weir_storage::LogManager;
 use super::config::{group_config, group_limits};
 use crate::coordinators::groups::{Consumers, GroupCoordinator, Groups};
 use crate::coordinators::runtime::Services;
-use crate::coordinators::transactions::{LocalMarkers, TransactionCoordinator, Transactions};
-use crate::plan::{Budgets, Layout};
+use crate::coordinators::transactions::{LocalMarkers, Remote, TransactionCoordinator, Transactions};
+use crate::net::peer::Peers;
+use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::telemetry::Telemetry;
 
 /// The state of both is charged to the `groups` budget.
 pub(super) fn build(
     config: &BrokerConfig,
-    layout: &Layout,
-    budgets: &Budgets,
+    (layout, budgets): (&Layout, &Memory),
+    peers: Option<&Peers>,
     logs: &LogManager,
     topics: &Arc<Topics>,
     image: &Arc<ArcSwap<MetadataImage>>,
@@ -53,7 +54,8 @@ pub(super) fn build(
         transaction_config(config),
         &budgets.groups,
         Arc::clone(producers),
-        Box::new(markers.clone()),
+        markers.clone(),
+        peers.map(|peers| Remote::new(config, peers, &budgets.markers, &services)),
         &services,
     );
     (groups, Arc::new(Transactions::new(transactions, services)), markers)

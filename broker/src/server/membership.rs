@@ -69,7 +69,7 @@ impl Joining {
         let probed = member::probe(config, link.dialer()).await.map_err(ServerError::Cluster)?;
         let identity = identify(config, logs, &probed.cluster_id)?;
 
-        let membership = Membership(Member::new(config, link, peers));
+        let membership = Membership(Member::new(config, link, peers, memory));
         // It is written while the clean-shutdown marker is still there, so its end is always checked, as in Kafka.
         let options = metadata_log_options(config, false);
         let place = (Arc::clone(logs.shared()), Arc::clone(dir));

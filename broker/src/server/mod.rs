@@ -180,13 +180,21 @@ impl Server {
         let connections = Arc::clone(&registry);
         let executor = Executor::start(move || connections.close_all())
             .map_err(|error| ServerError::System { what: "cannot start the connections' threads", error })?;
-        let telemetry = Arc::new(Telemetry::new(table::advertised()));
+        let telemetry = Arc::new(Telemetry::new(table::advertised(config.is_cluster_member())));
         let topics = Arc::new(Topics::default());
         let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
         let pool = ChunkPool::cached(CHUNK_BYTES, &budgets.pool, &budgets.cache);
         let window_pool = ChunkPool::cached(WINDOW_BYTES, &budgets.pool, &budgets.cache);
-        let (groups, transactions, markers) =
-            coordinators::build(&config, &layout, &budgets, &logs, &topics, &published, &telemetry);
+        let peers = source.member().map(|member| member.peers.clone());
+        let (groups, transactions, markers) = coordinators::build(
+            &config,
+            (&layout, &budgets),
+            peers.as_ref(),
+            &logs,
+            &topics,
+            &published,
+            &telemetry,
+        );
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,
@@ -257,7 +265,7 @@ impl Server {
             voter_directory_id: source.voter_directory_id(),
             telemetry,
             image: published,
-            apis: table::advertised().collect(),
+            apis: table::advertised(config.is_cluster_member()).collect(),
             image_changes: AtomicU64::new(0),
             following: parking_lot::Mutex::default(),
             lacks_logs: AtomicBool::new(false),

@@ -210,6 +210,9 @@ impl Broker {
         if let Some(tls) = &self.tls {
             tls.reload(&self.config);
         }
+        if let Some(member) = &self.member {
+            member.reload_credentials(&self.config.load());
+        }
         for topic in self.topics.all() {
             self.follow_topic_configs(image, &topic.name);
         }
@@ -323,6 +326,8 @@ impl Broker {
     fn on_partition_change(&self, topic: &Topic, partition: &Arc<Partition>, state: Option<&PartitionState>) {
         let Some(state) = state else {
             partition.resign();
+            self.groups.follow(partition);
+            self.transactions.follow(partition);
             partition.wake();
             return;
         };

@@ -45,7 +45,13 @@ pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
     loop {
         let (broker, tls) = (Arc::clone(&broker), Arc::clone(&tls));
         // After a panic, which is logged, the previous configuration stays.
-        let _ = tokio::task::spawn_blocking(move || tls.reload(&broker.config)).await;
+        let reload = move || {
+            tls.reload(&broker.config);
+            if let Some(member) = &broker.member {
+                member.reload_credentials(&broker.config.load());
+            }
+        };
+        let _ = tokio::task::spawn_blocking(reload).await;
         tokio::time::sleep(RELOAD_EVERY).await;
     }
 }

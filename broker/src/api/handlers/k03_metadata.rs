@@ -147,6 +147,7 @@ async fn create_missing(
             broker
                 .topic_creator()
                 .limited_by(request.mutations(0))
+                .on_behalf_of(&request.connection, &request.client_id)
                 .create_topics_on_demand(missing, Arc::clone(&work))
                 .await;
         }

@@ -1,4 +1,4 @@
-//! FindCoordinator: where the coordinator of a group or transactional id is, which on one broker is here.
+//! FindCoordinator: where the coordinator of a group or transactional id is: on the leader of its partition.
 //!
 //! Method: the first look-up creates the coordinator's topic; every one waits a little for the id's partition to be
 //! loaded, so that a client that is told of the coordinator finds it ready.
@@ -17,7 +17,9 @@ use weir_protocol::wire::{EncodeError, Sink, put_array_len, put_empty_tags, put_
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Reply};
+use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::runtime::{self, Runtime};
+use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::security::authorizer::{denial_code, denial_message};
 
 /// From this version on a request names several keys.
@@ -53,31 +55,41 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     } else if asked.key_type == TRANSACTION && is_any_permitted {
         make_ready(&mut request, &broker.transactions, keys).await;
     }
-    let (host, port) = broker.advertised(request.connection.listener);
-    let find = |key: &str| -> Found {
+    let (image, listener) = (broker.image(), request.connection.listener);
+    let locate = |topic: &str, key: &str, is_here: bool| {
+        let node_id = match broker.member {
+            Some(_) => runtime::coordinator_of(&image, topic, key),
+            None => is_here.then_some(broker.node_id),
+        };
+        let node = node_id
+            .and_then(|id| broker.address_of(&image, id, listener).map(|(host, port)| (id, host, port)));
+        let code = if node.is_some() { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE };
+        Found { code, message: None, node }
+    };
+    let find = |key: &str| {
         let (operation, resource) = rule(asked.key_type, key);
         if (GROUP..=SHARE).contains(&asked.key_type) && !access.allows(operation, resource) {
-            return Found { code: denial_code(resource), message: None };
+            return Found { code: denial_code(resource), message: None, node: None };
         }
         match asked.key_type {
-            GROUP => at_home(broker.groups.home(key).is_ok()),
-            TRANSACTION => at_home(broker.transactions.home(key).is_ok()),
+            GROUP => locate(OFFSETS_TOPIC, key, broker.groups.home(key).is_ok()),
+            TRANSACTION => locate(TRANSACTION_STATE_TOPIC, key, broker.transactions.home(key).is_ok()),
             // Shares are not served; their requests get no text, unlike those of types that nobody knows.
-            SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None },
+            SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None, node: None },
             _ => {
                 let code = ErrorCode::INVALID_REQUEST;
-                Found { code, message: Some(text_of(code)) }
+                Found { code, message: Some(text_of(code)), node: None }
             }
         }
     };
     let coordinator = |key: &str| {
         let found = find(key);
-        let is_here = found.code.is_ok();
+        let (node_id, host, port) = found.node.unwrap_or((-1, "", -1));
         Coordinator {
             key: key.to_string(),
-            node_id: if is_here { broker.node_id } else { -1 },
-            host: if is_here { host.clone() } else { String::new() },
-            port: if is_here { port } else { -1 },
+            node_id,
+            host: host.to_owned(),
+            port,
             error_code: found.code,
             error_message: Some(found.message.unwrap_or_default().to_string()),
             ..Coordinator::default()
@@ -127,8 +139,12 @@ fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
     }
 }
 
-struct Found {
+/// Id, host and port.
+type Node<'a> = (i32, &'a str, i32);
+
+struct Found<'a> {
     code: ErrorCode,
+    node: Option<Node<'a>>,
     message: Option<&'static str>,
 }
 
@@ -140,13 +156,6 @@ fn text_of(code: ErrorCode) -> &'static str {
             "This most likely occurs because of a request being malformed by the client library or the message was \
              sent to an incompatible broker. See the broker logs for more details."
         }
-    }
-}
-
-fn at_home(is_here: bool) -> Found {
-    Found {
-        code: if is_here { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE },
-        message: None,
     }
 }
 

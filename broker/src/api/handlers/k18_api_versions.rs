@@ -2,6 +2,7 @@
 
 use weir_metadata::controller::SUPPORTED_FEATURES;
 use weir_metadata::metadata_version;
+use weir_protocol::messages::api_key::VersionRange;
 use weir_protocol::messages::k18_api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -10,6 +11,7 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Reply, ReplyHead};
+use crate::api::table;
 use crate::broker::Broker;
 
 /// Answers with every API that is served.
@@ -69,7 +71,7 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let finalized =
         std::iter::once((metadata_version::FEATURE_NAME, image.features().metadata_version())).chain(levels);
     ApiVersionsResponse {
-        api_keys: broker.apis.iter().map(|(api, range)| api_version(*api, range.min, range.max)).collect(),
+        api_keys: broker.apis.iter().filter_map(|(api, range)| offered(broker, *api, *range)).collect(),
         supported_features: SUPPORTED_FEATURES
             .iter()
             // Older clients fail on a lowest level of 0 (KAFKA-17492).
@@ -92,6 +94,20 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
             .collect(),
         ..ApiVersionsResponse::default()
     }
+}
+
+/// A forwarded API has only the versions that the active controller has too.
+fn offered(broker: &Broker, api: ApiKey, ours: VersionRange) -> Option<ApiVersion> {
+    let (mut min, mut max) = (ours.min, ours.max);
+    if let Some(member) = &broker.member
+        && table::is_forwarded(api)
+        // Every controller has this API, so its versions tell that there has been a connection.
+        && member.link.versions(ApiKey::Envelope).is_some()
+    {
+        let theirs = member.link.versions(api)?;
+        (min, max) = (min.max(*theirs.start()), max.min(*theirs.end()));
+    }
+    (min <= max).then(|| api_version(api, min, max))
 }
 
 fn api_version(api: ApiKey, min_version: i16, max_version: i16) -> ApiVersion {

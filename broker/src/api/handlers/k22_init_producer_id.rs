@@ -15,7 +15,7 @@ use crate::security::authorizer::Access;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(InitProducerIdRequest::decode)?;
     let expected = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-    let permitted = authorize(&request.access(), &asked);
+    let permitted = authorize(&request.access(), &asked).and_then(|()| request.prepare_to_replicate());
     let result = match (permitted, &asked.transactional_id) {
         (Err(code), _) => Err(code),
         _ if (expected.id == -1) != (expected.epoch == -1) => Err(ErrorCode::INVALID_REQUEST),

@@ -1,5 +1,6 @@
-//! AddPartitionsToTxn: from a client up to version 3; from a broker, which may only verify, since version 4.
+//! AddPartitionsToTxn: from a client up to version 3; from a broker, for many transactions at once, since version 4.
 
+use futures_util::future::join_all;
 use weir_coordinator::transaction::{Partitions, Producer};
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;
@@ -17,6 +18,9 @@ use crate::replica::is_internal;
 const FIRST_FROM_BROKERS: i16 = 4;
 /// Memory of a topic or partition beside its name: in the command, the record and the response.
 const ITEM_BYTES: usize = 192;
+/// Transactions of one request that wait for replication at the same time, and the futures of one of them.
+const CONCURRENT_ADDS: usize = 64;
+const ADD_BYTES: usize = 1536;
 
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
@@ -40,10 +44,16 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let topics = asked.transactions.iter().flat_map(|transaction| &transaction.topics);
     let bytes: usize =
         topics.map(|topic| 4 * topic.name.len() + ITEM_BYTES * (1 + topic.partitions.len())).sum();
-    request.lease_more(bytes + ITEM_BYTES * asked.transactions.len()).await?;
+    let count = asked.transactions.len();
+    request.lease_more(bytes + ITEM_BYTES * count + ADD_BYTES * count.min(CONCURRENT_ADDS)).await?;
+    let prepared = request.prepare_to_replicate();
+    let mut results = Vec::with_capacity(count);
+    for some in asked.transactions.chunks(CONCURRENT_ADDS) {
+        let adds = join_all(some.iter().map(|transaction| add(&request, transaction, prepared)));
+        results.extend(adds.await);
+    }
     let mut response = AddPartitionsToTxnResponse::default();
-    for transaction in asked.transactions {
-        let topic_results = add(&request, &transaction).await;
+    for (transaction, topic_results) in asked.transactions.into_iter().zip(results) {
         if is_from_client {
             response.results_by_topic_v3_and_below = topic_results;
         } else {
@@ -56,7 +66,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
 }
 
 /// All partitions are added, or none.
-async fn add(request: &Request, asked: &AddPartitionsToTxnTransaction) -> Vec<AddPartitionsToTxnTopicResult> {
+async fn add(
+    request: &Request,
+    asked: &AddPartitionsToTxnTransaction,
+    prepared: Result<(), ErrorCode>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
     let (broker, id) = (&request.broker, &asked.transactional_id);
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
     let image = broker.image();
@@ -81,6 +95,8 @@ async fn add(request: &Request, asked: &AddPartitionsToTxnTransaction) -> Vec<Ad
         Some(Err(ErrorCode::OPERATION_NOT_ATTEMPTED))
     } else if asked.verify_only {
         None
+    } else if prepared.is_err() {
+        Some(prepared)
     } else {
         let partitions =
             Partitions::of(asked.topics.iter().map(|it| (it.name.as_str().into(), it.partitions.clone())));

@@ -15,6 +15,7 @@ use crate::coordinators::groups::OFFSETS_TOPIC;
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, ConnectionError> {
     let asked = request.decode(AddOffsetsToTxnRequest::decode)?;
+    let prepared = request.prepare_to_replicate();
     let broker = &request.broker;
     // The client's next request, FindCoordinator, creates the topic if it is missing.
     let count = broker.image().topics().by_name(OFFSETS_TOPIC).map(|topic| topic.partitions().len() as i32);
@@ -24,6 +25,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let added = async {
         request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))?;
         request.access().check(Operation::Read, Resource::Group(&asked.group_id))?;
+        prepared?;
         broker.transactions.add(&asked.transactional_id, producer, partitions, false).await
     }
     .await;

@@ -22,7 +22,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     };
     let permitted =
         request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id));
-    let result = match permitted {
+    let result = match permitted.and_then(|()| request.prepare_to_replicate()) {
         Ok(()) => run(&request.broker, &asked.transactional_id, command).await,
         Err(code) => Err(code),
     };

@@ -11,6 +11,7 @@ use weir_protocol::messages::k27_write_txn_markers::{
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Reply;
+use crate::coordinators::transactions::{LocalMarkers, MarkerWrite};
 
 /// Memory of a marker, topic or partition in the response, in vectors that double.
 const ITEM_BYTES: usize = 256;
@@ -20,46 +21,44 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     let asked = request.decode(WriteTxnMarkersRequest::decode)?;
     let topics = asked.markers.iter().flat_map(|marker| &marker.topics);
     let items = asked.markers.len() + topics.map(|topic| 1 + topic.partition_indexes.len()).sum::<usize>();
-    request.lease_more(items * ITEM_BYTES).await?;
+    request.lease_more(items * ITEM_BYTES + LocalMarkers::work_bytes(items)).await?;
     let permitted = match request.access() {
         access if access.allows(Operation::Alter, Resource::Cluster) => Ok(()),
         access => access.check(Operation::ClusterAction, Resource::Cluster),
     };
+    let mut writes = Vec::new();
+    if permitted.is_ok() && request.may_wait_for_peers() {
+        for asked in &asked.markers {
+            let marker = Marker {
+                producer: Producer { id: asked.producer_id, epoch: asked.producer_epoch },
+                commit: asked.transaction_result,
+                bumps_epoch: asked.transaction_version >= 2,
+            };
+            for topic in &asked.topics {
+                let write =
+                    |index: &i32| MarkerWrite::new(&topic.name, *index, marker, asked.coordinator_epoch);
+                writes.extend(topic.partition_indexes.iter().map(write));
+            }
+        }
+        request.broker.markers.write_all(&mut writes).await;
+    }
+    let mut codes = writes.iter().map(|write| write.code).collect::<Vec<_>>().into_iter();
+    // Kafka's coordinators retry only a few codes, this one among them.
+    let otherwise = permitted.err().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
     let mut response = WriteTxnMarkersResponse::default();
     for asked in asked.markers {
-        let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
-        let marker = Marker {
-            producer,
-            commit: asked.transaction_result,
-            bumps_epoch: asked.transaction_version >= 2,
-        };
         let mut topics = Vec::new();
         for topic in asked.topics {
-            let mut partitions = Vec::new();
-            for partition_index in topic.partition_indexes {
-                let written = match permitted {
-                    Err(code) => Err(code),
-                    Ok(()) if producer.id < 0 || producer.epoch < 0 => Err(ErrorCode::INVALID_REQUEST),
-                    Ok(()) => {
-                        request
-                            .broker
-                            .markers
-                            .write(&topic.name, partition_index, marker, asked.coordinator_epoch)
-                            .await
-                    }
-                };
-                let error_code = written.err().unwrap_or(ErrorCode::NONE);
-                partitions.push(WritableTxnMarkerPartitionResult {
-                    partition_index,
-                    error_code,
-                    ..Default::default()
-                });
-                tokio::task::coop::consume_budget().await;
-            }
+            let result = |partition_index| WritableTxnMarkerPartitionResult {
+                partition_index,
+                error_code: codes.next().unwrap_or(otherwise),
+                ..Default::default()
+            };
+            let partitions = topic.partition_indexes.into_iter().map(result).collect();
             topics.push(WritableTxnMarkerTopicResult { name: topic.name, partitions, ..Default::default() });
         }
         response.markers.push(WritableTxnMarkerResult {
-            producer_id: producer.id,
+            producer_id: asked.producer_id,
             topics,
             ..Default::default()
         });

@@ -31,7 +31,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
     request.lease_more(work_bytes(&request, &asked)).await?;
     let (mut response, topics) = resolve(&request, &mut asked);
     if !topics.is_empty() {
-        let outcome = commit(&request, &asked, topics).await;
+        let outcome = match request.prepare_to_replicate() {
+            Ok(()) => commit(&request, &asked, topics).await,
+            Err(code) => Err(code),
+        };
         let committed = match &outcome {
             Ok(GroupReply::OffsetCommit(topics)) => &topics[..],
             _ => &[],

@@ -17,7 +17,7 @@ pub(crate) const RESOURCE_BYTES: usize = 1024;
 /// A config of it, beside its name and value, which are held once in each state.
 pub(crate) const CONFIG_BYTES: usize = 768;
 
-fn work_bytes(resource: &AlterConfigsResource) -> usize {
+pub(crate) fn work_bytes(resource: &AlterConfigsResource) -> usize {
     let configs = resource.configs.iter().map(|config| {
         let texts = config.name.len() + config.value.as_ref().map_or(0, String::len);
         CONFIG_BYTES + resource.resource_name.len() + 4 * texts

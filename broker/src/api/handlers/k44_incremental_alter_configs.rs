@@ -14,7 +14,7 @@ use crate::api::response::Reply;
 use crate::cluster::errors::controller_code;
 use crate::security::authorizer::denial_message;
 
-fn work_bytes(resource: &IncrementalAlterConfigsRequestAlterConfigsResource) -> usize {
+pub(crate) fn work_bytes(resource: &IncrementalAlterConfigsRequestAlterConfigsResource) -> usize {
     let configs = resource.configs.iter().map(|config| {
         let texts = config.name.len() + config.value.as_ref().map_or(0, String::len);
         CONFIG_BYTES + resource.resource_name.len() + 4 * texts

@@ -122,7 +122,8 @@ async fn respond(
     });
     let written = match submitted {
         Ok(written) => Ok(written),
-        Err(waiting) => waiting.reply().await,
+        Err(waiting) if request.may_wait_for_peers() => waiting.reply().await,
+        Err(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
     };
     let mut reply = match (written, outcome) {
         (Ok(GroupReply::Heartbeat(written)), Some(outcome)) => {

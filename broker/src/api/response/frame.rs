@@ -67,6 +67,12 @@ impl Reply {
         Reply { is_unmetered: true, ..self }
     }
 
+    /// The same response, after which the client must pause for the time that the controller has written into it.
+    pub(in crate::api) fn throttled_as_reported(self, api: ApiKey, version: i16) -> Reply {
+        let throttle_ms = super::throttle_time::reported(&self.bytes, api, version);
+        self.throttled(throttle_ms.unwrap_or(0))
+    }
+
     /// Sets `throttle_time_ms`, if this version of the response has it.
     pub(in crate::api) fn report_throttle(&mut self, api: ApiKey, version: i16, throttle_ms: u32) {
         match &mut self.parts {

@@ -29,6 +29,13 @@ pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u
     }
 }
 
+/// The field's value in a response that starts with it.
+pub(super) fn reported(frame: &[u8], api: ApiKey, version: i16) -> Option<u32> {
+    leads_from(api).filter(|first| version >= *first)?;
+    let body = 8 + usize::from(api.response_header_version(version) >= 1);
+    u32::try_from(i32::from_be_bytes(*frame.get(body..)?.first_chunk()?)).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -38,7 +45,7 @@ mod tests {
         let schemas = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/schema")).unwrap();
         let text: String =
             schemas.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
-        for (api, _) in crate::api::table::advertised() {
+        for (api, _) in crate::api::table::advertised(true) {
             let title = format!("response {}Response ", api.name());
             let mut fields = text.lines().skip_while(|line| !line.starts_with(&title)).skip(1);
             let first = fields.find(|line| !line.trim_start().starts_with('#')).expect(&title);

@@ -27,8 +27,10 @@ pub(crate) use self::features::{check_features, supported_features};
 pub(crate) use self::heartbeat::Registration;
 pub(crate) use self::observer::Observer;
 pub(crate) use self::probe::probe;
+use super::forwarder::Forwarder;
 use super::link::ControllerLink;
 use crate::net::peer::{Endpoint, Peers};
+use crate::plan::Memory;
 
 /// The newest deleted topics are remembered until they are published. Startup sets the directories of older ones aside.
 const MAX_REMOVED_TOPICS: usize = 2048;
@@ -76,6 +78,7 @@ pub(crate) struct Status {
 pub(crate) struct Member {
     pub(crate) link: ControllerLink,
     pub(crate) peers: Peers,
+    pub(crate) forwarder: Arc<Forwarder>,
     node_id: i32,
     session_timeout: Duration,
     status: watch::Sender<Status>,
@@ -91,8 +94,14 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    pub(crate) fn new(config: &BrokerConfig, link: ControllerLink, peers: Peers) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        link: ControllerLink,
+        peers: Peers,
+        memory: &Memory,
+    ) -> Arc<Self> {
         Arc::new(Self {
+            forwarder: Forwarder::new(config, &link, memory),
             link,
             peers,
             node_id: config.node_id(),
@@ -194,6 +203,12 @@ impl Member {
             let found = broker.end_points.iter().find(|it| it.name.eq_ignore_ascii_case(listener))?;
             Some(Endpoint { node_id: broker.broker_id, host: found.host.clone(), port: found.port })
         }));
+    }
+
+    /// New connections to brokers and controllers use the stores and logins of `config` as they are now. It blocks.
+    pub(crate) fn reload_credentials(&self, config: &BrokerConfig) {
+        self.peers.dialer().reload(config);
+        self.link.dialer().reload(config);
     }
 
     /// Phases only advance.

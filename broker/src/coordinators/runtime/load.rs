@@ -72,11 +72,16 @@ impl<C: Coordinator> Runtime<C> {
         let (index, epoch) = (partition.index(), partition.leader_epoch());
         let is_current =
             |known: &Arc<Slot<C>>| Arc::ptr_eq(&known.partition, partition) && known.epoch == epoch;
-        let former = if partition.check_leader(epoch).is_err() {
-            self.slots.write().remove(&index)
-        } else if self.slots.read().get(&index).is_some_and(is_current) {
-            None
-        } else {
+        let is_leader = partition.check_leader(epoch).is_ok();
+        if is_leader && self.slots.read().get(&index).is_some_and(is_current) {
+            return;
+        }
+        // First, so that no append of the former shard can follow the new one's replay.
+        let former = self.slots.write().remove(&index);
+        if let Some(former) = former {
+            self.unload(&former, &mut former.lock(), Load::GivenUp);
+        }
+        if is_leader {
             let state = SlotState {
                 shard: self.coordinator.new_shard(),
                 waiting: Default::default(),
@@ -84,10 +89,7 @@ impl<C: Coordinator> Runtime<C> {
                 load: Load::Wanted,
             };
             let slot = Slot { partition: Arc::clone(partition), epoch, state: state.into() };
-            self.slots.write().insert(index, Arc::new(slot))
-        };
-        if let Some(former) = former {
-            self.unload(&former, &mut former.lock(), Load::GivenUp);
+            self.slots.write().insert(index, Arc::new(slot));
         }
     }
 
@@ -123,6 +125,7 @@ impl<C: Coordinator> Runtime<C> {
             let (due, early): (Vec<_>, Vec<_>) = (self.all().into_iter().filter(|slot| slot.is_due()))
                 .partition(|slot| {
                     slot.partition.is_committed(slot.partition.log_end_offset().get() - 1, slot.epoch)
+                        && !self.is_ahead_of_image(slot)
                 });
             let pause = if early.is_empty() { RETRY_AFTER } else { POLL_EVERY };
             drop(early);
@@ -131,6 +134,13 @@ impl<C: Coordinator> Runtime<C> {
             }
             let _woken = tokio::time::timeout(pause, self.to_load.notified()).await;
         }
+    }
+
+    /// A shard takes a topic that the image lacks for a deleted one, so it waits for the image that made it the leader.
+    fn is_ahead_of_image(&self, slot: &Slot<C>) -> bool {
+        let image = self.services.image.load();
+        let state = image.topics().by_name(C::TOPIC).and_then(|topic| topic.partition(slot.index()));
+        state.is_some_and(|state| state.leader_epoch < slot.epoch)
     }
 
     async fn load_some(self: &Arc<Self>, slots: Vec<Arc<Slot<C>>>) {

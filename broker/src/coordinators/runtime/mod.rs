@@ -126,6 +126,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| block_in_place(|| mutex.lock()))
 }
 
+/// The broker that coordinates a group or transactional id: the leader of its partition of `topic`.
+pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, id: &str) -> Option<i32> {
+    let topic = image.topics().by_name(topic)?;
+    let count = i32::try_from(topic.partitions().len()).ok().filter(|count| *count > 0)?;
+    topic.partition(partition_for(id, count)).map(|it| it.leader).filter(|leader| *leader >= 0)
+}
+
 /// What a runtime uses of the server.
 #[derive(Clone)]
 pub(crate) struct Services {
@@ -302,6 +309,7 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Calls shards when a deadline is reached or a high watermark has moved, for ever.
     pub(crate) async fn tick(&self) {
+        let mut grace_end_ms = i64::MIN;
         loop {
             let now_ms = self.now_ms();
             // While the shards are asked, every new deadline wakes: the shard it is of may have been passed already.
@@ -313,7 +321,8 @@ impl<C: Coordinator> Runtime<C> {
                     watch.add(Arc::clone(&slot.partition));
                     self.commit(&slot, &mut state, now_ms);
                 }
-                if C::next_deadline_ms(&state.shard).is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+                if C::next_deadline_ms(&state.shard).is_some_and(|due_ms| due_ms.max(grace_end_ms) <= now_ms)
+                {
                     let effects = self.coordinator.tick(&mut state.shard, now_ms);
                     self.carry_out(&slot, &mut state, effects, BatchKind::Plain);
                 }
@@ -321,7 +330,7 @@ impl<C: Coordinator> Runtime<C> {
             }
             self.next_tick_ms.store(next_ms, Ordering::SeqCst);
             let began_ms = self.now_ms();
-            let rest_ms = next_ms.saturating_sub(began_ms).clamp(1, MAX_SLEEP_MS);
+            let rest_ms = next_ms.max(grace_end_ms).saturating_sub(began_ms).clamp(1, MAX_SLEEP_MS);
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(rest_ms as u64)) => {}
                 () = self.wake.notified() => {}
@@ -336,7 +345,7 @@ impl<C: Coordinator> Runtime<C> {
                     "the server was stopped for a while: members have {} ms to be heard",
                     GRACE.as_millis()
                 );
-                tokio::time::sleep(GRACE).await;
+                grace_end_ms = self.now_ms() + GRACE.as_millis() as i64;
             }
         }
     }

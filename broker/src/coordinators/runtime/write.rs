@@ -130,6 +130,9 @@ impl<C: Coordinator> Runtime<C> {
         if partition.check_leader(slot.epoch).is_err() {
             return Err((AppendError::NotLeader, ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
+        if let Err(code) = partition.check_min_isr(partition.replication_status().min_isr as i32) {
+            return Err((AppendError::NotAvailable, code));
+        }
         // Requests lease the records that they cause. A record that holds all of a group or transaction is in memory as
         // the record, in the builder and in the batch.
         let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_coordinator::transaction::Partitions;
+use weir_coordinator::transaction::{Markers, Partitions};
 
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
 
 /// How soon markers that could not be written are tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// In a cluster that happens with every change of a leader.
+const RETRY_IN_CLUSTER_EVERY: Duration = Duration::from_millis(200);
 
 /// Markers taken from a shard. Its drop reports the result, so a cancelled request loses none.
 struct Delivery<'a> {
@@ -27,17 +29,50 @@ impl Drop for Delivery<'_> {
 }
 
 impl Transactions {
-    /// Makes one attempt at the id's markers, if it has any. Returns whether some were all written.
-    pub(super) async fn deliver(&self, slot: &Slot<TransactionCoordinator>, id: &str) -> bool {
+    /// Makes one attempt at the id's markers, if it has any. Returns whether some were all written. In a cluster it only
+    /// begins the attempt, so that an unreachable leader holds up neither a response nor other transactions.
+    pub(super) async fn deliver(
+        self: &Arc<Self>,
+        slot: &Arc<Slot<TransactionCoordinator>>,
+        id: &str,
+    ) -> bool {
         let Some(markers) = self.with_shard(slot, |shard| shard.take_markers(id)) else { return false };
+        if self.coordinator.remote.is_some() {
+            self.begin_delivery(slot, id, markers);
+            return false;
+        }
         let mut delivery =
             Delivery { transactions: self, slot, id, remaining: Arc::clone(&markers.partitions) };
-        delivery.remaining = Arc::new(self.coordinator.channel.send(&markers, slot.epoch()).await);
+        delivery.remaining = Arc::new(Box::pin(self.coordinator.local.send(&markers, slot.epoch())).await);
         !markers.partitions.is_empty() && delivery.remaining.is_empty()
     }
 
+    fn begin_delivery(
+        self: &Arc<Self>,
+        slot: &Arc<Slot<TransactionCoordinator>>,
+        id: &str,
+        markers: Markers,
+    ) {
+        let Some(lease) =
+            self.coordinator.remote.as_ref().and_then(|it| it.lease_delivery(id, &markers.partitions))
+        else {
+            return drop(Delivery { transactions: self, slot, id, remaining: markers.partitions });
+        };
+        let (transactions, slot, id) = (Arc::clone(self), Arc::clone(slot), id.to_owned());
+        tokio::spawn(async move {
+            let TransactionCoordinator { local, remote: Some(remote), .. } = &transactions.coordinator else {
+                return;
+            };
+            let remaining = Arc::clone(&markers.partitions);
+            let mut delivery = Delivery { transactions: &transactions, slot: &slot, id: &id, remaining };
+            delivery.remaining = Arc::new(remote.send_markers(local, &markers, slot.epoch()).await);
+            drop((delivery, lease));
+        });
+    }
+
     /// Delivers the markers that no request does, for ever.
-    pub(crate) async fn deliver_all(&self) {
+    pub(crate) async fn deliver_all(self: &Arc<Self>) {
+        let pause = if self.coordinator.remote.is_some() { RETRY_IN_CLUSTER_EVERY } else { RETRY_EVERY };
         loop {
             for slot in self.all() {
                 let mut after: Option<Arc<str>> = None;
@@ -49,7 +84,7 @@ impl Transactions {
                 }
             }
             self.abort_orphans().await;
-            let _woken = tokio::time::timeout(RETRY_EVERY, self.coordinator.has_markers.notified()).await;
+            let _woken = tokio::time::timeout(pause, self.coordinator.has_markers.notified()).await;
         }
     }
 }

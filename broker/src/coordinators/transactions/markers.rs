@@ -1,8 +1,11 @@
-//! The way from a transaction coordinator to the leaders of a transaction's partitions.
+//! Writes transaction markers to the partitions that this broker leads.
 
-use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, timeout_at};
 use weir_coordinator::transaction::{Marker, Markers, Partitions};
 use weir_protocol::messages::ErrorCode;
 
@@ -12,17 +15,34 @@ use crate::replica::errors::storage_code;
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
-/// Delivers markers, wherever their partitions are led.
-pub(crate) trait MarkerChannel: Send + Sync {
-    /// Makes one attempt, and returns the partitions that still need the marker.
-    fn send<'a>(
-        &'a self,
-        markers: &'a Markers,
-        coordinator_epoch: i32,
-    ) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>>;
+/// Markers of one request that wait for replication at the same time.
+const CONCURRENT_WRITES: usize = 64;
+/// The futures of one of them.
+const WRITE_BYTES: usize = 1024;
+/// Well within `request.timeout.ms`, after which a coordinator would give up the results of the other partitions too.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One marker for one partition, and its result.
+pub(crate) struct MarkerWrite<'a> {
+    topic: &'a str,
+    index: i32,
+    marker: Marker,
+    coordinator_epoch: i32,
+    /// As in a response to WriteTxnMarkers.
+    pub(crate) code: ErrorCode,
 }
 
-/// Writes markers to the partitions that this broker leads.
+impl<'a> MarkerWrite<'a> {
+    pub(crate) fn new(topic: &'a str, index: i32, marker: Marker, coordinator_epoch: i32) -> Self {
+        MarkerWrite { topic, index, marker, coordinator_epoch, code: ErrorCode::REQUEST_TIMED_OUT }
+    }
+}
+
+/// Whether a partition with this result needs the marker no more. A later epoch shows that the transaction has ended there.
+pub(super) fn is_settled(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NONE | ErrorCode::INVALID_PRODUCER_EPOCH)
+}
+
 #[derive(Clone)]
 pub(crate) struct LocalMarkers {
     pub(crate) topics: Arc<Topics>,
@@ -31,15 +51,44 @@ pub(crate) struct LocalMarkers {
 }
 
 impl LocalMarkers {
-    /// Returns once the marker is committed. The errors are those of WriteTxnMarkers.
-    pub(crate) async fn write(
+    /// What [`LocalMarkers::write_all`] holds for so many writes, with the writes themselves.
+    pub(crate) fn work_bytes(count: usize) -> usize {
+        2 * count * size_of::<MarkerWrite<'_>>() + count.min(CONCURRENT_WRITES) * WRITE_BYTES
+    }
+
+    /// Appends the markers in order, and waits for their replication side by side.
+    pub(crate) async fn write_all(&self, writes: &mut [MarkerWrite<'_>]) {
+        let (mut running, deadline) = (FuturesUnordered::new(), Instant::now() + WRITE_TIMEOUT);
+        for write in writes {
+            if running.len() == CONCURRENT_WRITES {
+                running.next().await;
+            }
+            running.push(self.write_until(deadline, write));
+            tokio::task::coop::consume_budget().await;
+        }
+        while running.next().await.is_some() {}
+    }
+
+    async fn write_until(&self, deadline: Instant, write: &mut MarkerWrite<'_>) {
+        let written = self.write(write.topic, write.index, write.marker, write.coordinator_epoch);
+        if let Ok(result) = timeout_at(deadline, written).await {
+            write.code = result.err().unwrap_or(ErrorCode::NONE);
+        }
+    }
+
+    /// Returns once the marker is committed.
+    async fn write(
         &self,
         topic: &str,
         index: i32,
         marker: Marker,
         coordinator_epoch: i32,
     ) -> Result<(), ErrorCode> {
+        if marker.producer.id < 0 || marker.producer.epoch < 0 {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
         let partition = self.topics.led_partition(topic, index, -1)?;
+        partition.check_min_isr(partition.replication_status().min_isr as i32)?;
         if topic == OFFSETS_TOPIC {
             return self.groups.end_transaction(index, marker, coordinator_epoch).await;
         }
@@ -53,29 +102,23 @@ impl LocalMarkers {
             })?;
         partition.committed(appended.last_offset, leader_epoch).await
     }
-}
 
-impl MarkerChannel for LocalMarkers {
-    fn send<'a>(
-        &'a self,
-        markers: &'a Markers,
-        coordinator_epoch: i32,
-    ) -> Pin<Box<dyn Future<Output = Partitions> + Send + 'a>> {
-        Box::pin(async move {
-            let mut remaining = Vec::new();
-            for (topic, indexes) in markers.partitions.by_topic() {
-                let mut failed = Vec::new();
-                for index in indexes {
-                    match self.write(topic, *index, markers.marker, coordinator_epoch).await {
-                        // The topic is deleted, or a later epoch shows that the transaction has ended there.
-                        Ok(())
-                        | Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::INVALID_PRODUCER_EPOCH) => {}
-                        Err(_) => failed.push(*index),
+    /// On a standalone server: makes one attempt, and returns the partitions that still need the marker.
+    pub(super) async fn send(&self, markers: &Markers, coordinator_epoch: i32) -> Partitions {
+        let mut remaining = Vec::new();
+        for (topic, indexes) in markers.partitions.by_topic() {
+            let mut failed = Vec::new();
+            for index in indexes {
+                match self.write(topic, *index, markers.marker, coordinator_epoch).await {
+                    // An unknown topic is a deleted one.
+                    Err(code) if !is_settled(code) && code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                        failed.push(*index)
                     }
+                    _ => {}
                 }
-                remaining.extend((!failed.is_empty()).then(|| (Arc::clone(topic), failed)));
             }
-            Partitions::of(remaining)
-        })
+            remaining.extend((!failed.is_empty()).then(|| (Arc::clone(topic), failed)));
+        }
+        Partitions::of(remaining)
     }
 }

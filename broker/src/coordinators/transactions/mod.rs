@@ -1,10 +1,13 @@
 //! The transaction coordinator in the coordinator runtime: one shard per partition of `__transaction_state`.
 
+mod batching;
 mod delivery;
 mod markers;
+mod remote;
 mod survey;
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -22,7 +25,8 @@ use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::BatchHeader;
 use weir_storage::ProducerIdQuota;
 
-pub(crate) use self::markers::{LocalMarkers, MarkerChannel};
+pub(crate) use self::markers::{LocalMarkers, MarkerWrite};
+pub(crate) use self::remote::Remote;
 use self::survey::Survey;
 use super::charge::StateCharge;
 use super::runtime::{BatchKind, Coordinator, Runtime, Services, Step, response};
@@ -31,6 +35,10 @@ use crate::telemetry::Telemetry;
 
 /// The topic that holds the state of transactional ids.
 pub(crate) const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+/// In a cluster, a producer's previous transaction completes only after EndTxn has returned. Its next batch waits for
+/// that this long, as in Kafka, before the producer is told to retry.
+const COMPLETION_WAIT: Duration = Duration::from_millis(100);
+const FIRST_COMPLETION_BACKOFF: Duration = Duration::from_millis(1);
 
 /// All transaction shards of the server.
 pub(crate) type Transactions = Runtime<TransactionCoordinator>;
@@ -40,7 +48,9 @@ pub(crate) struct TransactionCoordinator {
     config: Arc<TransactionConfig>,
     usage: Arc<Usage>,
     charge: Arc<StateCharge>,
-    channel: Box<dyn MarkerChannel>,
+    local: LocalMarkers,
+    /// `None` on a standalone server.
+    remote: Option<Remote>,
     has_markers: Notify,
     survey: Mutex<Survey>,
     image: Arc<ArcSwap<MetadataImage>>,
@@ -52,7 +62,8 @@ impl TransactionCoordinator {
         config: TransactionConfig,
         budget: &Budget,
         producers: Arc<ProducerIdQuota>,
-        channel: Box<dyn MarkerChannel>,
+        local: LocalMarkers,
+        remote: Option<Remote>,
         services: &Services,
     ) -> Self {
         let charge = Arc::new(StateCharge::new(budget, "transaction state", producers));
@@ -60,7 +71,8 @@ impl TransactionCoordinator {
             config: Arc::new(config),
             usage: Arc::new(Usage::with_memory(charge.clone())),
             charge,
-            channel,
+            local,
+            remote,
             has_markers: Notify::new(),
             survey: Mutex::default(),
             image: Arc::clone(&services.image),
@@ -153,10 +165,10 @@ impl Coordinator for TransactionCoordinator {
 }
 
 impl Transactions {
-    /// Runs a command. If it ends a transaction, the markers are written before it returns, so that the producer's next
-    /// transaction need not wait.
+    /// Runs a command. If it ends a transaction on a standalone server, the markers are written before it returns, so that
+    /// the producer's next transaction need not wait.
     pub(crate) async fn run(
-        &self,
+        self: &Arc<Self>,
         id: &str,
         command: TransactionCommand,
         unused_producer_id: Option<i64>,
@@ -180,7 +192,7 @@ impl Transactions {
 
     /// Adds partitions to the producer's transaction.
     pub(crate) async fn add(
-        &self,
+        self: &Arc<Self>,
         id: &str,
         producer: Producer,
         partitions: Partitions,
@@ -209,7 +221,7 @@ impl Transactions {
     /// # Errors
     /// The coordinator's code, but INVALID_PRODUCER_EPOCH for a fenced producer.
     pub(crate) async fn admit(
-        &self,
+        self: &Arc<Self>,
         id: &str,
         producer: Producer,
         partition: &Arc<Partition>,
@@ -217,16 +229,57 @@ impl Transactions {
     ) -> Result<VerificationGuard, ErrorCode> {
         let (topic, index) = (partition.name().topic(), partition.index());
         let guard = VerificationGuard::new(partition, producer.id, bumps_epoch);
-        let verified = match self.verify(id, producer, topic, index) {
-            Err(ErrorCode::TRANSACTION_ABORTABLE) if bumps_epoch => {
-                self.add(id, producer, Partitions::one(topic.into(), index), true).await
+        let verified = match &self.coordinator.remote {
+            None => self.verify_or_add(id, producer, (topic, index), bumps_epoch).await,
+            Some(_) if guard.continues_transaction(producer.epoch) => Ok(()),
+            Some(remote) => {
+                Box::pin(self.verify_in_cluster(remote, id, producer, (topic, index), bumps_epoch)).await
             }
-            verified => verified,
         };
         match verified {
             Ok(()) => Ok(guard),
             Err(ErrorCode::PRODUCER_FENCED) => Err(ErrorCode::INVALID_PRODUCER_EPOCH),
             Err(code) => Err(code),
+        }
+    }
+
+    async fn verify_or_add(
+        self: &Arc<Self>,
+        id: &str,
+        producer: Producer,
+        (topic, index): (&str, i32),
+        adds: bool,
+    ) -> Result<(), ErrorCode> {
+        match self.verify(id, producer, topic, index) {
+            Err(ErrorCode::TRANSACTION_ABORTABLE) if adds => {
+                self.add(id, producer, Partitions::one(topic.into(), index), true).await
+            }
+            verified => verified,
+        }
+    }
+
+    async fn verify_in_cluster(
+        self: &Arc<Self>,
+        remote: &Remote,
+        id: &str,
+        producer: Producer,
+        partition: (&str, i32),
+        adds: bool,
+    ) -> Result<(), ErrorCode> {
+        let (began, mut backoff) = (Instant::now(), FIRST_COMPLETION_BACKOFF);
+        loop {
+            let verified = match self.home(id) {
+                Ok(_) => self.verify_or_add(id, producer, partition, adds).await,
+                Err(_) => remote.verify(id, producer, partition, adds).await,
+            };
+            if verified != Err(ErrorCode::CONCURRENT_TRANSACTIONS)
+                || !adds
+                || began.elapsed() >= COMPLETION_WAIT
+            {
+                return verified;
+            }
+            tokio::time::sleep(backoff).await;
+            backoff *= 2;
         }
     }
 }

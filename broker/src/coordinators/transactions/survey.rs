@@ -31,8 +31,12 @@ impl Survey {
 }
 
 impl Transactions {
-    /// Call it after recovery, before shards load and requests are accepted.
+    /// Call it after recovery, before shards load and requests are accepted. It does nothing in a cluster, where
+    /// other brokers coordinate most of the transactions that are open here.
     pub(crate) fn survey(&self, topics: &Topics) {
+        if self.coordinator.remote.is_some() {
+            return;
+        }
         let mut survey = self.coordinator.survey.lock();
         let mut lease = self.services.work.empty_lease(Holder::new("transaction survey", 0));
         let mut unchecked = 0_u64;
@@ -83,7 +87,7 @@ impl Transactions {
         for (producer_id, traces) in &mut left.producers {
             for open in std::mem::take(&mut traces.open) {
                 let markers = open.markers(*producer_id, false);
-                if !self.coordinator.channel.send(&markers, left.coordinator_epoch).await.is_empty() {
+                if !self.coordinator.local.send(&markers, left.coordinator_epoch).await.is_empty() {
                     traces.open.push(open);
                 } else if let Some(suppressed) = self.services.telemetry.group_log.allow() {
                     let (topic, partition) = (&*open.topic, open.index);

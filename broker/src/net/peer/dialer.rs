@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use weir_budget::{Budget, ChunkPool, Holder};
 use weir_client::peer::{Options, RawConnection};
-use weir_metadata::properties::BrokerConfig;
+use weir_metadata::properties::cluster::controller_listener;
+use weir_metadata::properties::{BrokerConfig, keys};
 use weir_net::{SocketBuffers, WINDOW_BYTES};
 
 use super::connection::CONNECTION_BYTES;
-use super::security::{Security, controller_listener, inter_broker_listener, text};
+use super::security::{Security, inter_broker_listener};
 use super::{Endpoint, PeerConnection, PeerError, within};
 use crate::plan::Memory;
 use crate::runtime::lease_or_retry;
-
-const SETUP_TIMEOUT: &str = "socket.connection.setup.timeout.ms";
 
 /// Clones share the credentials.
 #[derive(Clone, Debug)]
@@ -45,16 +44,17 @@ impl Dialer {
     ) -> Result<Self, String> {
         let tls = memory.tls.as_ref().map(|it| (it, memory.peers.clone(), memory.replication.clone()));
         let listener = inter_broker_listener(config)?;
-        let security = Security::load(config, listener, "sasl.mechanism.inter.broker.protocol", tls)?;
+        let security = Security::load(config, listener, keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL, tls)?;
         Ok(Self::new(config, memory, security, &memory.peers, &memory.replication, Some(Arc::clone(sockets))))
     }
 
     /// For the first of `controller.listener.names`; otherwise like [`Dialer::inter_broker`].
     pub(crate) fn controller(config: &BrokerConfig, memory: &Memory) -> Result<Self, String> {
+        let listener =
+            controller_listener(config).ok_or("controller.listener.names names no known listener")?;
         let link = &memory.controller_link;
         let tls = memory.tls.as_ref().map(|it| (it, link.clone(), link.clone()));
-        let security =
-            Security::load(config, controller_listener(config)?, "sasl.mechanism.controller.protocol", tls)?;
+        let security = Security::load(config, listener, keys::SASL_MECHANISM_CONTROLLER_PROTOCOL, tls)?;
         Ok(Self::new(config, memory, security, link, &memory.controller, None))
     }
 
@@ -69,7 +69,7 @@ impl Dialer {
         let shared = Shared {
             node_id: config.node_id(),
             security,
-            timeout: Duration::from_millis(text(config, SETUP_TIMEOUT).parse().unwrap_or(0).max(1)),
+            timeout: Duration::from_millis(config.get(keys::SOCKET_CONNECTION_SETUP_TIMEOUT_MS).max(1) as u64),
             connections: connections.clone(),
             windows: messages.clone(),
             chunks: ChunkPool::cached(WINDOW_BYTES, &memory.pool, &memory.cache),

@@ -16,7 +16,6 @@ pub(crate) use self::apis::PeerRequest;
 pub(crate) use self::connection::{PeerConnection, PeerResponse};
 pub(crate) use self::dialer::Dialer;
 pub(crate) use self::peers::Peers;
-pub(crate) use self::security::controller_listener;
 
 /// Where a broker or a controller listens.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_budget::{Budget, Lease};
-use weir_metadata::properties::{BrokerConfig, ListenerSetting, SecurityProtocol};
+use weir_metadata::properties::{BrokerConfig, Key, ListenerSetting, SecurityProtocol};
 use weir_net::sasl::client::{Login, Settings};
 use weir_net::tls::{ClientTls, TlsMemory, TlsSettings};
 
 use crate::net::tls_source::Source;
 use crate::plan::TlsBudgets;
 
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const JAAS: &str = "sasl.jaas.config";
 /// The broker properties that a login reads.
 const LOGIN_PROPERTIES: [&str; 14] = [
@@ -37,30 +36,6 @@ const LOGIN_PROPERTIES: [&str; 14] = [
 /// A parsed key and rustls's own structures.
 const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 
-/// The effective value of a property; empty if it has none.
-pub(super) fn text(config: &BrokerConfig, property: &str) -> String {
-    config.value(property).map(ToString::to_string).unwrap_or_default()
-}
-
-/// The name and the protocol of the listener on which controllers are reached.
-pub(crate) fn controller_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
-    use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
-    let names = text(config, "controller.listener.names").to_ascii_uppercase();
-    let name = names.split(',').map(str::trim).find(|name| !name.is_empty());
-    let name = name.ok_or("controller.listener.names is empty; name the controllers' listener")?;
-    let map = text(config, PROTOCOL_MAP).to_ascii_uppercase();
-    let mapped = map.split(',').filter_map(|entry| entry.split_once(':')).find(|(key, _)| key.trim() == name);
-    let protocol = match mapped {
-        Some((_, value)) => {
-            [Plaintext, Ssl, SaslPlaintext, SaslSsl].into_iter().find(|it| it.name() == value.trim())
-        }
-        None => config.written().get(PROTOCOL_MAP).is_none().then_some(Plaintext),
-    };
-    let protocol =
-        protocol.ok_or_else(|| format!("{PROTOCOL_MAP} has no entry for the controller listener {name}"))?;
-    Ok((name.to_owned(), protocol))
-}
-
 pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
     let listeners = config.listeners();
     let found = listeners.advertised.iter().find(|listener| listener.name == listeners.inter_broker);
@@ -71,7 +46,7 @@ pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, Se
 /// Invariant: it has what the listener's protocol needs. What fails to reload leaves the previous state in use.
 pub(super) struct Security {
     pub(super) listener: String,
-    mechanism_property: &'static str,
+    mechanism_property: Key<String>,
     /// With the budget for the stores.
     tls_memory: Option<(TlsMemory, Budget)>,
     tls: Mutex<Option<(Source, ClientTls, Lease)>>,
@@ -86,7 +61,7 @@ impl Security {
     pub(super) fn load(
         config: &BrokerConfig,
         (listener, protocol): (String, SecurityProtocol),
-        mechanism_property: &'static str,
+        mechanism_property: Key<String>,
         tls: Option<(&TlsBudgets, Budget, Budget)>,
     ) -> Result<Self, String> {
         let tls_memory = tls.map(|(all, sessions, records)| {
@@ -160,7 +135,7 @@ impl Security {
     }
 
     fn login_source(&self, config: &BrokerConfig) -> LoginSource {
-        let mechanism = text(config, self.mechanism_property);
+        let mechanism = config.get(self.mechanism_property);
         let jaas_name = self.jaas_property(&mechanism);
         let setting = |property| {
             let setting = config.listener_setting(&self.listener, Some(&mechanism), property)?;
@@ -184,7 +159,7 @@ impl Security {
         }
         let own_section = format!("{}.KafkaServer", self.listener.to_lowercase());
         Login::with_sections(&settings, &[&own_section, "KafkaServer"]).map(Arc::new).map_err(|error| {
-            let (property, jaas) = (self.mechanism_property, self.jaas_property(mechanism));
+            let (property, jaas) = (self.mechanism_property.name, self.jaas_property(mechanism));
             self.about(format_args!(
                 "{error} ({property} is {mechanism:?}; its login module belongs in {jaas})"
             ))
