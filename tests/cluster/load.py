@@ -3,8 +3,10 @@
 import contextlib
 import itertools
 import random
+import sys
 import threading
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 
 import frames
 import history
@@ -17,7 +19,7 @@ from wire import Wire
 PARTITIONS = 6
 # Clients must notice a frozen or deposed broker soon, and never give up.
 CLIENT = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 3000, "reconnect.backoff.max.ms": 300, "retry.backoff.max.ms": 300,
-          "topic.metadata.refresh.interval.ms": 1000, "metadata.max.age.ms": 600_000}
+          "topic.metadata.refresh.interval.ms": 1000, "metadata.max.age.ms": 600_000, "enable.sparse.connections": False}
 PRODUCER = {**CLIENT, "request.timeout.ms": 3000, "delivery.timeout.ms": 900_000, "linger.ms": 10}
 
 
@@ -63,6 +65,10 @@ class Worker:
                 self.step()
         except (AssertionError, KafkaException, SystemError, OSError, LookupError, TypeError, ValueError):
             self.failure = traceback.format_exc()
+
+    def __str__(self):
+        frame = sys._current_frames().get(self.thread.ident)
+        return f"{type(self).__name__}, now at {self.progress()} in\n" + "".join(traceback.format_stack(frame, 3) if frame else [])
 
     def lives(self):
         check(not self.failure, f"{type(self).__name__} failed: {self.failure}")
@@ -116,12 +122,14 @@ class TransactionalProducer(Worker):
 
     def __init__(self, cluster, topic):
         self.topic, self.committed, self.commits, self.count, self.aborted = topic, {}, {}, 0, 0
-        self.producer = Producer({"bootstrap.servers": cluster.bootstrap, **PRODUCER, "transactional.id": "load", "transaction.timeout.ms": 900_000})
+        self.config = {"bootstrap.servers": cluster.bootstrap, **PRODUCER, "transactional.id": "load", "transaction.timeout.ms": 900_000}
+        self.producer, self.replaced = None, []
         with contextlib.closing(Consumer({"group.id": self.GROUP, "log_level": 0})) as consumer:
             self.group = consumer.consumer_group_metadata()
 
     def step(self):
-        if self.count == 0:
+        if self.producer is None:
+            self.producer = Producer(self.config)
             self._retry(self.producer.init_transactions)
         self.count += 1
         places = {}
@@ -130,7 +138,10 @@ class TransactionalProducer(Worker):
             for partition in range(PARTITIONS):
                 self.producer.produce(self.topic, b"%d/%d" % (self.count, partition), partition=partition,
                                       on_delivery=lambda error, message: error or places.update({message.value(): _place(message)}))
-            self._retry(self.producer.send_offsets_to_transaction, [TopicPartition(self.topic, 0, self.count)], self.group)
+            if not self._send_offsets():
+                self.replaced.append(self.producer)
+                self.producer = None
+                return
             while self.producer.flush(1):
                 pass
             if self.count % 4:
@@ -145,6 +156,16 @@ class TransactionalProducer(Worker):
         self._retry(self.producer.abort_transaction)
         self.aborted += 1
 
+    def _send_offsets(self):
+        """False if the call hangs: librdkafka's lookup of the group's coordinator has no timeout and can stall after an outage, also
+        with Apache Kafka. The next producer then aborts the transaction."""
+        offsets = [TopicPartition(self.topic, 0, self.count)]
+        call = ThreadPoolExecutor(1).submit(self._retry, self.producer.send_offsets_to_transaction, offsets, self.group)
+        with contextlib.suppress(TimeoutError):
+            call.result(20)
+            return True
+        return False
+
     @staticmethod
     def _retry(call, *arguments):
         while True:
@@ -156,6 +177,11 @@ class TransactionalProducer(Worker):
 
     def progress(self):
         return [len(self.committed)]
+
+    def stop(self):
+        super().stop()
+        if self.producer is None:
+            self._retry(Producer(self.config).init_transactions)
 
 
 class GroupMember(Worker):
@@ -176,7 +202,9 @@ class GroupMember(Worker):
             else:
                 self.consumed.append(((message.partition(), message.offset()), message.value()))
                 self.positions[message.partition()] = message.offset() + 1
-        if wanted := [TopicPartition(self.topic, index, at) for index, at in self.positions.items() if self.commits.get((self.group, index)) != at]:
+        wanted = [TopicPartition(self.topic, index, at) for index, at in self.positions.items() if self.commits.get((self.group, index)) != at]
+        # A commit that is queued after a JoinGroup would time out and take the connection down.
+        if wanted and self.consumer.assignment():
             with contextlib.suppress(KafkaException):
                 done = self.consumer.commit(offsets=wanted, asynchronous=False)
                 self.commits |= {(self.group, it.partition): it.offset for it in done if not it.error}
@@ -225,7 +253,7 @@ class Load:
                 def progressed(worker=worker, before=before):
                     worker.lives()
                     return all(now > then for now, then in zip(worker.progress(), before, strict=True))
-                wait_until(progressed, lambda it=worker, was=before: f"{when}: progress of {type(it).__name__} from {was}; now {it.progress()}")
+                wait_until(progressed, lambda it=worker, was=before: f"{when}: progress from {was} of {it}")
 
     def verify(self):
         """Stops the load and audits it. Returns what that proved."""
@@ -259,8 +287,8 @@ class Load:
         self.cluster.wait_in_sync()
         batches = self.cluster.compare_replicas()
         return (f"{len(sent)} records and {len(committed) // PARTITIONS} transactions are where they were acknowledged, once and in order; "
-                f"{self.transactions.aborted} aborted ones are invisible; {len(commits)} commits are kept; "
-                f"{batches} batches are identical on all replicas")
+                f"{self.transactions.aborted} aborted ones and {len(self.transactions.replaced)} of replaced producers are invisible; "
+                f"{len(commits)} commits are kept; {batches} batches are identical on all replicas")
 
 
 def _expect_none(violations, what):
