@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use weir_metadata::metadata_version::FEATURE_NAME;
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterRequest, ErrorCode};
 
@@ -84,7 +85,10 @@ async fn ask(dialer: &Dialer, controller: &Endpoint, timeout: Duration) -> Resul
         ..ApiVersionsRequest::default()
     };
     let versions = connection.call(&request, timeout).await?;
-    if versions.finalized_features_epoch < 0 || versions.finalized_features.is_empty() {
+    // Kafka 3.9 reports level 1 until the first records of a new cluster are committed.
+    let has_level =
+        versions.finalized_features.iter().any(|it| it.name == FEATURE_NAME && it.max_version_level > 1);
+    if versions.finalized_features_epoch < 0 || !has_level {
         return Ok(None);
     }
     let features =
