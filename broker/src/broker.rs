@@ -28,6 +28,7 @@ use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::cleaner::Cleaner;
 use crate::replica::fetch_sessions::FetchSessions;
+use crate::replica::follower::Followers;
 use crate::replica::leader::fetch::Leaders;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
@@ -98,6 +99,7 @@ pub(crate) struct Broker {
     pub(crate) sasl: Sasl,
     pub(crate) appender: Appender,
     pub(crate) cleaner: Cleaner,
+    pub(crate) followers: Followers,
     pub(crate) lookups: TimestampLookups,
     /// `None` while tiered storage is disabled.
     pub(crate) remote: Option<Arc<RemoteLogManager>>,

@@ -4,6 +4,7 @@ pub(crate) mod append;
 pub(crate) mod cleaner;
 pub(crate) mod errors;
 pub(crate) mod fetch_sessions;
+pub(crate) mod follower;
 pub(crate) mod jobs;
 pub(crate) mod leader;
 pub(crate) mod lookup;

@@ -41,6 +41,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
         failure.watch("the trimming of memory", trim(Arc::clone(broker))),
         failure.watch("the metrics' clock", turn_windows(Arc::clone(broker))),
+        failure.watch("the replica fetchers", super::fetchers::run(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("what looks after the logs", look_after_logs(Arc::clone(broker))),
         failure.watch("the monitor of log directories", super::directory_failure::run(Arc::clone(broker))),

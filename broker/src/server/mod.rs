@@ -14,6 +14,7 @@ mod descriptors;
 mod directories;
 mod directory_failure;
 mod error;
+mod fetchers;
 mod listeners;
 mod machine;
 mod membership;
@@ -221,6 +222,7 @@ impl Server {
                 descriptors.spools,
             ),
             cleaner: Default::default(),
+            followers: Default::default(),
             sasl,
             lookups: TimestampLookups::new(&budgets.receive),
             remote: remote.and_then(|opened| {

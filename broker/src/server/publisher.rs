@@ -325,6 +325,7 @@ impl Broker {
     /// removed. A replica that is reassigned away first gets the state that no longer names this broker.
     fn on_partition_change(&self, topic: &Topic, partition: &Arc<Partition>, state: Option<&PartitionState>) {
         let Some(state) = state else {
+            self.follow_leader(topic, partition, None);
             partition.resign();
             self.groups.follow(partition);
             self.transactions.follow(partition);
@@ -332,6 +333,7 @@ impl Broker {
             return;
         };
         partition.apply_state(self.node_id, state, topic.settings.load().config.min_insync_replicas);
+        self.follow_leader(topic, partition, Some(state));
         self.groups.follow(partition);
         self.transactions.follow(partition);
     }

@@ -26,14 +26,14 @@ use weir_storage::LogShared;
 pub(crate) use self::pending::PendingBatch;
 pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
-use self::spool_space::SpoolSpace;
+pub(crate) use self::spool_space::SpoolSpace;
 pub(crate) use self::uncommitted::Uncommitted;
 use super::jobs::{JobQueue, UNLIMITED};
 use crate::plan::Memory;
 use crate::telemetry::Telemetry;
 
 /// Largest body that is held in memory: a little above the default `message.max.bytes`.
-const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
+pub(super) const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
 /// Memory of a batch beside its bytes: the future that receives it.
 const FUTURE_BYTES: u64 = 3072;
 

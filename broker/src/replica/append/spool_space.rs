@@ -68,7 +68,7 @@ pub(crate) struct SpoolSpace {
 }
 
 /// The space and the descriptor of one spool.
-pub(super) struct Claim<'a> {
+pub(in crate::replica) struct Claim<'a> {
     space: &'a SpoolSpace,
     written: Counted<'a>,
     _file: (Counted<'a>, SemaphorePermit<'a>),
@@ -78,7 +78,7 @@ pub(super) struct Claim<'a> {
 }
 
 impl SpoolSpace {
-    pub(super) fn new(limit_bytes: u64, files: usize) -> Self {
+    pub(in crate::replica) fn new(limit_bytes: u64, files: usize) -> Self {
         Self {
             usage: SpoolUsage { limit_bytes, ..SpoolUsage::default() },
             arriving: Part::new(limit_bytes / 8 * 3),
@@ -94,7 +94,7 @@ impl SpoolSpace {
     }
 
     /// Waits for a descriptor.
-    pub(super) async fn claim(&self) -> Claim<'_> {
+    pub(in crate::replica) async fn claim(&self) -> Claim<'_> {
         self.new_claim(self.acquire(&self.files, 1).await, None, 0)
     }
 
@@ -129,7 +129,7 @@ impl SpoolSpace {
 
 impl Claim<'_> {
     /// Waits until `next_bytes` of the `left_bytes` of the batch may be written.
-    pub(super) async fn reserve(&mut self, next_bytes: u64, left_bytes: u64) {
+    pub(in crate::replica) async fn reserve(&mut self, next_bytes: u64, left_bytes: u64) {
         if self.rest.is_some() {
             return;
         }
@@ -153,7 +153,7 @@ impl Claim<'_> {
     }
 
     /// Counts written bytes, and returns what was reserved for bytes that did not arrive.
-    pub(super) fn wrote(&mut self, bytes: u64) {
+    pub(in crate::replica) fn wrote(&mut self, bytes: u64) {
         self.written.0.fetch_add(bytes, Relaxed);
         self.written.1 += bytes;
         if let Some(arrived) = &mut self.arrived {

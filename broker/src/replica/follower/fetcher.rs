@@ -1,0 +1,330 @@
+//! One replica fetcher: fetches its partitions from one leader, on a connection of its own, and applies the responses.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+use weir_client::fetch::{PartitionHeader, ResponseStream, Watchdog};
+use weir_net::{Frame, FrameError};
+use weir_protocol::messages::ErrorCode;
+use weir_replication::{EpochEnd, follower};
+use weir_storage::{Log, StorageError};
+
+use super::records::{Halt, Intake, RecordReader, Target};
+use super::request::{self, Changes, ReplicaFetch};
+use super::reset::{Cause, Reset, Resets, truncate};
+use super::session::{Session, State};
+use super::{Assignment, Context, Key, Mailbox};
+use crate::net::peer::{PeerConnection, PeerError};
+use crate::runtime::now_ms;
+
+/// How often the gauges are updated, which walks all partitions.
+const STATUS_EVERY: Duration = Duration::from_millis(250);
+/// The longest wait of a fetch while a partition is being reset.
+const RESETTING_WAIT: Duration = Duration::from_millis(50);
+/// After this many early responses without records, the fetcher pauses instead of spinning.
+const MAX_FRUITLESS_FETCHES: u8 = 8;
+/// Errors that newer metadata resolves are logged when they have occurred this often in a row.
+const LOGGED_FAILURES: u8 = 8;
+
+/// Why a partition is not fetched for a while.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the leader responds with {0:?}")]
+    Refused(ErrorCode),
+    #[error(transparent)]
+    Halted(#[from] Halt),
+    #[error("{0}")]
+    Other(String),
+}
+
+/// What a response did to a partition.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// With the lag.
+    Followed(u64),
+    Truncated,
+    /// The leader does not have the offset; with `true`, because it is in remote storage.
+    NeedsReset(bool),
+    Failed(Failure),
+}
+
+struct Fetcher<'a> {
+    context: &'a Context,
+    leader: i32,
+    number: usize,
+    resets: &'a Resets,
+    session: Session,
+}
+
+pub(super) async fn run(
+    context: Arc<Context>,
+    leader: i32,
+    number: usize,
+    mailbox: Arc<Mailbox<Option<Assignment>>>,
+) {
+    let resets = Resets::default();
+    let mut fetcher =
+        Fetcher { context: &context, leader, number, resets: &resets, session: Session::default() };
+    tokio::join!(fetcher.run(&mailbox), resets.run(&context));
+}
+
+impl Fetcher<'_> {
+    async fn run(&mut self, mailbox: &Mailbox<Option<Assignment>>) {
+        let Context { settings, throttle, telemetry, .. } = self.context;
+        let (status, mut status_due) = (telemetry.metrics.replication.fetcher(), Instant::now());
+        let (mut connection, mut failures, mut fruitless) = (None, 0_u8, 0_u8);
+        loop {
+            self.take_messages(mailbox);
+            let now = Instant::now();
+            if now >= status_due {
+                let (max_lag, failed) = self.session.status();
+                status.set(max_lag, failed);
+                status_due = now + STATUS_EVERY;
+            }
+            let is_throttled =
+                |it: &Assignment| throttle.is_throttled(it.partition.name().topic(), it.partition.index());
+            let changes = self.session.plan(now, throttle.is_exceeded().then_some(is_throttled));
+            let mut wait = if changes.is_some() { settings.max_wait } else { STATUS_EVERY };
+            if let Some(at) = self.session.next_retry() {
+                wait = wait.min(at.saturating_duration_since(now) + Duration::from_millis(1));
+            }
+            if self.resets.is_busy() {
+                wait = wait.min(RESETTING_WAIT);
+            }
+            let Some(changes) = changes else {
+                let _ = timeout(wait, mailbox.arrived.notified()).await;
+                continue;
+            };
+            match self.fetch(&mut connection, changes, wait).await {
+                Ok(has_records) => {
+                    failures = 0;
+                    fruitless =
+                        if has_records || now.elapsed() > wait / 2 { 0 } else { fruitless.saturating_add(1) };
+                    if fruitless > MAX_FRUITLESS_FETCHES {
+                        sleep(settings.pause(0)).await;
+                    }
+                }
+                Err(error) => {
+                    connection = None;
+                    self.session.epoch.restart();
+                    failures = failures.saturating_add(1);
+                    if matches!(failures, 1 | LOGGED_FAILURES)
+                        && let Some(suppressed) = telemetry.storage_log.allow()
+                    {
+                        tracing::warn!(
+                            leader = self.leader,
+                            suppressed,
+                            "cannot fetch replicas; retrying: {error}"
+                        );
+                    }
+                    sleep(settings.pause(failures)).await;
+                }
+            }
+        }
+    }
+
+    fn take_messages(&mut self, mailbox: &Mailbox<Option<Assignment>>) {
+        for (key, assignment) in mailbox.take() {
+            self.resets.cancel(key);
+            let has_no_epoch = assignment.as_ref().filter(|Assignment { partition, .. }| {
+                let log_end = partition.log_end_offset().get();
+                log_end > partition.high_watermark().get()
+                    && partition.epoch_for_offset(log_end - 1).is_none()
+            });
+            let reset = has_no_epoch.map(|it| (it.clone(), it.partition.log_end_offset().get()));
+            self.session.assign(key, assignment);
+            if let Some((assignment, log_end)) = reset {
+                self.session.set_state(key, State::Resetting);
+                self.resets.add(key, Reset { assignment, log_end, cause: Cause::NoEpoch });
+            }
+        }
+        for (key, result) in self.resets.take_results() {
+            match result {
+                Ok(()) => self.session.set_state(key, State::Fetching),
+                Err(failure) => self.fail(key, &failure),
+            }
+        }
+    }
+
+    /// Returns whether the response had records.
+    async fn fetch(
+        &mut self,
+        connection: &mut Option<PeerConnection>,
+        changes: Changes,
+        max_wait: Duration,
+    ) -> Result<bool, PeerError> {
+        let Context { settings, membership, peers, .. } = self.context;
+        let connection = match connection {
+            Some(connection) => connection,
+            None => {
+                let endpoint = peers.endpoint(self.leader).ok_or(PeerError::UnknownBroker(self.leader))?;
+                let dialer = peers.dialer().named(&format!("fetcher-{}", self.number));
+                connection.insert(dialer.connect(&endpoint).await?)
+            }
+        };
+        let (watchdog, version) = (Watchdog::default(), request::version(membership.metadata_version()));
+        let exchange = async {
+            let request =
+                ReplicaFetch { settings, broker_epoch: membership.broker_epoch(), max_wait, changes };
+            let pending = connection.send(&request, version).await?;
+            drop(request);
+            self.receive(&mut connection.receive(pending).await?, version, &watchdog).await
+        };
+        let limit = settings.timeout + max_wait;
+        tokio::select! {
+            biased;
+            result = exchange => result,
+            () = watchdog.expired(limit) => Err(PeerError::Timeout(limit)),
+        }
+    }
+
+    async fn receive(
+        &mut self,
+        frame: &mut Frame<'_>,
+        version: i16,
+        watchdog: &Watchdog,
+    ) -> Result<bool, PeerError> {
+        let Context { intake, throttle, telemetry, .. } = self.context;
+        let mut stream = ResponseStream::begin(frame, version).await?;
+        let mut has_records = false;
+        while let Some(header) = stream.next_partition(frame, 0).await? {
+            let key = (stream.topic_id, header.index);
+            let Some((assignment, position)) = self.session.requested(key) else {
+                stream.end_partition(frame, watchdog).await?;
+                continue;
+            };
+            if header.records_bytes > 0
+                && throttle.is_throttled(assignment.partition.name().topic(), header.index)
+            {
+                throttle.record(header.records_bytes as u64);
+            }
+            let target = Target { assignment, log_end: position.offset };
+            let (outcome, appended_bytes) =
+                apply(intake, (frame, &stream, watchdog), &header, target).await?;
+            telemetry.metrics.replication.bytes_in.inc_by(appended_bytes as u64);
+            has_records |= appended_bytes > 0;
+            self.note(key, position.offset, outcome, appended_bytes > 0);
+        }
+        match self.session.epoch.advance(stream.error, stream.session_id) {
+            ErrorCode::NONE => Ok(has_records),
+            error => Err(PeerError::Protocol(Failure::Refused(error).to_string())),
+        }
+    }
+
+    fn note(&mut self, key: Key, log_end: i64, outcome: Outcome, is_served: bool) {
+        let requests = self.session.requests;
+        let Some(replica) = self.session.get(key) else { return };
+        if is_served {
+            replica.served = requests;
+        }
+        let state = match outcome {
+            Outcome::Followed(lag) => {
+                (replica.lag, replica.failures, replica.is_failed) = (Some(lag), 0, false);
+                State::Fetching
+            }
+            Outcome::Truncated => {
+                replica.lag = None;
+                State::Fetching
+            }
+            Outcome::NeedsReset(is_remote) => {
+                replica.lag = None;
+                let cause = if is_remote { Cause::Tiered } else { Cause::OutOfRange };
+                self.resets.add(key, Reset { assignment: replica.assignment.clone(), log_end, cause });
+                State::Resetting
+            }
+            Outcome::Failed(failure) => return self.fail(key, &failure),
+        };
+        self.session.set_state(key, state);
+    }
+
+    fn fail(&mut self, key: Key, failure: &Failure) {
+        let Context { settings, telemetry, .. } = self.context;
+        let Some(replica) = self.session.get(key) else { return };
+        replica.failures = replica.failures.saturating_add(1);
+        let is_local = matches!(failure, Failure::Halted(Halt::Storage(_) | Halt::Batch(_)));
+        let is_news = is_local && !replica.is_failed;
+        replica.is_failed = is_local;
+        let name = replica.assignment.partition.name();
+        match failure {
+            Failure::Halted(Halt::Storage(error)) if is_news && error.is_retriable() => {
+                telemetry.storage_failed("replicate", name, error);
+            }
+            _ if is_news || replica.failures == LOGGED_FAILURES => {
+                if let Some(suppressed) = telemetry.storage_log.allow() {
+                    tracing::warn!(partition = %name, leader = self.leader, suppressed, "cannot replicate; retrying: {failure}");
+                }
+            }
+            _ => {}
+        }
+        // Each attempt downloads the records again.
+        let pause = settings.pause(if is_local { u8::MAX } else { replica.failures });
+        self.session.set_state(key, State::DelayedUntil(Instant::now() + pause));
+    }
+}
+
+/// Applies one partition of a response, whose `header` has been read. Also returns the bytes that were appended.
+pub(super) async fn apply(
+    intake: &Intake,
+    (frame, stream, watchdog): (&mut Frame<'_>, &ResponseStream, &Watchdog),
+    header: &PartitionHeader,
+    target: Target<'_>,
+) -> Result<(Outcome, usize), FrameError> {
+    let mut reader = RecordReader::new(intake, watchdog, target);
+    let mut read = Ok(());
+    if header.error.is_ok() && header.records_bytes > 0 {
+        read = reader.read(frame, header.records_bytes).await;
+        if let Err(Halt::Connection(error)) = read {
+            return Err(error);
+        }
+    }
+    let diverging = stream.end_partition(frame, watchdog).await?;
+    let RecordReader { mut target, appended_bytes, needs_flush, .. } = reader;
+    if needs_flush {
+        let (_stopped, log) = (watchdog.stop(), target.assignment.partition.log());
+        let flushed = intake.blocking(|| log.flush(now_ms())).await;
+        read = read.and(flushed.map(drop).map_err(Halt::from));
+    }
+    let outcome = match (header.error, read, diverging) {
+        (ErrorCode::NONE, Err(halt), _) => Err(halt.into()),
+        (ErrorCode::NONE, Ok(()), None) => target.change(|log| follow(log, header)).map_err(Failure::from),
+        (ErrorCode::NONE, Ok(()), Some((epoch, end_offset))) => {
+            let _stopped = watchdog.stop();
+            intake.blocking(|| diverge(&mut target, EpochEnd { epoch, end_offset })).await
+        }
+        (ErrorCode::OFFSET_OUT_OF_RANGE, ..) => Ok(Outcome::NeedsReset(false)),
+        (ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, ..) => Ok(Outcome::NeedsReset(true)),
+        (error, ..) => Err(Failure::Refused(error)),
+    };
+    Ok((outcome.unwrap_or_else(Outcome::Failed), appended_bytes))
+}
+
+/// Follows the leader's high watermark and log start.
+fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> {
+    let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
+    let high_watermark = follower::high_watermark(log.high_watermark().get(), leader.high_watermark, log_end);
+    log.advance_high_watermark(high_watermark);
+    let new_start = follower::log_start_offset(log_start, leader.log_start_offset, high_watermark);
+    if new_start > log_start {
+        // As in Kafka, the periodic checkpoint makes it durable.
+        let _ = log.move_log_start(new_start)?;
+    }
+    Ok(Outcome::Followed(leader.high_watermark.saturating_sub(log_end).max(0) as u64))
+}
+
+fn diverge(target: &mut Target<'_>, leader: EpochEnd) -> Result<Outcome, Failure> {
+    let log_end = target.log_end;
+    target.change(|log| {
+        let own =
+            log.end_offset_for_epoch(leader.epoch).map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
+        let offset = follower::truncation_offset(leader, own, log_end, log.high_watermark().get());
+        truncate(log, offset, "it diverges from the leader's log")
+    })?;
+    if target.log_end == log_end {
+        let EpochEnd { epoch, end_offset } = leader;
+        return Err(Failure::Other(format!(
+            "the leader's epoch {epoch} ends at {end_offset}, which truncates nothing"
+        )));
+    }
+    Ok(Outcome::Truncated)
+}

@@ -1,0 +1,265 @@
+//! Replica fetchers: assigns the partitions that this broker follows to `num.replica.fetchers` tasks for each leader.
+//!
+//! | file | job |
+//! |---|---|
+//! | `fetcher` | one connection's requests and responses |
+//! | `session` | which partitions a request lists, and their backoff |
+//! | `request` | the encoding of a Fetch request |
+//! | `records` | batches from the socket to the log |
+//! | `reset` | partitions whose offset the leader does not have |
+//!
+//! Invariant: under one leader epoch, one fetcher at a time changes a log, and only inside `Partition::with_follower_role`.
+//! A fetcher's state is thus the log itself: after any error it reads its position from there.
+
+mod fetcher;
+mod records;
+mod request;
+mod reset;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{MissedTickBehavior, interval};
+use weir_budget::{Budget, Holder, Lease};
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_protocol::wire::Uuid;
+
+pub(crate) use self::records::Intake;
+use super::Partition;
+use super::remote::RemoteLogManager;
+use super::throttle::ReplicationThrottle;
+use crate::net::peer::Peers;
+use crate::runtime::executor::{Executor, Task};
+use crate::telemetry::Telemetry;
+
+/// A followed partition's entries in tables that may be half empty, and in a full request.
+const REPLICA_BYTES: u64 = 512;
+/// A fetcher's task.
+const FETCHER_BYTES: u64 = 12 << 10;
+const TICK: Duration = Duration::from_secs(1);
+/// Idle windows are freed after so many ticks.
+const TRIM_TICKS: u32 = 5;
+
+/// A topic id and a partition number.
+type Key = (Uuid, i32);
+
+/// Whom a replica follows.
+#[derive(Clone, Debug)]
+pub(crate) struct Assignment {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) leader: i32,
+    pub(crate) leader_epoch: i32,
+}
+
+/// What changes while the broker runs.
+pub(crate) trait Membership: Send + Sync {
+    fn broker_epoch(&self) -> i64;
+    fn metadata_version(&self) -> i16;
+    fn fetchers_per_leader(&self) -> usize;
+}
+
+/// What the fetchers of a broker share.
+pub(crate) struct Context {
+    pub(crate) membership: Arc<dyn Membership>,
+    pub(crate) settings: Settings,
+    pub(crate) intake: Intake,
+    pub(crate) peers: Peers,
+    pub(crate) throttle: Arc<ReplicationThrottle>,
+    pub(crate) remote: Option<Arc<RemoteLogManager>>,
+    pub(crate) telemetry: Arc<Telemetry>,
+}
+
+/// The properties that do not change while the broker runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    node_id: i32,
+    min_bytes: i32,
+    response_max_bytes: i32,
+    partition_max_bytes: i32,
+    max_wait: Duration,
+    backoff: Duration,
+    timeout: Duration,
+}
+
+impl Settings {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        let millis = |key| Duration::from_millis(i32::max(config.get(key), 0) as u64);
+        Self {
+            node_id: config.node_id(),
+            min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES),
+            response_max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
+            partition_max_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES),
+            max_wait: millis(keys::REPLICA_FETCH_WAIT_MAX_MS),
+            backoff: millis(keys::REPLICA_FETCH_BACKOFF_MS),
+            timeout: millis(keys::REPLICA_SOCKET_TIMEOUT_MS),
+        }
+    }
+
+    /// The pause after consecutive `failures`. It starts short: most errors mean that a broker has newer metadata.
+    fn pause(&self, failures: u8) -> Duration {
+        Duration::from_millis(10 << failures.min(16)).min(self.backoff).max(Duration::from_millis(1))
+    }
+}
+
+/// The latest message about each partition, for one task.
+#[derive(Debug)]
+struct Mailbox<T> {
+    messages: Mutex<HashMap<Key, T>>,
+    arrived: Notify,
+}
+
+impl<T> Default for Mailbox<T> {
+    fn default() -> Self {
+        Self { messages: Mutex::default(), arrived: Notify::new() }
+    }
+}
+
+impl<T> Mailbox<T> {
+    fn put(&self, key: Key, message: T) {
+        self.messages.lock().insert(key, message);
+        self.arrived.notify_one();
+    }
+
+    fn take(&self) -> HashMap<Key, T> {
+        std::mem::take(&mut self.messages.lock())
+    }
+}
+
+/// The replica fetchers of a broker. They exist while [`Followers::run`] runs.
+#[derive(Debug, Default)]
+pub(crate) struct Followers(Mailbox<Option<Assignment>>);
+
+impl Followers {
+    /// Starts, changes or, with `None`, stops the replication of a partition. Its role must have been applied.
+    pub(crate) fn assign(&self, topic_id: Uuid, index: i32, assignment: Option<Assignment>) {
+        self.0.put((topic_id, index), assignment);
+    }
+
+    /// Runs the fetchers on `executor`, where a slow disk holds up no socket. Their tables are charged to `state`.
+    pub(crate) async fn run(&self, context: Context, executor: &Executor, state: &Budget) {
+        let mut table = Table {
+            per_leader: context.membership.fetchers_per_leader(),
+            context: Arc::new(context),
+            executor,
+            assigned: HashMap::new(),
+            fetchers: HashMap::new(),
+            lease: state.empty_lease(Holder::new("followed partitions", 0)),
+        };
+        let (mut refused, mut ticks, mut beat) = (HashMap::new(), 0_u32, interval(TICK));
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.0.arrived.notified() => {}
+                _ = beat.tick() => {
+                    ticks = ticks.wrapping_add(1);
+                    if ticks.is_multiple_of(TRIM_TICKS) {
+                        table.context.intake.trim();
+                    }
+                }
+            }
+            assert!(
+                table.fetchers.values().all(|it| !it.task.is_finished()),
+                "a replica fetcher has panicked"
+            );
+            refused.extend(table.resize().await);
+            refused.extend(self.0.take());
+            refused = table.apply(refused);
+        }
+    }
+}
+
+/// Which fetcher has which partition.
+struct Table<'a> {
+    context: Arc<Context>,
+    executor: &'a Executor,
+    per_leader: usize,
+    /// With the number of its fetcher.
+    assigned: HashMap<Key, (Assignment, usize)>,
+    /// By leader and number. None is without a partition.
+    fetchers: HashMap<(i32, usize), Handle>,
+    lease: Lease,
+}
+
+struct Handle {
+    mailbox: Arc<Mailbox<Option<Assignment>>>,
+    partitions: usize,
+    task: Task,
+}
+
+impl Table<'_> {
+    /// If `num.replica.fetchers` has changed, stops all fetchers and returns their partitions.
+    async fn resize(&mut self) -> Vec<(Key, Option<Assignment>)> {
+        let per_leader = self.context.membership.fetchers_per_leader();
+        if std::mem::replace(&mut self.per_leader, per_leader) == per_leader {
+            return Vec::new();
+        }
+        tracing::info!(per_leader, "restarting the replica fetchers");
+        for (_, fetcher) in self.fetchers.drain() {
+            // Its last truncation must not come after its successor's first append.
+            fetcher.task.cancel().await;
+        }
+        self.assigned.drain().map(|(key, (assignment, _))| (key, Some(assignment))).collect()
+    }
+
+    /// Returns the changes for which there is no memory.
+    fn apply(&mut self, mut changes: HashMap<Key, Option<Assignment>>) -> HashMap<Key, Option<Assignment>> {
+        changes.retain(|key, change| !self.change(*key, change.as_ref()));
+        changes.shrink_to_fit();
+        if self.assigned.len() < self.assigned.capacity() / 4 {
+            self.assigned.shrink_to_fit();
+        }
+        self.lease.shrink_to(self.memory_bytes());
+        if !changes.is_empty() {
+            let what = format_args!("no memory to replicate {} more partitions", changes.len());
+            self.context.telemetry.state_refused(keys::MEMORY_BUDGET_BYTES.name, &what);
+        }
+        changes
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        self.assigned.len() as u64 * REPLICA_BYTES + self.fetchers.len() as u64 * FETCHER_BYTES
+    }
+
+    /// Returns false if there is no memory for it.
+    fn change(&mut self, key: Key, new: Option<&Assignment>) -> bool {
+        if let Some((old, number)) = self.assigned.get_mut(&key) {
+            let id = (old.leader, *number);
+            let fetcher = self.fetchers.get_mut(&id).expect("an assigned partition has a fetcher");
+            if let Some(new) = new.filter(|new| new.leader == old.leader) {
+                if new.leader_epoch != old.leader_epoch || !Arc::ptr_eq(&new.partition, &old.partition) {
+                    old.clone_from(new);
+                    fetcher.mailbox.put(key, Some(new.clone()));
+                }
+                return true;
+            }
+            fetcher.mailbox.put(key, None);
+            fetcher.partitions -= 1;
+            if fetcher.partitions == 0 {
+                self.fetchers.remove(&id);
+            }
+            self.assigned.remove(&key);
+        }
+        let Some(new) = new else { return true };
+        if self.lease.try_cover(self.memory_bytes() + REPLICA_BYTES + FETCHER_BYTES).is_err() {
+            return false;
+        }
+        let load = |number: &usize| self.fetchers.get(&(new.leader, *number)).map_or(0, |it| it.partitions);
+        let number = (0..self.per_leader.min(self.fetchers.len() + 1)).min_by_key(load).unwrap_or(0);
+        let fetcher = self.fetchers.entry((new.leader, number)).or_insert_with(|| {
+            let mailbox = Arc::default();
+            let run = fetcher::run(Arc::clone(&self.context), new.leader, number, Arc::clone(&mailbox));
+            debug_assert!(size_of_val(&run) as u64 <= FETCHER_BYTES, "{}", size_of_val(&run));
+            Handle { mailbox, partitions: 0, task: self.executor.spawn(run) }
+        });
+        fetcher.partitions += 1;
+        fetcher.mailbox.put(key, Some(new.clone()));
+        self.assigned.insert(key, (new.clone(), number));
+        true
+    }
+}

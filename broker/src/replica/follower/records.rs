@@ -1,0 +1,301 @@
+//! Moves one partition's batches from a Fetch response into its log. Input is untrusted.
+//!
+//! | batches | path |
+//! |---|---|
+//! | already in the connection's read window | appended in place |
+//! | up to about 1 MiB each | read into a window, and appended as many at a time as it holds |
+//! | larger, or no window is available | written to a spool file, then copied by the kernel |
+//!
+//! Invariant: nobody waits for memory here, and a window is held only while one partition's records arrive.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use weir_budget::{Budget, Chunk, ChunkPool, Holder, Lease, Pool};
+use weir_client::fetch::Watchdog;
+use weir_net::{Frame, FrameError, SMALL_BYTES};
+use weir_protocol::records::{BatchHeader, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES, MAGIC_POSITION};
+use weir_storage::{Log, Replicated, Spool, StorageError, batch_size_bytes};
+
+use super::Assignment;
+use crate::replica::append::{MAX_IN_MEMORY_BYTES, SpoolSpace};
+use crate::runtime::executor::block_in_place;
+use crate::runtime::now_ms;
+
+/// Small enough to stay in the processor's cache from the read to the write.
+const WINDOW_BYTES: usize = 256 << 10;
+/// A larger batch is read by itself, so that little of the next one has to be moved.
+const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
+/// Other tasks run after this much.
+const TURN_BYTES: usize = 1 << 20;
+const SPOOL_FILES: usize = 32;
+const BLOCKING_THREADS: usize = 2;
+/// The CRC covers a batch from its attributes on.
+const CRC_START: usize = MAGIC_POSITION + 5;
+
+/// The windows, spool space and threads of replication. No client request uses them.
+pub(crate) struct Intake {
+    budget: Budget,
+    /// Smallest first.
+    windows: [ChunkPool; 2],
+    spool_space: SpoolSpace,
+    threads: Semaphore,
+}
+
+struct Window {
+    // Declared before its lease, so it is back in its pool before its bytes are free.
+    bytes: Chunk,
+    _lease: Lease,
+}
+
+impl Intake {
+    /// Windows are leased from `budget`, and idle ones from `cache`.
+    pub(crate) fn new(budget: &Budget, (pool, cache): (&Pool, &Budget), spool_bytes: u64) -> Self {
+        Self {
+            budget: budget.clone(),
+            windows: [WINDOW_BYTES, MAX_IN_MEMORY_BYTES].map(|bytes| ChunkPool::cached(bytes, pool, cache)),
+            spool_space: SpoolSpace::new(spool_bytes, SPOOL_FILES),
+            threads: Semaphore::new(BLOCKING_THREADS),
+        }
+    }
+
+    pub(super) fn trim(&self) {
+        self.windows.iter().for_each(ChunkPool::trim);
+    }
+
+    /// Runs `work`, which may wait for the disk for long.
+    pub(super) async fn blocking<R>(&self, work: impl FnOnce() -> R) -> R {
+        let _thread = self.threads.acquire().await;
+        block_in_place(work)
+    }
+
+    fn window(&self, least_bytes: usize, leader: i32) -> Option<Window> {
+        let pool = self.windows.iter().find(|pool| pool.chunk_bytes() >= least_bytes)?;
+        let holder = Holder::new("replica window", leader as u64);
+        let _lease = self.budget.try_lease(pool.chunk_bytes() as u64, holder).ok()?;
+        Some(Window { bytes: pool.take(), _lease })
+    }
+}
+
+/// Why a partition's response is not applied to its end.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Halt {
+    #[error(transparent)]
+    Connection(#[from] FrameError),
+    #[error("its leader or its log has changed since the request")]
+    Stale,
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("the leader sent a batch that cannot be replicated: {0}")]
+    Batch(String),
+}
+
+/// A log as a request saw it, and as the response has changed it since.
+pub(super) struct Target<'a> {
+    pub(super) assignment: &'a Assignment,
+    pub(super) log_end: i64,
+}
+
+impl Target<'_> {
+    /// Runs `change` if nothing else has changed the role or the log end.
+    pub(super) fn change<R>(
+        &mut self,
+        change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
+    ) -> Result<R, Halt> {
+        let Assignment { partition, leader_epoch, .. } = self.assignment;
+        let changed = partition.with_follower_role(*leader_epoch, |log| {
+            let result = (log.log_end_offset().get() == self.log_end).then(|| change(log))?;
+            self.log_end = log.log_end_offset().get();
+            Some(result)
+        });
+        match changed.flatten() {
+            None | Some(Err(StorageError::Closed { .. })) => Err(Halt::Stale),
+            Some(result) => Ok(result?),
+        }
+    }
+}
+
+pub(super) struct RecordReader<'a> {
+    intake: &'a Intake,
+    watchdog: &'a Watchdog,
+    pub(super) target: Target<'a>,
+    pub(super) appended_bytes: usize,
+    pub(super) needs_flush: bool,
+    window: Option<Window>,
+    /// Bytes in the window, which begin with the next batch.
+    filled: usize,
+}
+
+impl<'a> RecordReader<'a> {
+    pub(super) fn new(intake: &'a Intake, watchdog: &'a Watchdog, target: Target<'a>) -> Self {
+        Self { intake, watchdog, target, appended_bytes: 0, needs_flush: false, window: None, filled: 0 }
+    }
+
+    /// Appends the whole batches in the next `size` bytes. It may leave bytes unread.
+    pub(super) async fn read(&mut self, frame: &mut Frame<'_>, size: usize) -> Result<(), Halt> {
+        let after = frame.remaining() - size;
+        let result = self.read_batches(frame, after).await;
+        self.window = None;
+        // After large records the connection reads little ahead, which would have to be copied. Skipping needs its window.
+        let is_done = frame.remaining() == after;
+        frame.receiver().note_batch(if is_done { size } else { 0 });
+        result
+    }
+
+    async fn read_batches(&mut self, frame: &mut Frame<'_>, after: usize) -> Result<(), Halt> {
+        let mut turn_began = 0;
+        loop {
+            let left = self.filled + frame.remaining() - after;
+            if left < LOG_OVERHEAD_BYTES {
+                return Ok(());
+            }
+            let prefix = self.peek(frame, LOG_OVERHEAD_BYTES).await?;
+            let Some(size) = batch_size_bytes(prefix).filter(|size| *size <= left) else { return Ok(()) };
+            if self.appended_bytes - turn_began >= TURN_BYTES {
+                turn_began = self.appended_bytes;
+                tokio::task::yield_now().await;
+            }
+            if self.filled == 0 && frame.arrived(left).is_some() {
+                self.append_in_place(frame, left)?;
+            } else if self.grow_window(size) {
+                self.fill(frame, if size > SINGLE_BYTES { size } else { left.min(WINDOW_BYTES) }).await?;
+                self.append_window()?;
+            } else if self.window.is_none() && (size <= SMALL_BYTES || frame.arrived(size).is_some()) {
+                frame.peek("batch", size.min(SMALL_BYTES)).await?;
+                let arrived = frame.receiver().available().len();
+                self.append_in_place(frame, arrived.min(left))?;
+            } else {
+                // Without even a small window, the batch goes through the connection's own buffer.
+                self.grow_window(0);
+                Box::pin(self.spool(frame)).await?;
+            }
+            self.watchdog.progress();
+        }
+    }
+
+    /// The first `count` bytes of the next batch.
+    async fn peek<'b>(&'b mut self, frame: &'b mut Frame<'_>, count: usize) -> Result<&'b [u8], FrameError> {
+        if self.filled == 0 {
+            return frame.peek("batch header", count).await;
+        }
+        self.fill(frame, count).await?;
+        Ok(self.window.as_ref().map_or(&[], |window| &window.bytes[..count]))
+    }
+
+    /// Returns whether there is a window of at least `size` bytes.
+    fn grow_window(&mut self, size: usize) -> bool {
+        if self.window.as_ref().is_some_and(|window| window.bytes.len() >= size) {
+            return true;
+        }
+        let Some(mut larger) = self.intake.window(size, self.target.assignment.leader) else { return false };
+        if let Some(old) = &self.window {
+            larger.bytes[..self.filled].copy_from_slice(&old.bytes[..self.filled]);
+        }
+        self.window = Some(larger);
+        true
+    }
+
+    /// Reads until the window holds `count` bytes.
+    async fn fill(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), FrameError> {
+        let Some(window) = &mut self.window else { return Ok(()) };
+        if count > self.filled + SINGLE_BYTES {
+            frame.receiver().await_arrival(count - self.filled).await;
+        }
+        while self.filled < count {
+            self.filled += frame.read("records", &mut window.bytes[self.filled..count]).await?;
+            self.watchdog.progress();
+        }
+        Ok(())
+    }
+
+    fn append_in_place(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), Halt> {
+        let appended = append(&mut self.target, frame.arrived(count).unwrap_or_default())?;
+        frame.take_arrived(appended.size_bytes);
+        self.count(appended);
+        Ok(())
+    }
+
+    fn append_window(&mut self) -> Result<(), Halt> {
+        let Some(window) = &mut self.window else { return Ok(()) };
+        let appended = append(&mut self.target, &window.bytes[..self.filled])?;
+        window.bytes.copy_within(appended.size_bytes..self.filled, 0);
+        self.filled -= appended.size_bytes;
+        self.count(appended);
+        Ok(())
+    }
+
+    fn count(&mut self, appended: Replicated) {
+        self.appended_bytes += appended.size_bytes;
+        self.needs_flush |= appended.needs_flush;
+    }
+
+    /// Appends the next batch, which is larger than the window, through a spool.
+    async fn spool(&mut self, frame: &mut Frame<'_>) -> Result<(), Halt> {
+        let (intake, watchdog) = (self.intake, self.watchdog);
+        let (header, mut crc) = (self.peek(frame, HEADER_SIZE_BYTES).await?, Crc32c::new());
+        crc.update(&header[CRC_START..]);
+        let header = BatchHeader::parse_prefix(header)
+            .expect("a whole header")
+            .map_err(|error| Halt::Batch(error.to_string()))?;
+        // What the window holds before this is not part of the body.
+        let mut start = self.filled.min(HEADER_SIZE_BYTES);
+        frame.skip(HEADER_SIZE_BYTES - start).await?;
+        let stopped = watchdog.stop();
+        let mut claim = intake.spool_space.claim().await;
+        drop(stopped);
+        let mut spool = self.target.change(|log| log.spool())?;
+        let size = header.body_size_bytes();
+        while let left @ 1.. = size - spool.len() as usize {
+            let (before, turn_bytes) = (spool.len(), left.min(TURN_BYTES));
+            let stopped = watchdog.stop();
+            claim.reserve(turn_bytes as u64, left as u64).await;
+            drop(stopped);
+            while let missing @ 1.. = turn_bytes - (spool.len() - before) as usize {
+                self.spool_some(frame, (&mut spool, &mut crc), std::mem::take(&mut start), missing).await?;
+            }
+            claim.wrote(turn_bytes as u64);
+            tokio::task::yield_now().await;
+        }
+        self.window = None;
+        let _stopped = watchdog.stop();
+        let (epoch, target) = (self.target.assignment.leader_epoch, &mut self.target);
+        // Closing a large file blocks too.
+        let copy = move || {
+            target.change(|log| log.append_replicated_spool(&header, (&spool, crc.value()), epoch, now_ms()))
+        };
+        let appended = intake.blocking(copy).await?;
+        self.count(appended);
+        Ok(())
+    }
+
+    /// Writes up to `most` bytes, beginning with those of the window from `start` on.
+    async fn spool_some(
+        &mut self,
+        frame: &mut Frame<'_>,
+        (spool, crc): (&mut Spool, &mut Crc32c),
+        start: usize,
+        most: usize,
+    ) -> Result<(), Halt> {
+        let mut write = |bytes: &[u8]| {
+            crc.update(bytes);
+            spool.write(&[IoSlice::new(bytes)])
+        };
+        self.fill(frame, (start + most).min(WINDOW_BYTES)).await?;
+        if let Some(window) = &self.window {
+            write(&window.bytes[start..std::mem::take(&mut self.filled)])?;
+        } else {
+            frame.peek("records", 1).await?;
+            let count = frame.receiver().available().len().min(most);
+            write(frame.arrived(count).unwrap_or_default())?;
+            frame.take_arrived(count);
+            self.watchdog.progress();
+        }
+        Ok(())
+    }
+}
+
+fn append(target: &mut Target<'_>, batches: &[u8]) -> Result<Replicated, Halt> {
+    let leader_epoch = target.assignment.leader_epoch;
+    target.change(|log| log.append_replicated(batches, leader_epoch, now_ms()))
+}

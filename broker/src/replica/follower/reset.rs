@@ -1,0 +1,170 @@
+//! Finds a new offset for partitions that cannot be fetched at their log end, beside the fetches of the others.
+
+use std::collections::{BTreeMap, HashMap};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use weir_protocol::messages::{ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use weir_replication::follower::{self, Reset as Decision};
+use weir_storage::{Log, StorageError};
+
+use super::fetcher::Failure;
+use super::records::Target;
+use super::{Assignment, Context, Key};
+use crate::runtime::now_ms;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause {
+    /// The last batch has no leader epoch, so only what is below the high watermark is known to match.
+    NoEpoch,
+    OutOfRange,
+    /// The leader has the offset only in remote storage.
+    Tiered,
+}
+
+#[derive(Debug)]
+pub(super) struct Reset {
+    pub(super) assignment: Assignment,
+    pub(super) log_end: i64,
+    pub(super) cause: Cause,
+}
+
+/// The resets of one fetcher, which run one at a time.
+#[derive(Default)]
+pub(super) struct Resets {
+    queue: Mutex<Queue>,
+    added: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: BTreeMap<Key, Reset>,
+    /// The one in progress, unless it was cancelled.
+    running: Option<Key>,
+    results: HashMap<Key, Result<(), Failure>>,
+}
+
+impl Resets {
+    pub(super) fn add(&self, key: Key, reset: Reset) {
+        self.queue.lock().waiting.insert(key, reset);
+        self.added.notify_one();
+    }
+
+    /// Drops the result too. One in progress changes nothing under another leader epoch.
+    pub(super) fn cancel(&self, key: Key) {
+        let mut queue = self.queue.lock();
+        queue.waiting.remove(&key);
+        queue.results.remove(&key);
+        queue.running.take_if(|running| *running == key);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.running.is_some() || !queue.waiting.is_empty() || !queue.results.is_empty()
+    }
+
+    pub(super) fn take_results(&self) -> HashMap<Key, Result<(), Failure>> {
+        std::mem::take(&mut self.queue.lock().results)
+    }
+
+    pub(super) async fn run(&self, context: &Context) {
+        // In turns, so that one that fails slowly again and again does not starve the others.
+        let mut last = Key::default();
+        loop {
+            let Some(reset) = self.begin_after(&mut last) else {
+                self.added.notified().await;
+                continue;
+            };
+            let result = Box::pin(reset.run(context)).await;
+            // Without an epoch, fetching on could join two different logs.
+            let must_repeat = matches!(reset.cause, Cause::NoEpoch) && result.is_err();
+            if must_repeat {
+                tokio::time::sleep(context.settings.pause(u8::MAX)).await;
+            }
+            let mut queue = self.queue.lock();
+            match queue.running.take() {
+                Some(key) if must_repeat => drop(queue.waiting.insert(key, reset)),
+                Some(key) => drop(queue.results.insert(key, result)),
+                None => {}
+            }
+        }
+    }
+
+    fn begin_after(&self, last: &mut Key) -> Option<Reset> {
+        let mut queue = self.queue.lock();
+        let later = queue.waiting.range(*last..).find(|(key, _)| *key != last);
+        *last = *later.or(queue.waiting.first_key_value())?.0;
+        queue.running = Some(*last);
+        queue.waiting.remove(last)
+    }
+}
+
+impl Reset {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
+        let Assignment { partition, .. } = &self.assignment;
+        let (offset, why) = match self.cause {
+            Cause::NoEpoch => (partition.high_watermark().get(), "its last batch has no leader epoch"),
+            Cause::OutOfRange => {
+                let (end, start) = (self.list(context, LATEST).await?, self.list(context, EARLIEST).await?);
+                match follower::out_of_range(self.log_end, start, end) {
+                    Decision::Truncate(offset) => (offset, "the leader's log is shorter"),
+                    Decision::Restart(offset) => (offset, "the leader has deleted its next record"),
+                    Decision::Retry => return Err(Failure::Refused(ErrorCode::OFFSET_OUT_OF_RANGE)),
+                }
+            }
+            Cause::Tiered => {
+                let (is_on, start) = (context.remote.is_some(), self.list(context, EARLIEST_LOCAL).await?);
+                let reason = format!(
+                    "the leader has the offsets below {start} only in remote storage (enabled here: {is_on})"
+                );
+                return Err(Failure::Other(reason));
+            }
+        };
+        let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
+        Ok(context.intake.blocking(|| target.change(|log| truncate(log, offset, why))).await?)
+    }
+
+    async fn list(&self, context: &Context, timestamp: i64) -> Result<i64, Failure> {
+        let Assignment { partition, leader, leader_epoch } = &self.assignment;
+        let partitions = vec![ListOffsetsPartition {
+            partition_index: partition.index(),
+            current_leader_epoch: *leader_epoch,
+            timestamp,
+            ..Default::default()
+        }];
+        let topic =
+            ListOffsetsTopic { name: partition.name().topic().to_owned(), partitions, ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: context.settings.node_id,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = context.peers.call(*leader, &request, context.settings.timeout).await;
+        let response = response.map_err(|error| Failure::Other(error.to_string()))?;
+        match response.topics.first().and_then(|topic| topic.partitions.first()) {
+            Some(found) if !found.error_code.is_ok() => Err(Failure::Refused(found.error_code)),
+            Some(found) if found.offset >= 0 => Ok(found.offset),
+            _ => Err(Failure::Other(format!("the leader's ListOffsets has no offset for {timestamp}"))),
+        }
+    }
+}
+
+/// Lets the log end at `offset`. Outside its local segments, that empties it.
+pub(super) fn truncate(log: &Log, offset: i64, why: &str) -> Result<(), StorageError> {
+    let (partition, log_end) = (log.topic_partition(), log.log_end_offset().get());
+    let high_watermark = log.high_watermark().get();
+    if offset < high_watermark {
+        tracing::warn!(%partition, offset, high_watermark, log_end, "truncating committed records: {why}");
+    } else if offset != log_end {
+        tracing::info!(%partition, offset, log_end, "truncating the log: {why}");
+    }
+    if (log.local_start_offset()..=log_end).contains(&offset) {
+        log.truncate_to(offset, now_ms()).map(drop)
+    } else {
+        log.truncate_fully_and_start_at(offset, now_ms())
+    }
+}

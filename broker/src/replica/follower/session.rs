@@ -1,0 +1,193 @@
+//! The partitions of one fetcher and its fetch session (KIP-227). A request costs time only for those that changed.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use weir_client::fetch::SessionEpoch;
+
+use super::request::{Changes, Position};
+use super::{Assignment, Key};
+
+/// How long throttled partitions are left out before the rate is looked at again.
+const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Fetching,
+    DelayedUntil(Instant),
+    /// Left out until its offset has been reset.
+    Resetting,
+}
+
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) assignment: Assignment,
+    /// What the leader's session has.
+    pub(super) sent: Option<Position>,
+    /// Records below the leader's high watermark that are missing here; `None` before the first response.
+    pub(super) lag: Option<u64>,
+    /// Consecutive errors.
+    pub(super) failures: u8,
+    /// The last error was this broker's, or one in the records.
+    pub(super) is_failed: bool,
+    /// The number of the last request that brought it records.
+    pub(super) served: u64,
+    state: State,
+    /// It is in `Session::changed`.
+    is_changed: bool,
+}
+
+impl Replica {
+    fn position(&self) -> Position {
+        let Assignment { partition, leader_epoch, .. } = &self.assignment;
+        let offset = partition.log_end_offset().get();
+        Position {
+            leader_epoch: *leader_epoch,
+            offset,
+            last_epoch: partition.epoch_for_offset(offset - 1).unwrap_or(-1),
+            log_start_offset: partition.log_start_offset().get(),
+        }
+    }
+
+    fn is_held_back(&self, is_throttled: impl Fn(&Assignment) -> bool) -> bool {
+        self.state == State::Fetching && self.lag != Some(0) && is_throttled(&self.assignment)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    pub(super) epoch: SessionEpoch,
+    pub(super) requests: u64,
+    replicas: HashMap<Key, Replica>,
+    /// Those whose position or state may differ from what was sent.
+    changed: Vec<Key>,
+    /// Removed ones that the leader's session still has.
+    forgotten: Vec<Key>,
+    /// How many partitions the leader's session has.
+    sent: usize,
+    /// No delay ends before it.
+    next_retry: Option<Instant>,
+    throttled_until: Option<Instant>,
+}
+
+impl Session {
+    pub(super) fn get(&mut self, key: Key) -> Option<&mut Replica> {
+        self.replicas.get_mut(&key)
+    }
+
+    pub(super) fn assign(&mut self, key: Key, assignment: Option<Assignment>) {
+        let old = self.replicas.remove(&key);
+        let (sent, served) = old.map_or((None, 0), |old| (old.sent, old.served));
+        if let Some(assignment) = assignment {
+            let (state, is_failed, is_changed) = (State::Fetching, false, false);
+            let replica =
+                Replica { assignment, sent, lag: None, failures: 0, is_failed, served, state, is_changed };
+            self.replicas.insert(key, replica);
+            self.set_state(key, state);
+        } else if sent.is_some() {
+            self.forgotten.push(key);
+            self.sent -= 1;
+        }
+        if self.replicas.len() < self.replicas.capacity() / 4 {
+            self.replicas.shrink_to_fit();
+        }
+    }
+
+    /// Also has the next request look at the partition's position.
+    pub(super) fn set_state(&mut self, key: Key, state: State) {
+        let Some(replica) = self.replicas.get_mut(&key) else { return };
+        replica.state = state;
+        if !std::mem::replace(&mut replica.is_changed, true) {
+            self.changed.push(key);
+        }
+        if let State::DelayedUntil(until) = state {
+            self.next_retry = Some(self.next_retry.map_or(until, |other| other.min(until)));
+        }
+    }
+
+    /// The position that the response in progress is for, unless it has already had something to say about the partition.
+    pub(super) fn requested(&self, key: Key) -> Option<(&Assignment, Position)> {
+        let replica = self.replicas.get(&key).filter(|it| !it.is_changed)?;
+        Some((&replica.assignment, replica.sent?))
+    }
+
+    pub(super) fn next_retry(&self) -> Option<Instant> {
+        self.next_retry
+    }
+
+    /// The largest lag and the number of failed partitions.
+    pub(super) fn status(&self) -> (u64, u64) {
+        let lag = self.replicas.values().filter_map(|it| it.lag).max();
+        (lag.unwrap_or(0), self.replicas.values().filter(|it| it.is_failed).count() as u64)
+    }
+
+    /// What the next request must say, which then counts as sent; `None` if nothing can be fetched now. `is_throttled` is
+    /// given while the throttle's rate is exceeded.
+    pub(super) fn plan(
+        &mut self,
+        now: Instant,
+        is_throttled: Option<impl Fn(&Assignment) -> bool>,
+    ) -> Option<Changes> {
+        if self.next_retry.take_if(|at| *at <= now).is_some() {
+            self.set_all(|replica| match replica.state {
+                State::DelayedUntil(until) if until <= now => Some(State::Fetching),
+                delayed @ State::DelayedUntil(_) => Some(delayed),
+                _ => None,
+            });
+        }
+        if let Some(is_throttled) = &is_throttled {
+            self.throttle(now, is_throttled);
+        }
+        if self.epoch.is_full() {
+            (self.forgotten, self.sent) = (Vec::new(), 0);
+            self.set_all(|replica| {
+                replica.sent = None;
+                Some(replica.state)
+            });
+        }
+        let mut changed = std::mem::take(&mut self.changed);
+        // The leader serves them in this order, and within a session moves those that it has served to the end.
+        changed.sort_by_cached_key(|key| (self.replicas.get(key).map(|it| it.served), *key));
+        let mut wanted = Vec::with_capacity(changed.len());
+        for key in changed {
+            let Some(replica) = self.replicas.get_mut(&key) else { continue };
+            replica.is_changed = false;
+            let position = (replica.state == State::Fetching).then(|| replica.position());
+            let old = std::mem::replace(&mut replica.sent, position);
+            self.sent = self.sent + usize::from(position.is_some()) - usize::from(old.is_some());
+            match position {
+                _ if position == old => {}
+                Some(position) => wanted.push((key, position)),
+                None => self.forgotten.push(key),
+            }
+        }
+        let forgotten = std::mem::take(&mut self.forgotten);
+        if self.sent == 0 {
+            self.epoch.restart();
+            return None;
+        }
+        self.requests += 1;
+        Some(Changes { session: self.epoch, wanted, forgotten })
+    }
+
+    /// Delays the throttled partitions that are out of sync. Between two pauses, only a changed one can become such.
+    fn throttle(&mut self, now: Instant, is_throttled: impl Fn(&Assignment) -> bool) {
+        if let Some(until) = self.throttled_until.filter(|until| *until > now) {
+            for at in 0..self.changed.len() {
+                let key = self.changed[at];
+                if self.replicas.get(&key).is_some_and(|it| it.is_held_back(&is_throttled)) {
+                    self.set_state(key, State::DelayedUntil(until));
+                }
+            }
+        } else {
+            let delayed = State::DelayedUntil(*self.throttled_until.insert(now + THROTTLE_PAUSE));
+            self.set_all(|replica| replica.is_held_back(&is_throttled).then_some(delayed));
+        }
+    }
+
+    fn set_all(&mut self, mut state: impl FnMut(&mut Replica) -> Option<State>) {
+        let states: Vec<_> =
+            self.replicas.iter_mut().filter_map(|(key, it)| Some((*key, state(it)?))).collect();
+        states.into_iter().for_each(|(key, state)| self.set_state(key, state));
+    }
+}

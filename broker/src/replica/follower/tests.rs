@@ -1,0 +1,247 @@
+//! Scripted responses against a real log, and the requests of a session.
+
+use std::io::Write;
+use std::time::Instant;
+
+use weir_budget::{ChunkPool, Lifetime, Pool};
+use weir_client::fetch::{ResponseStream, SessionEpoch, Watchdog};
+use weir_net::{ConnectionState, Frame, Receiver, Transport, WINDOW_BYTES};
+use weir_protocol::messages::{
+    ErrorCode, FetchRequest, FetchResponse, FetchResponseEpochEndOffset, FetchResponsePartitionData,
+    FetchableTopicResponse,
+};
+use weir_protocol::records::{BatchBuilder, Codec};
+use weir_protocol::wire::Reader;
+use weir_storage::disk::Disk;
+use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
+
+use super::fetcher::{Failure, Outcome, apply};
+use super::records::{Halt, Target};
+use super::request::{Changes, ReplicaFetch};
+use super::session::{Session, State};
+use super::*;
+use crate::net::peer::PeerRequest;
+use crate::replica::Leadership;
+
+const EPOCH: i32 = 5;
+const MIB: usize = 1 << 20;
+const NO_THROTTLE: Option<fn(&Assignment) -> bool> = None;
+
+struct Follower {
+    logs: LogManager,
+    budget: Budget,
+    intake: Intake,
+    _dir: tempfile::TempDir,
+}
+
+impl Follower {
+    fn new(budget_bytes: usize) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let logs =
+            LogManager::lock(&Disk::new(), &[dir.path().to_owned()], &LogManagerConfig::default()).unwrap();
+        let (pool, budget) = (Pool::new(0, 0), Budget::root("replication", budget_bytes as u64));
+        let intake = Intake::new(&budget, (&pool, &pool.budget("cache", Lifetime::Cache, 0, 0)), MIB as u64);
+        Self { logs, budget, intake, _dir: dir }
+    }
+
+    fn follow(&self, index: i32) -> Assignment {
+        let log =
+            self.logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
+        let partition = Arc::new(Partition::replica(log, Arc::default()));
+        partition.set_leadership(Leadership { is_leader: false, epoch: EPOCH });
+        Assignment { partition, leader: 1, leader_epoch: EPOCH }
+    }
+
+    /// Applies a response that has `data` twice, as it arrives in random pieces; the second time is only skipped.
+    async fn receive(&self, assignment: &Assignment, data: FetchResponsePartitionData) -> Outcome {
+        let topic = FetchableTopicResponse { partitions: vec![data.clone(), data], ..Default::default() };
+        let mut bytes = Vec::new();
+        FetchResponse { responses: vec![topic], ..Default::default() }.encode(&mut bytes, 18).unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, address) = listener.accept().await.unwrap();
+        let (size, piece_bytes) = (bytes.len(), fastrand::usize(1000..300_000));
+        let leader =
+            std::thread::spawn(move || bytes.chunks(piece_bytes).try_for_each(|it| peer.write_all(it)));
+        let state = Arc::new(ConnectionState::new(0, address, 0));
+        let mut receiver = Receiver::new(
+            Transport::plaintext(socket),
+            state,
+            self.budget.clone(),
+            ChunkPool::of(WINDOW_BYTES),
+        );
+        let (mut frame, watchdog) = (Frame::new(&mut receiver, size), Watchdog::default());
+        let mut stream = ResponseStream::begin(&mut frame, 18).await.unwrap();
+        let header = stream.next_partition(&mut frame, 0).await.unwrap().unwrap();
+        let target = Target { assignment, log_end: assignment.partition.log_end_offset().get() };
+        let (outcome, _) =
+            apply(&self.intake, (&mut frame, &stream, &watchdog), &header, target).await.unwrap();
+        assert!(stream.next_partition(&mut frame, 0).await.unwrap().is_some());
+        stream.end_partition(&mut frame, &watchdog).await.unwrap();
+        assert!(stream.next_partition(&mut frame, 0).await.unwrap().is_none());
+        leader.join().unwrap().unwrap();
+        assert_eq!(self.budget.used(), 0);
+        outcome
+    }
+}
+
+/// A batch of one record.
+fn batch(offset: i64, epoch: i32, value_bytes: usize) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Codec::None);
+    let pattern: Vec<u8> = (0..251).map(|_| fastrand::u8(..)).collect();
+    builder.append(0, None, Some(&pattern.repeat(value_bytes / 251 + 1)[..value_bytes]), &[]).unwrap();
+    let mut bytes = builder.build().unwrap();
+    bytes[..8].copy_from_slice(&offset.to_be_bytes());
+    bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+    bytes
+}
+
+fn records(bytes: Vec<u8>, high_watermark: i64) -> FetchResponsePartitionData {
+    FetchResponsePartitionData { high_watermark, records: Some(bytes), ..Default::default() }
+}
+
+/// The log start, the high watermark and the log end.
+fn offsets(Assignment { partition, .. }: &Assignment) -> [i64; 3] {
+    [partition.log_start_offset().get(), partition.high_watermark().get(), partition.log_end_offset().get()]
+}
+
+#[tokio::test]
+async fn batches_of_every_size_arrive_whole_with_any_amount_of_memory() {
+    let seed = std::env::var("SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+    println!("SEED={seed}");
+    fastrand::seed(seed);
+    for budget_bytes in [0, WINDOW_BYTES, 400 << 10, 8 * MIB] {
+        let follower = Follower::new(budget_bytes);
+        let (assignment, mut expected) = (follower.follow(0), Vec::new());
+        let mut sizes =
+            [[0, 900, 20_000, 70_000].repeat(5), vec![200_000, 300_000, MIB, 5 * MIB / 4]].concat();
+        fastrand::shuffle(&mut sizes);
+        for (round, sizes) in (0..).zip(sizes.chunks(8)) {
+            let end = round * 8 + 8;
+            let whole: Vec<u8> =
+                (end - 8..).zip(sizes).flat_map(|(at, size)| batch(at, EPOCH, *size)).collect();
+            let partial = &batch(end, EPOCH, 5000)[..[5, 30, 4000][round as usize]];
+            let outcome = follower.receive(&assignment, records([&whole, partial].concat(), 100)).await;
+            assert!(matches!(outcome, Outcome::Followed(lag) if lag == 100 - end as u64), "{outcome:?}");
+            assert_eq!(offsets(&assignment), [0, end, end]);
+            expected.extend(whole);
+        }
+        let stored = std::fs::read(assignment.partition.log().dir().join(format!("{:020}.log", 0))).unwrap();
+        assert!(stored == expected, "with {budget_bytes} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_batch_or_one_of_a_later_epoch_ends_the_partitions_response() {
+    let follower = Follower::new(8 * MIB);
+    for (index, (epoch, value_bytes)) in (0..).zip([(5, 10), (6, 10), (5, 2 * MIB), (6, 2 * MIB)]) {
+        let (assignment, mut bad) = (follower.follow(index), batch(1, epoch, value_bytes));
+        bad[70] ^= u8::from(epoch == EPOCH);
+        let data = records([batch(0, 4, 10), bad, batch(2, EPOCH, 10)].concat(), 3);
+        let outcome = follower.receive(&assignment, data).await;
+        assert!(matches!(outcome, Outcome::Failed(Failure::Halted(Halt::Storage(_)))), "{outcome:?}");
+        assert_eq!(offsets(&assignment), [0, 0, 1]);
+    }
+}
+
+#[tokio::test]
+async fn a_response_under_an_old_epoch_changes_nothing() {
+    let follower = Follower::new(MIB);
+    let assignment = follower.follow(0);
+    assignment.partition.set_leadership(Leadership { is_leader: false, epoch: EPOCH + 1 });
+    let outcome = follower.receive(&assignment, records(batch(0, EPOCH, 10), 1)).await;
+    assert!(matches!(outcome, Outcome::Failed(Failure::Halted(Halt::Stale))), "{outcome:?}");
+    assert_eq!(offsets(&assignment), [0, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_divergence_truncates_to_the_common_end_and_leaves_the_high_watermark() {
+    let follower = Follower::new(MIB);
+    let assignment = follower.follow(0);
+    let batches =
+        (0..).zip([1, 1, 1, 1, 3, 3]).flat_map(|(offset, epoch)| batch(offset, epoch, 10)).collect();
+    follower
+        .receive(&assignment, FetchResponsePartitionData { log_start_offset: 1, ..records(batches, 2) })
+        .await;
+    // The last one follows an unclean election.
+    for (epoch, end_offset, expected) in [(2, 9, [1, 2, 4]), (1, 3, [1, 2, 3]), (1, 1, [1, 1, 1])] {
+        let diverging_epoch = FetchResponseEpochEndOffset { epoch, end_offset, ..Default::default() };
+        let data = FetchResponsePartitionData { diverging_epoch, ..records(Vec::new(), 9) };
+        assert!(matches!(follower.receive(&assignment, data).await, Outcome::Truncated));
+        assert_eq!(offsets(&assignment), expected);
+    }
+    for offset in [0, 70] {
+        reset::truncate(assignment.partition.log(), offset, "").unwrap();
+        assert_eq!(offsets(&assignment), [offset; 3]);
+    }
+}
+
+/// The request as the leader decodes it: the session's epoch, the wanted partitions and the forgotten ones.
+fn decoded(changes: Option<Changes>) -> (i32, Vec<i32>, Vec<i32>) {
+    let settings = &Settings::new(&BrokerConfig::embedded().unwrap().config);
+    let mut bytes = Vec::new();
+    let request =
+        ReplicaFetch { settings, broker_epoch: 77, max_wait: settings.max_wait, changes: changes.unwrap() };
+    request.write(&mut bytes, 17).unwrap();
+    let request = FetchRequest::decode(&mut Reader::new(&bytes, usize::MAX), 17).unwrap();
+    let mut again = Vec::new();
+    request.encode(&mut again, 17).unwrap();
+    assert_eq!(again, bytes);
+    assert_eq!(
+        (request.replica_state.replica_id, request.replica_state.replica_epoch),
+        (settings.node_id, 77)
+    );
+    let wanted = request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
+    (
+        request.session_epoch,
+        wanted,
+        request.forgotten_topics_data.into_iter().flat_map(|it| it.partitions).collect(),
+    )
+}
+
+fn key(index: i32) -> Key {
+    (Uuid([1 + index as u8 / 2; 16]), index)
+}
+
+fn session_of(follower: &Follower, partitions: i32) -> Session {
+    let mut session = Session::default();
+    (0..partitions).for_each(|index| session.assign(key(index), Some(follower.follow(index))));
+    assert_eq!(decoded(session.plan(Instant::now(), NO_THROTTLE)), (0, (0..partitions).collect(), vec![]));
+    session.epoch.advance(ErrorCode::NONE, 9);
+    session
+}
+
+#[test]
+fn requests_name_only_what_changed_and_a_full_one_serves_the_neglected_first() {
+    let follower = Follower::new(0);
+    let (mut session, now) = (session_of(&follower, 4), Instant::now());
+    assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (1, vec![], vec![]));
+    let served = session.get(key(0)).unwrap();
+    served.served = 1;
+    served.assignment.partition.log().append_replicated(&batch(0, 2, 10), EPOCH, 0).unwrap();
+    session.set_state(key(0), State::Fetching);
+    assert!(session.requested(key(0)).is_none(), "a response that lists it twice");
+    session.set_state(key(1), State::DelayedUntil(now + TICK));
+    session.assign(key(2), None);
+    assert_eq!(decoded(session.plan(now, NO_THROTTLE)), (1, vec![0], vec![2, 1]));
+    assert_eq!(session.requested(key(0)).map(|(_, it)| (it.offset, it.last_epoch)), Some((1, 2)));
+    assert_eq!(decoded(session.plan(now + TICK, NO_THROTTLE)), (1, vec![1], vec![]));
+    session.epoch = SessionEpoch::default();
+    assert_eq!(decoded(session.plan(now + TICK, NO_THROTTLE)), (0, vec![1, 3, 0], vec![]));
+}
+
+#[test]
+fn an_exceeded_throttle_holds_back_only_throttled_partitions_that_lag() {
+    let follower = Follower::new(0);
+    let (mut session, now) = (session_of(&follower, 3), Instant::now());
+    session.get(key(0)).unwrap().lag = Some(0);
+    let throttle = Some(|it: &Assignment| it.partition.index() < 2);
+    assert_eq!(decoded(session.plan(now, throttle)), (1, vec![], vec![1]));
+    session.get(key(0)).unwrap().lag = Some(7);
+    session.set_state(key(0), State::Fetching);
+    assert_eq!((decoded(session.plan(now, throttle)), session.status()), ((1, vec![], vec![0]), (7, 0)));
+    assert_eq!(decoded(session.plan(now + TICK, throttle)), (1, vec![], vec![]));
+    session.assign(key(2), None);
+    assert!(session.plan(now + TICK, throttle).is_none());
+    assert_eq!(decoded(session.plan(now + 2 * TICK, NO_THROTTLE)), (0, vec![0, 1], vec![]));
+}

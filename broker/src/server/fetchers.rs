@@ -1,0 +1,65 @@
+//! Connects the replica fetchers to the server and to its metadata.
+
+use std::sync::Arc;
+
+use weir_metadata::image::Partition as PartitionState;
+use weir_metadata::properties::keys;
+
+use crate::broker::Broker;
+use crate::replica::follower::{Assignment, Context, Intake, Membership, Settings};
+use crate::replica::{Partition, Topic};
+
+/// Runs the fetchers of a cluster member until it is aborted.
+pub(super) async fn run(broker: Arc<Broker>) {
+    let Some(member) = &broker.member else { return };
+    let (config, budgets) = (broker.config.load_full(), &broker.budgets);
+    let spool_bytes = config.get(keys::MAX_SPOOL_BYTES) as u64;
+    let context = Context {
+        membership: Arc::clone(&broker) as _,
+        settings: Settings::new(&config),
+        intake: Intake::new(&budgets.replication, (&budgets.pool, &budgets.cache), spool_bytes),
+        peers: member.peers.clone(),
+        throttle: Arc::clone(&broker.throttles.follower),
+        remote: broker.remote.clone(),
+        telemetry: Arc::clone(&broker.telemetry),
+    };
+    drop(config);
+    broker.followers.run(context, &broker.executor, &budgets.partitions).await;
+}
+
+impl Broker {
+    /// Fetches a partition if `state` makes this broker its follower. A broker that is shutting down stops once it is out
+    /// of the ISR, as in Kafka.
+    pub(super) fn follow_leader(
+        &self,
+        topic: &Topic,
+        partition: &Arc<Partition>,
+        state: Option<&PartitionState>,
+    ) {
+        let Some(member) = &self.member else { return };
+        let followed = state.filter(|state| {
+            let members = if member.is_shutting_down() { &state.isr } else { &state.replicas };
+            state.leader >= 0 && state.leader != self.node_id && members.contains(&self.node_id)
+        });
+        let assignment = followed.map(|state| Assignment {
+            partition: Arc::clone(partition),
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+        });
+        self.followers.assign(topic.id, partition.index(), assignment);
+    }
+}
+
+impl Membership for Broker {
+    fn broker_epoch(&self) -> i64 {
+        self.member.as_ref().map_or(-1, |member| member.broker_epoch())
+    }
+
+    fn metadata_version(&self) -> i16 {
+        self.image.load().features().metadata_version()
+    }
+
+    fn fetchers_per_leader(&self) -> usize {
+        self.config.load().get(keys::NUM_REPLICA_FETCHERS).max(1) as usize
+    }
+}
