@@ -232,7 +232,7 @@ impl Server {
                     &budgets,
                     Arc::clone(&topics),
                     Arc::clone(&telemetry),
-                    None,
+                    source.member().map(|member| member.peers.clone()),
                 )
             }),
             socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),

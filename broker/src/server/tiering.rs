@@ -139,7 +139,7 @@ pub(super) async fn open(
     };
     let store = Store::open(&store_config, budgets.requests.clone())
         .map_err(|error| refusal([], &error.to_string()))?;
-    let mut loaded = if is_member(config) {
+    let mut loaded = if config.is_cluster_member() {
         let is_ours = |id: &PartitionId| {
             let partition = image.topics().partition(id.topic_id, id.partition);
             partition.is_none_or(|it| it.replicas.contains(&config.node_id()))
@@ -160,7 +160,7 @@ pub(super) async fn open(
     if image.topics().by_name(METADATA_TOPIC).is_none() {
         refuse_unrecorded_history(config, logs, image)?;
     }
-    if is_member(config) {
+    if config.is_cluster_member() {
         // The segments may have expired while this broker was down. A leader checks again, with current metadata.
         if let Some(reason) = other_layout(&store, &store_config, &loaded).await {
             tracing::warn!("unless they were deleted while this broker was down, {reason}");
@@ -256,8 +256,4 @@ pub(super) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
         }
     };
     Some(broker.failure.watch("tiered storage", work))
-}
-
-fn is_member(config: &BrokerConfig) -> bool {
-    config.get(keys::PROCESS_ROLES) == ["broker"]
 }

@@ -25,7 +25,8 @@ def tiered_cluster(test, kinds, copies=None, **options):
         **QUICK, "rsm.config.dir": store.dir, "remote.log.metadata.manager.listener.name": "INTERNAL", "remote.fetch.max.wait.ms": 30_000,
         "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
         "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR, "remote.log.manager.task.interval.ms": 200,
-        "rlmm.config.remote.log.metadata.topic.replication.factor": copies or len(kinds), "log.segment.delete.delay.ms": 0}
+        "rlmm.config.remote.log.metadata.topic.replication.factor": copies or len(kinds), "log.segment.delete.delay.ms": 0,
+        "rlmm.config.remote.log.metadata.topic.min.isr": 1}
     overrides = {n + 1: {"log.segment.bytes": MIB + n * MIB // 5} for n in range(len(kinds))}
     cluster = Cluster(test, kinds, KAFKA_3, properties=properties, overrides=overrides, budget_mib=64, heap="320m",
                       controller_properties={"remote.log.storage.system.enable": "true"}, **options)

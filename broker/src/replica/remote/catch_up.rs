@@ -119,6 +119,7 @@ impl RemoteLogManager {
         if !remote.is_current(epoch) {
             let version = remote.state.lock().replay.version;
             if partition.check_leader(epoch).is_ok() {
+                remote.state.lock().replay.was_leader = true;
                 let (remote, log) = (Arc::clone(remote), Arc::clone(partition.log()));
                 blocking(move || remote.reconcile_leader(&log)).await?;
             }
