@@ -111,6 +111,8 @@ class Faults:
     def cut_leader_from_followers(self):
         node = self._leader()
         self.cluster.network.cut([node.id], self._others(node))
+        # Followers leave the ISR only if the leader has a record that they lack.
+        self._expect_refusal(node, self._send(node, node.id - 1))
         self.cluster.wait_partition(self.probe, node.id - 1, lambda it: it["isr"] == [node.id] or it["leader"] != node.id, "a shrunk ISR")
         self._expect_refusal(node, self._send(node, node.id - 1))
         self.cluster.network.heal()
