@@ -11,6 +11,7 @@ use weir_storage::{Log, StorageError};
 use super::fetcher::Failure;
 use super::records::Target;
 use super::{Assignment, Context, Key};
+use crate::replica::remote::LeaderStart;
 use crate::runtime::now_ms;
 
 const LATEST: i64 = -1;
@@ -105,7 +106,7 @@ impl Resets {
 
 impl Reset {
     async fn run(&self, context: &Context) -> Result<(), Failure> {
-        let Assignment { partition, .. } = &self.assignment;
+        let Assignment { partition, leader, leader_epoch } = &self.assignment;
         let (offset, why) = match self.cause {
             Cause::NoEpoch => (partition.high_watermark().get(), "its last batch has no leader epoch"),
             Cause::OutOfRange => {
@@ -117,11 +118,16 @@ impl Reset {
                 }
             }
             Cause::Tiered => {
-                let (is_on, start) = (context.remote.is_some(), self.list(context, EARLIEST_LOCAL).await?);
-                let reason = format!(
-                    "the leader has the offsets below {start} only in remote storage (enabled here: {is_on})"
-                );
-                return Err(Failure::Other(reason));
+                let off = "the leader has its next record only in remote storage; set remote.log.storage.system.enable=true";
+                let remote = context.remote.as_ref().ok_or_else(|| Failure::Other(off.to_owned()))?;
+                let start = LeaderStart {
+                    node_id: *leader,
+                    leader_epoch: *leader_epoch,
+                    log_start_offset: self.list(context, EARLIEST).await?,
+                    local_start_offset: self.list(context, EARLIEST_LOCAL).await?,
+                };
+                let restored = remote.restore_follower(partition, start).await;
+                return restored.map(drop).map_err(|error| Failure::Other(error.to_string()));
             }
         };
         let mut target = Target { assignment: &self.assignment, log_end: self.log_end };
