@@ -59,6 +59,10 @@ pub(super) async fn delete_acls(mut request: Request, why: Refusal) -> Responded
     respond!(request, DeleteAclsResponse { filter_results, ..Default::default() })
 }
 
+pub(super) async fn alter_replica_log_dirs(request: Request, why: Refusal) -> Responded {
+    super::handlers::k34_alter_replica_log_dirs::respond(request, move |_, _, _, _| why.code).await
+}
+
 pub(super) async fn describe_log_dirs(request: Request, why: Refusal) -> Responded {
     let error_code = if request.version >= 3 { why.code } else { ErrorCode::NONE };
     respond!(request, DescribeLogDirsResponse { error_code, ..Default::default() })

@@ -155,6 +155,10 @@ static APIS: &[Api] = &[
     api!(DescribeConfigs, 0..=4, k32_describe_configs, resources),
     api!(AlterConfigs, 0..=2, k33_alter_configs, resources)
         .forwarded(|request| Box::pin(forward::alter_configs(request))),
+    Api {
+        is_for_members: true,
+        ..api!(AlterReplicaLogDirs, 0..=2, k34_alter_replica_log_dirs, cluster(Alter, alter_replica_log_dirs))
+    },
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
     api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
     api!(CreatePartitions, 0..=3, k37_create_partitions, resources).forwarded(forward!(create_partitions)),

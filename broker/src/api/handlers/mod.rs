@@ -30,6 +30,7 @@ pub(super) mod k30_create_acls;
 pub(super) mod k31_delete_acls;
 pub(super) mod k32_describe_configs;
 pub(super) mod k33_alter_configs;
+pub(super) mod k34_alter_replica_log_dirs;
 pub(super) mod k35_describe_log_dirs;
 pub(super) mod k36_sasl_authenticate;
 pub(super) mod k37_create_partitions;
