@@ -319,8 +319,14 @@ async fn serve_request(
     receiver.state.active();
     let remote_us = receiver.state.take_waited_us();
     let local_us = micros(began).saturating_sub(remote_us);
+    // Only the fetches of followers are exempt from quotas.
+    let is_follower = reply.as_ref().is_some_and(|reply| reply.is_unmetered);
     let send_us = throttle.timed(answer(broker, receiver, api.key, reply)).await?;
-    Ok(Took { queue_us, local_us, remote_us, send_us })
+    let took = Took { queue_us, local_us, remote_us, send_us };
+    if api.key == ApiKey::Fetch && broker.member.is_some() {
+        broker.telemetry.metrics.apis.fetch_ended(is_follower, version, took);
+    }
+    Ok(took)
 }
 
 /// Waits for the handler, unless the peer goes before it is done.

@@ -133,12 +133,10 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
     let apis = &broker.telemetry.metrics.apis;
     let name = "kafka_network_requestmetrics_requests";
     page.family(name, "Requests by API and version", Kind::Counter).await?;
-    for api in apis.used() {
+    for (request, api) in apis.named(broker.member.is_some()) {
         for (version, count) in api.by_version().filter(|(_, count)| *count > 0) {
             let version = Small::of(version);
-            for request in api.names() {
-                page.value(&[("request", request), ("version", version.as_str())], count).await?;
-            }
+            page.value(&[("request", request), ("version", version.as_str())], count).await?;
         }
     }
     let name = "kafka_network_requestmetrics_errors";
@@ -161,19 +159,15 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
         let name = format!("kafka_network_requestmetrics_{name}");
         let help = format!("{help}, in milliseconds, of the last minutes");
         page.family(&name, &help, Kind::Gauge).await?;
-        for api in apis.used() {
+        for (request, api) in apis.named(broker.member.is_some()) {
             for (label, quantile) in QUANTILES {
                 let value = of(api).recent_quantile_ms(quantile);
-                for request in api.names() {
-                    page.value(&[("request", request), ("quantile", label)], value).await?;
-                }
+                page.value(&[("request", request), ("quantile", label)], value).await?;
             }
         }
         page.family(&format!("{name}_count"), "Requests answered", Kind::Gauge).await?;
-        for api in apis.used() {
-            for request in api.names() {
-                page.value(&[("request", request)], of(api).count()).await?;
-            }
+        for (request, api) in apis.named(broker.member.is_some()) {
+            page.value(&[("request", request)], of(api).count()).await?;
         }
     }
     Ok(())

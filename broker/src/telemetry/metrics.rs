@@ -264,6 +264,8 @@ pub(crate) struct Took {
 #[derive(Debug, Default)]
 pub(crate) struct Apis {
     rows: Vec<Api>,
+    /// On a cluster member, the fetches of consumers and of followers again.
+    fetches: Vec<Api>,
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
 }
 
@@ -272,6 +274,7 @@ pub(crate) struct Apis {
 pub(crate) struct Api {
     /// Which.
     pub(crate) key: ApiKey,
+    name: &'static str,
     first_version: i16,
     versions: Vec<AtomicU64>,
     /// Requests that ended their connection: malformed, refused for good, or cut off.
@@ -285,16 +288,14 @@ pub(crate) struct Api {
 
 impl Apis {
     fn new(apis: impl IntoIterator<Item = (ApiKey, VersionRange)>) -> Self {
-        let rows = apis.into_iter().map(|(key, range)| Api {
-            key,
-            first_version: range.min,
-            versions: (range.min..=range.max).map(|_| AtomicU64::new(0)).collect(),
-            ended: AtomicU64::new(0),
-            without_error: AtomicU64::new(0),
-            total: Times::default(),
-            parts: Default::default(),
-        });
-        Apis { rows: rows.collect(), errors: Mutex::default() }
+        let (mut rows, mut fetches) = (Vec::new(), Vec::new());
+        for (key, range) in apis {
+            rows.push(Api::new(key, key.name(), range));
+            if key == ApiKey::Fetch {
+                fetches.extend(["FetchConsumer", "FetchFollower"].map(|name| Api::new(key, name, range)));
+            }
+        }
+        Apis { rows, fetches, errors: Mutex::default() }
     }
 
     fn row(&self, key: ApiKey) -> Option<&Api> {
@@ -303,15 +304,20 @@ impl Apis {
 
     /// Every API that was asked for since the start.
     pub(crate) fn used(&self) -> impl Iterator<Item = &Api> {
-        self.rows.iter().filter(|row| row.versions.iter().any(|count| count.load(Ordering::Relaxed) > 0))
+        self.rows.iter().filter(|row| row.is_used())
+    }
+
+    /// [`Apis::used`] under Kafka's names for requests. Without followers, all fetches are those of consumers.
+    pub(crate) fn named(&self, has_followers: bool) -> impl Iterator<Item = (&'static str, &Api)> {
+        let all_fetches = self.row(ApiKey::Fetch).filter(|row| !has_followers && row.is_used());
+        let rows = self.used().chain(self.fetches.iter().filter(|row| row.is_used()));
+        rows.map(|row| (row.name, row)).chain(all_fetches.map(|row| ("FetchConsumer", row)))
     }
 
     /// Counts a request whose header has arrived.
     pub(crate) fn began(&self, key: ApiKey, version: i16) {
-        let Some(row) = self.row(key) else { return };
-        let at = usize::try_from(i32::from(version) - i32::from(row.first_version));
-        if let Some(count) = at.ok().and_then(|at| row.versions.get(at)) {
-            count.fetch_add(1, Ordering::Relaxed);
+        if let Some(row) = self.row(key) {
+            row.count(version);
         }
     }
 
@@ -322,10 +328,15 @@ impl Apis {
             row.ended.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        let parts = [took.queue_us, took.local_us, took.remote_us, took.send_us]
-            .map(|us| Duration::from_micros(u64::from(us)));
-        row.total.note(parts.iter().sum());
-        row.parts.iter().zip(parts).for_each(|(times, part)| times.note(part));
+        row.note(took);
+    }
+
+    /// Counts a cluster member's fetch once more, by its sender.
+    pub(crate) fn fetch_ended(&self, is_follower: bool, version: i16, took: Took) {
+        if let Some(row) = self.fetches.get(usize::from(is_follower)) {
+            row.count(version);
+            row.note(took);
+        }
     }
 
     /// Counts what a reply told: `first_error` is the first error code in it, if it has one.
@@ -357,7 +368,7 @@ impl Apis {
 
     /// Begins a new minute for the quantiles.
     pub(crate) fn turn_window(&self) {
-        for row in &self.rows {
+        for row in self.rows.iter().chain(&self.fetches) {
             row.total.turn();
             row.parts.iter().for_each(Times::turn);
         }
@@ -365,10 +376,35 @@ impl Apis {
 }
 
 impl Api {
-    /// Kafka's names for these requests: fetches of consumers, which is all of them here, are also by a name of their own.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let by_sender = (self.key == ApiKey::Fetch).then_some("FetchConsumer");
-        std::iter::once(self.key.name()).chain(by_sender)
+    fn new(key: ApiKey, name: &'static str, range: VersionRange) -> Self {
+        Api {
+            key,
+            name,
+            first_version: range.min,
+            versions: (range.min..=range.max).map(|_| AtomicU64::new(0)).collect(),
+            ended: AtomicU64::new(0),
+            without_error: AtomicU64::new(0),
+            total: Times::default(),
+            parts: Default::default(),
+        }
+    }
+
+    fn is_used(&self) -> bool {
+        self.versions.iter().any(|count| count.load(Ordering::Relaxed) > 0)
+    }
+
+    fn count(&self, version: i16) {
+        let at = usize::try_from(i32::from(version) - i32::from(self.first_version));
+        if let Some(count) = at.ok().and_then(|at| self.versions.get(at)) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn note(&self, took: Took) {
+        let parts = [took.queue_us, took.local_us, took.remote_us, took.send_us]
+            .map(|us| Duration::from_micros(u64::from(us)));
+        self.total.note(parts.iter().sum());
+        self.parts.iter().zip(parts).for_each(|(times, part)| times.note(part));
     }
 
     /// Requests by version.
