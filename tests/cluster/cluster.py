@@ -60,6 +60,7 @@ frames.APIS.update({
                      (("throttle_ms", "i32"), ("error", "i16"), ("topics", frames.TOPICS(*_RESULT)))),
     "AlterPartitionReassignments": (45, 0, True, (("timeout_ms", "i32"), ("topics", frames.TOPICS(("index", "i32"), ("replicas", ["i32"])))),
                                     (("throttle_ms", "i32"), ("error", "i16"), ("message", "str"), ("topics", frames.TOPICS(*_RESULT)))),
+    "UnregisterBroker": (64, 0, True, (("broker", "i32"),), (("throttle_ms", "i32"), ("error", "i16"), ("message", "str"))),
     "DescribeQuorum": (55, 0, True, (("topics", frames.TOPICS(("index", "i32"))),),
                        (("error", "i16"), ("topics", frames.TOPICS(
                            ("index", "i32"), ("error", "i16"), ("leader", "i32"), ("epoch", "i32"), ("high_watermark", "i64"),

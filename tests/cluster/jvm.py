@@ -33,9 +33,9 @@ def new_id():
     return base64.urlsafe_b64encode(b"\x10" + uuid.uuid4().bytes[1:]).decode().rstrip("=")
 
 
-def command(version, heap):
+def command(version, heap, options=None):
     """`java` for one release, up to the main class."""
-    return ["java", f"-Xmx{heap}", f"-Xms{heap}", *QUICK, f"-XX:SharedArchiveFile={archive(version)}",
+    return ["java", f"-Xmx{heap}", f"-Xms{heap}", *(options or [*QUICK, f"-XX:SharedArchiveFile={archive(version)}"]),
             f"-Dlog4j2.configurationFile={brokers.JAVA / 'log4j2.properties'}", f"-Dlog4j.configuration=file:{brokers.JAVA / 'log4j.properties'}",
             "-cp", f"{brokers.INTEROP}/kafka-{version}/libs/*"]
 

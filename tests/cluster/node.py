@@ -32,6 +32,7 @@ class Node(Weir):
         self.bootstrap = self.addresses[listeners[-1]]
         self.http = f"127.0.0.1:{brokers.free_port()}"
         self.properties, self.prefix, self.process, self.paused, self.stopped = {}, [], None, False, False
+        self.java_options = None  # replaces the options that make a JVM start quickly
         self.peaks, self.sampling = [], contextlib.ExitStack()
 
     def __repr__(self):
@@ -69,7 +70,7 @@ class Node(Weir):
         if self.kind == WEIR:
             self.command = [*self.prefix, os.environ.get("WEIR_BIN", brokers.ROOT / "target" / "release" / "weir"), "server", self.file]
         else:
-            self.command = [*self.prefix, *jvm.command(self.cluster.version, self.heap), "kafka.Kafka", self.file]
+            self.command = [*self.prefix, *jvm.command(self.cluster.version, self.heap, self.java_options), "kafka.Kafka", self.file]
         self.log_before, self.paused, self.stopped = self.log.stat().st_size if self.log.exists() else 0, False, False
         self.sampling.close()
         super().launch()

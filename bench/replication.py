@@ -1,0 +1,155 @@
+#!/usr/bin/env python3
+"""Measures replication factor 3 with acks=all on three weir brokers and on three warm Apache Kafka brokers in the same run:
+records per CPU-second over all brokers, and the producers' p99. Then measures weir's memory per replica and per peer.
+
+Kafka's JIT compiler time is not counted. The gate takes the geometric mean of the loads' medians; p99 is judged on the paced load."""
+
+import argparse
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+TESTS = Path(__file__).resolve().parents[1] / "tests"
+sys.path += [str(TESTS / name) for name in ("cluster", "faults", "interop", "security")]
+
+import measure
+
+measure.in_venv()
+
+import kit
+import wire
+from cluster import JVM, KAFKA_4, WEIR, Cluster
+
+GATE, GOAL, P99_GOAL = 1.5, 3.0, 0.5
+PARTITIONS = 9
+PACED = "paced, 8 producers, 40 k/s of 1 KiB"
+# name: arguments of rdload
+LOADS: dict[str, dict[str, int]] = {
+    PACED: {"producers": 8, "size": 1024, "rate": 40_000},
+    "full speed, 4 producers, 1 KiB": {"producers": 4, "size": 1024},
+    "full speed, 4 producers, 100 B": {"producers": 4, "size": 100},
+}
+# Kafka is warm once its compilers take no more than this part of its CPU time in a round of all loads.
+WARM_PART = 0.05
+# Kafka's defaults, where the tests' clusters differ, and a quick removal of deleted topics.
+PROPERTIES = {"log.index.size.max.bytes": None, "broker.heartbeat.interval.ms": None, "replica.fetch.backoff.ms": None,
+              "log.segment.delete.delay.ms": 200, "log.initial.task.delay.ms": 0}
+CONTROLLER_PROPERTIES = {"broker.session.timeout.ms": 60_000}
+Figures = dict[str, float]
+
+
+def cpu_seconds(cluster: Cluster) -> tuple[float, float]:
+    """Of all brokers: in all, and for compiling."""
+    pids = [node.pid for node in cluster.brokers.values()]
+    return sum(map(measure.cpu_seconds, pids)), sum(map(measure.compiler_seconds, pids))
+
+
+def piece(cluster: Cluster, load: dict[str, int], options: argparse.Namespace) -> Figures:
+    """Runs a load into a topic of its own, so that each piece finds the page cache as the last one did."""
+    topic = cluster.create_topic(cluster.spread(PARTITIONS), {"min.insync.replicas": 2})
+    arguments = ["produce", "--bootstrap", cluster.bootstrap, "--topic", topic, "--acks", "all", "--set", "enable.idempotence=true"]
+    # Followers begin to fetch a new partition only after their current fetch.
+    for index, replicas in enumerate(cluster.spread(PARTITIONS)):
+        client = cluster[replicas[0]].wire()
+        kit.equal(client.produce(topic, index, wire.batch([b"first"]))[0], 0, "Produce")
+        client.close()
+    subprocess.run(["sync"], check=True)
+    measure.touch_machine(options.touch_mib * measure.MIB)
+    seconds = options.seconds * (2 if "rate" in load else 1)
+    load = {key: int(value * options.pace) if key == "rate" else value for key, value in load.items()}
+    before = cpu_seconds(cluster)
+    result = measure.program("rdload", *arguments, "--set", "queue.buffering.max.kbytes=32768", "--seconds", seconds,
+                             *(it for key, value in load.items() for it in (f"--{key}", value)))
+    used, compiling = (after - earlier for after, earlier in zip(cpu_seconds(cluster), before, strict=True))
+    kit.check(result["complete"] and not result["failed"], result)
+    kit.check(all(len(it["isr"]) == 3 for it in cluster.wait_partitions([topic], bool, "the ISRs").values()), "a replica left its ISR")
+    cluster.delete_topic(topic)
+    kit.wait_until(lambda: not any(node.dirs(f"{topic}-*") for node in cluster.brokers.values()), "the topic's files are removed")
+    return {"per_cpu_second": result["records"] / (used - compiling), "per_second": result["records_per_second"],
+            "p99_ms": result["p99_ms"], "cpu": used, "compiling": compiling}
+
+
+def speed(test: kit.Test, kind: str, options: argparse.Namespace) -> dict[str, Figures]:
+    """The medians of each load."""
+    with Cluster(test, [kind] * 3, properties=PROPERTIES, controller_properties=CONTROLLER_PROPERTIES, heap="1g", start=False,
+                 name=kind) as cluster:
+        for node in cluster.brokers.values():
+            node.java_options = measure.brokers.JVM_PERFORMANCE
+        cluster.start()
+        began = time.monotonic()
+        while True:
+            pieces = [piece(cluster, load, options) for load in LOADS.values()]
+            part = sum(it["compiling"] for it in pieces) / sum(it["cpu"] for it in pieces)
+            if part <= WARM_PART or time.monotonic() - began >= options.warm_up:
+                break
+        print(f"{kind}: warmed up for {time.monotonic() - began:.0f} s; compilers took {part:.0%} of the last round", flush=True)
+        rounds = [{name: piece(cluster, load, options) for name, load in LOADS.items()} for _ in range(options.rounds)]
+    return {name: {key: statistics.median(it[name][key] for it in rounds) for key in rounds[0][name]} for name in LOADS}
+
+
+def memory(test: kit.Test, options: argparse.Namespace) -> list[list[str]]:
+    """What one broker's live heap and its leases grow by, at rest."""
+    rows = [["one more", "measured over", "heap, bytes", "leased, bytes"]]
+    with Cluster(test, [WEIR] * (3 + options.peers), controller_properties=CONTROLLER_PROPERTIES, name="memory") as cluster:
+        def at_rest() -> tuple[float, float]:
+            samples = []
+            for _ in range(10):
+                time.sleep(0.15)
+                metrics = {name: float(value) for name, value in cluster[1].metrics().items()}
+                leased = sum(value for name, value in metrics.items() if name.startswith("weir_memory_use_bytes") and "cache" not in name)
+                samples.append((metrics["weir_memory_allocated_bytes"] - metrics["weir_chunk_pool_idle_bytes"], leased))
+            return min(heap for heap, _ in samples), min(leased for _, leased in samples)
+
+        peers = list(cluster.brokers)[3:]
+        cluster.create_topic([[1, 2, 3], [2, 3, 1], [3, 1, 2]])
+        before = at_rest()
+        for what, count, assignment in (
+                ("peer, with one partition in each direction", len(peers), [ids for peer in peers for ids in ([1, peer], [peer, 1])]),
+                ("replica that this broker leads", options.replicas, [[1, 2, 3]] * options.replicas),
+                ("replica that this broker follows", options.replicas, [[2, 3, 1]] * options.replicas),
+                ("partition on other brokers only", options.replicas, [[2, 3, peers[0]]] * options.replicas)):
+            cluster.create_topic(assignment)
+            after = at_rest()
+            rows.append([what, str(count), *(f"{(new - old) / count:.0f}" for new, old in zip(after, before, strict=True))])
+            before = after
+    return rows
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka")
+    parser.add_argument("--only", choices=("speed", "memory"))
+    parser.add_argument("--warm-up", type=float, default=70, metavar="SECONDS", help="after which Kafka begins no further warm-up round")
+    parser.add_argument("--seconds", type=float, default=1, help="of each piece; a paced one takes twice as long")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--pace", type=float, default=1, help="scales the rate of the paced load")
+    parser.add_argument("--touch-mib", type=int, default=1536, help="memory to touch before each piece")
+    parser.add_argument("--replicas", type=int, default=1000, help="of each kind, for the memory")
+    parser.add_argument("--peers", type=int, default=6, help="for the memory")
+    options = parser.parse_args()
+    if min(options.rounds, options.replicas, options.peers, options.touch_mib) < 1 or (options.check and options.only == "memory"):
+        parser.error("counts must be at least 1, and --check needs the speed")
+    missed = False
+    with tempfile.TemporaryDirectory(prefix="weir-replication-") as directory:
+        test = kit.Test(None, directory, {})
+        if options.only != "memory":
+            weir, kafka = (speed(test, kind, options) for kind in (WEIR, JVM))
+            ratios = {name: weir[name]["per_cpu_second"] / kafka[name]["per_cpu_second"] for name in LOADS}
+            measure.print_table([["load", "broker", "records per CPU-second", "records per second", "p99, ms", "weir × Kafka"]] + [
+                [name, label, f"{it['per_cpu_second']:.0f}", f"{it['per_second']:.0f}", f"{it['p99_ms']:.1f}", ratio]
+                for name in LOADS for label, it, ratio in (("weir", weir[name], f"{ratios[name]:.2f}"), (f"Kafka {KAFKA_4}", kafka[name], ""))])
+            mean, p99 = statistics.geometric_mean(ratios.values()), weir[PACED]["p99_ms"] / kafka[PACED]["p99_ms"]
+            missed = mean < GATE
+            print(f"weir / Kafka: {mean:.2f} per CPU-second, {p99:.2f} of the paced p99 (gate {GATE}: {'MISSED' if missed else 'met'}; "
+                  f"goal {GOAL} with {P99_GOAL} of the p99: {'met' if mean >= GOAL and p99 <= P99_GOAL else 'missed'})", flush=True)
+        if options.only != "speed":
+            measure.print_table(memory(test, options))
+    return int(options.check and missed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
