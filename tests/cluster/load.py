@@ -17,6 +17,8 @@ from weir import read_all
 from wire import Wire
 
 PARTITIONS = 6
+# Also for the controllers: with eligible leader replicas, their value becomes the cluster's default and overrides the brokers' files.
+MIN_ISR = {"min.insync.replicas": 2}
 # Clients must notice a frozen or deposed broker soon, and never give up.
 CLIENT = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 3000, "reconnect.backoff.max.ms": 300, "retry.backoff.max.ms": 300,
           "topic.metadata.refresh.interval.ms": 1000, "metadata.max.age.ms": 600_000, "enable.sparse.connections": False}
@@ -157,12 +159,12 @@ class TransactionalProducer(Worker):
         self.aborted += 1
 
     def _send_offsets(self):
-        """False if the call hangs: librdkafka's lookup of the group's coordinator has no timeout and can stall after an outage, also
-        with Apache Kafka. The next producer then aborts the transaction."""
+        """False if the call hangs: librdkafka's lookup of the group's coordinator has no timeout and can stall while a broker is down,
+        also with Apache Kafka. The next producer then aborts the transaction."""
         offsets = [TopicPartition(self.topic, 0, self.count)]
         call = ThreadPoolExecutor(1).submit(self._retry, self.producer.send_offsets_to_transaction, offsets, self.group)
         with contextlib.suppress(TimeoutError):
-            call.result(20)
+            call.result(8)
             return True
         return False
 
@@ -235,7 +237,7 @@ class Load:
     """All of the above, on two topics with three replicas and min.insync.replicas=2."""
 
     def __init__(self, cluster):
-        self.cluster, config = cluster, {"min.insync.replicas": 2, "segment.bytes": 1 << 20}
+        self.cluster, config = cluster, {**MIN_ISR, "segment.bytes": 1 << 20}
         self.plain, self.transactional = (cluster.create_topic(cluster.spread(PARTITIONS), config, name) for name in ("plain", "transactional"))
         self.producer = IdempotentProducer(cluster, self.plain).start()
         self.transactions = TransactionalProducer(cluster, self.transactional).start()

@@ -9,10 +9,12 @@ import history
 import wire
 from cluster import JVM, WEIR, Cluster
 from kit import case, check, equal, wait_until
-from load import Load, read_log
+from load import MIN_ISR, Load, read_log
 
 # A leader that is cut off has time to try to shrink its ISR.
-PROPERTIES = {"min.insync.replicas": 2, "replica.lag.time.max.ms": 3000, "replica.socket.timeout.ms": 5000}
+PROPERTIES = {**MIN_ISR, "replica.lag.time.max.ms": 3000, "replica.socket.timeout.ms": 5000}
+# Brokers need time to find a new controller.
+CONTROLLER_PROPERTIES = {**MIN_ISR, "broker.session.timeout.ms": 6000}
 
 
 class Faults:
@@ -20,7 +22,7 @@ class Faults:
 
     def __init__(self, cluster, chance):
         self.cluster, self.chance, self.load = cluster, chance, Load(cluster)
-        self.probe = cluster.create_topic(cluster.spread(3), name="probe")
+        self.probe = cluster.create_topic(cluster.spread(3), MIN_ISR, "probe")
         self.acknowledged, self.refused, self.count = {}, 0, 0
 
     def _leader(self):
@@ -148,7 +150,7 @@ ALL = [*SHORT, Faults.kill_leader, Faults.restart_leader_at_once, Faults.kill_al
 def chaos(test, kinds, rounds):
     chance = random.Random(test.seed)
     plan = ALL * rounds if test.full else SHORT
-    with Cluster(test, kinds, controllers=3, properties=PROPERTIES, proxies=True) as cluster:
+    with Cluster(test, kinds, controllers=3, properties=PROPERTIES, controller_properties=CONTROLLER_PROPERTIES, proxies=True) as cluster:
         faults = Faults(cluster, chance)
         for fault in chance.sample(plan, len(plan)):
             print(f"seed {test.seed}: {fault.__name__}", flush=True)

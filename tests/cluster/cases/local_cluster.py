@@ -22,6 +22,9 @@ def local_cluster(test):
     command = [SCRIPT, "--dir", directory, "--ports", ",".join(ports[:3]), "--http-ports", ",".join(ports[3:6]), "--controller-port", ports[6],
                *([] if test.full else ["--kafka-libs", brokers.INTEROP / "kafka-4.4.0" / "libs"])]
 
+    # A suite that runs in the background ignores SIGINT, and so would the script.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+
     def refused(*arguments):
         done = subprocess.run([*command, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=WAIT, check=False)
         check(done.returncode != 0, f"{arguments} were accepted")

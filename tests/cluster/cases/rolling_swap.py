@@ -5,12 +5,12 @@ import random
 
 from cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from kit import case, check, wait_until
-from load import Load
+from load import MIN_ISR, Load
 
 
 def rolling_swap(test, version):
     chance = random.Random(test.seed)
-    with Cluster(test, [JVM] * 3, version, properties={"min.insync.replicas": 2}, dynamic_quorum=version == KAFKA_4) as cluster:
+    with Cluster(test, [JVM] * 3, version, properties=MIN_ISR, controller_properties=MIN_ISR, dynamic_quorum=version == KAFKA_4) as cluster:
         load = Load(cluster)
 
         def settle(when):

@@ -18,15 +18,14 @@ def sizing(test):
         node = cluster[1]
 
         def add(assignment, value_bytes):
-            """Returns (charged to the pool, RssAnon) of broker 1 after the new partitions have replicated a few batches."""
+            """Returns (charged without caches, RssAnon) of broker 1 after the new partitions have replicated a few batches."""
             topic = cluster.create_topic(assignment)
             for offset in range(3):
                 for leader in {ids[0] for ids in assignment}:
                     led = [(topic, index) for index, ids in enumerate(assignment) if ids[0] == leader]
                     produce_to_all(cluster[leader].wire(), led, wire.batch([bytes(value_bytes)]), offset)
             with urllib.request.urlopen(f"http://{node.http}/memory", timeout=WAIT) as page:
-                uses = {use["name"]: use["used"] for use in json.load(page)["pool"]["uses"]}
-            print(len(assignment), uses, flush=True)
+                uses = {use["name"]: use["used"] for use in json.load(page)["pool"]["uses"] if use["name"] != "cache"}
             return sum(uses.values()), measure.rss_anon(node.pid)
 
         def report(what, count, before, after):
