@@ -132,7 +132,7 @@ impl TopicCreator<'_> {
             };
             let settings = [
                 ("cleanup.policy", "delete"),
-                ("retention.ms", "-1"),
+                ("retention.ms", if self.forwarder.is_some() { written("retention.ms", "-1") } else { "-1" }),
                 ("retention.bytes", "-1"),
                 // Records that are no longer needed are deleted by the segment.
                 ("segment.bytes", "16777216"),

@@ -117,7 +117,10 @@ struct Inner {
 /// Families of properties whose members are not in the table: how their names begin, and what became of them.
 const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "a setting of remote log storage; its value is never shown"),
-    ("rlmm.config.", "of these settings only remote.log.metadata.topic.num.partitions has an effect"),
+    (
+        "rlmm.config.",
+        "of these settings only those that begin with remote.log.metadata.topic. have an effect",
+    ),
     ("config.providers.", "configures a config provider"),
     ("quota.", "has no effect; set quotas with `weir quota`"),
     ("client.quota.callback.", "Java plug-ins are not loaded"),

@@ -3,6 +3,8 @@
 import json
 import urllib.request
 
+import batches
+import records
 import stores
 from cluster import JVM, KAFKA_3, MIB, WEIR, Cluster
 from kit import case, check, equal, wait_until
@@ -259,3 +261,17 @@ def other_store(test):
         equal(other.objects(), {}, "the objects in the other store")
         history.lead(1)
         test.prove("it reported the store, and the next leader served all records")
+
+
+@case("full/tiering", "200 readers get no error from a leader that has just restarted", seconds=60)
+def many_readers(test):
+    with tiered_cluster(test, [WEIR] * 3, security="SASL_PLAINTEXT") as cluster:
+        history, end = History(cluster, [1, 2, 3], {"segment.bytes": 8 * MIB, "max.message.bytes": 2 * MIB}), 32
+        client = cluster[1].wire()
+        for offset, value in enumerate(records.values(0, end + 1, MIB)):
+            equal(client.produce(history.topic, 0, batches.build([value])), (0, offset), "(error, offset) of Produce")
+        wait_until(lambda: all(history.local_start(n) == end for n in cluster.brokers), "all replicas offload", 300)
+        cluster[2].stop()
+        cluster[2].start()
+        read = records.read_at_once(cluster.move_leader(history.topic, 0, 2), history.topic, 1, end, 200, 4)
+        test.prove(f"200 readers verified {read['bytes'] // MIB} MiB, with SASL between the brokers; {cluster.peaks()}")

@@ -78,7 +78,9 @@ impl RemoteLogManager {
             // New replicas read from the start, which must not delay the others.
             let mut groups = BTreeMap::<_, Vec<_>>::new();
             for remote in self.all() {
-                if (is_all_due || self.is_behind(&remote))
+                // The deleting task catches up what it deletes, and must hold the last reference.
+                let is_due = is_all_due && !remote.state.lock().replay.may_delete_all();
+                if (is_due || self.is_behind(&remote))
                     && !remote.is_queued[Task::CatchUp as usize].swap(true, Ordering::Relaxed)
                 {
                     let is_new = remote.state.lock().replay.position == 0;

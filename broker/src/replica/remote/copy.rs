@@ -60,7 +60,8 @@ impl RemoteLogManager {
 
     /// Keeps a broker that has another store than the rest of its cluster from splitting a log between the two.
     pub(super) async fn verify_store(&self, remote: &RemoteLog) -> Result<(), TaskError> {
-        if self.is_store_verified.load(Ordering::Relaxed) {
+        // A log to which this process has copied passed before, and its segments prove nothing.
+        if self.is_store_verified.load(Ordering::Relaxed) || remote.state.lock().own_copy.is_some() {
             return Ok(());
         }
         let samples = {
@@ -73,9 +74,7 @@ impl RemoteLogManager {
             let key = layout::key(&remote.id, &segment, Part::Log);
             match self.store.size(&key).await {
                 Ok(_) => {
-                    // What this process copied proves nothing.
-                    let is_proof = remote.state.lock().own_copy.is_none();
-                    self.is_store_verified.fetch_or(is_proof, Ordering::Relaxed);
+                    self.is_store_verified.store(true, Ordering::Relaxed);
                     return Ok(());
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use weir_budget::{Budget, Holder};
+use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::image::TopicImage;
 use weir_metadata::properties::tiering::METADATA_TOPIC;
 use weir_protocol::messages::k00_produce::{PartitionProduceData, TopicProduceData};
@@ -19,15 +19,16 @@ use weir_protocol::messages::k23_offset_for_leader_epoch::{OffsetForLeaderPartit
 use weir_protocol::messages::{
     ErrorCode, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
-use weir_protocol::records::BatchHeader;
+use weir_protocol::records::{BatchHeader, READ_WINDOW_BYTES};
 use weir_protocol::wire::Uuid;
 use weir_tier::metadata::record::{self, Change, DECODE_FACTOR};
 use weir_tier::metadata::{PartitionId, metadata_partition};
 
 use super::restore::LeaderStart;
 use super::{RemoteLog, TaskError, batch_of, unavailable};
-use crate::net::peer::Peers;
+use crate::net::peer::{PeerError, PeerRequest, PeerResponse, Peers};
 use crate::replica::replay::{StoredBatch, for_each_batch_in};
+use crate::runtime::lease_with_timeout;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the leader waits for its followers; less than [`REQUEST_TIMEOUT`].
@@ -71,7 +72,7 @@ impl Home {
 pub(super) struct MetadataClient {
     peers: Peers,
     node_id: i32,
-    /// Covers the batch that is being read.
+    /// Covers requests and the batch that is being read.
     work: Budget,
     /// Covers the tables.
     segment_memory: Budget,
@@ -82,6 +83,21 @@ pub(super) struct MetadataClient {
 impl MetadataClient {
     pub(super) fn new(peers: Peers, node_id: i32, work: Budget, segment_memory: Budget) -> Self {
         Self { peers, node_id, work, segment_memory, topic: ArcSwapOption::empty() }
+    }
+
+    async fn lease(&self, bytes: usize) -> Result<Lease, PeerError> {
+        Ok(lease_with_timeout(&self.work, bytes as u64, Holder::new("remote log metadata", 0)).await?)
+    }
+
+    async fn call<R: PeerRequest>(
+        &self,
+        node_id: i32,
+        request: &R,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        // Boxed, to keep it out of the future of every task.
+        let call = Box::pin(self.peers.call(node_id, request, REQUEST_TIMEOUT));
+        let _lease = self.lease(size_of_val(&*call)).await?;
+        call.await
     }
 
     /// The index of the partition that has the records of `remote`; `None` until the topic exists.
@@ -125,8 +141,7 @@ impl MetadataClient {
             ..Default::default()
         };
         let end = {
-            let response =
-                self.peers.call(home.leader, &request, REQUEST_TIMEOUT).await.map_err(unavailable)?;
+            let response = self.call(home.leader, &request).await.map_err(unavailable)?;
             let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
             home.checked(partition, |it| it.error_code)?.base_offset.saturating_add(changes.len() as i64)
         };
@@ -153,6 +168,10 @@ impl MetadataClient {
     ) -> Result<(), TaskError> {
         let Some(first) = logs.first() else { return Ok(()) };
         let home = self.home_of(first)?;
+        if logs.iter().any(|remote| self.index_of(remote) != Some(home.index)) {
+            // They were grouped while it had no partitions.
+            return Err(unavailable("it was just created"));
+        }
         logs.sort_unstable_by_key(|remote| remote.key());
         let position = |remote: &Arc<RemoteLog>| remote.state.lock().replay.position;
         let furthest = logs.iter().map(position).max().unwrap_or(0);
@@ -168,18 +187,15 @@ impl MetadataClient {
             logs.iter().for_each(|remote| remote.state.lock().replay.restart());
         }
         while let Some(from) = logs.iter().map(position).min().filter(|from| *from < end) {
-            let response = self
-                .peers
-                .call(home.leader, &fetch_request(home, from), REQUEST_TIMEOUT)
-                .await
-                .map_err(unavailable)?;
+            let window = self.lease(READ_WINDOW_BYTES).await.map_err(unavailable)?;
+            let response = self.call(home.leader, &fetch_request(home, from)).await.map_err(unavailable)?;
             let partition = response.responses.first().and_then(|topic| topic.partitions.first());
             let next = if partition.is_some_and(|it| it.error_code == ErrorCode::OFFSET_OUT_OF_RANGE) {
                 drop(response);
                 self.list_offset(home, EARLIEST).await?
             } else {
                 let records = home.checked(partition, |it| it.error_code)?.records.as_deref();
-                self.apply_all(home, records.unwrap_or_default(), from, logs, &mut refused)?
+                self.apply_all(home, (records.unwrap_or_default(), window), from, logs, &mut refused)?
             };
             if next <= from {
                 return Err(unavailable(format_args!(
@@ -196,13 +212,12 @@ impl MetadataClient {
     fn apply_all(
         &self,
         home: Home,
-        bytes: &[u8],
+        (bytes, mut lease): (&[u8], Lease),
         from: i64,
         logs: &mut Vec<Arc<RemoteLog>>,
         refused: &mut impl FnMut(&RemoteLog, TaskError),
     ) -> Result<i64, TaskError> {
         let (what, holder) = (format!("partition {}", home.index), Holder::new("remote log metadata", 0));
-        let mut lease = self.work.empty_lease(holder);
         let mut next = from;
         let each = |batch: &StoredBatch| {
             next = next.max(batch.header.next_offset());
@@ -244,7 +259,7 @@ impl MetadataClient {
             ..Default::default()
         };
         let request = ListOffsetsRequest { replica_id: CONSUMER, topics: vec![topic], ..Default::default() };
-        let response = self.peers.call(home.leader, &request, REQUEST_TIMEOUT).await.map_err(unavailable)?;
+        let response = self.call(home.leader, &request).await.map_err(unavailable)?;
         let partition = response.topics.first().and_then(|topic| topic.partitions.first());
         Ok(home.checked(partition, |it| it.error_code)?.offset)
     }
@@ -273,7 +288,7 @@ impl MetadataClient {
             ..Default::default()
         };
         let failed = |reason: String| TaskError::Restore(format!("OffsetForLeaderEpoch failed: {reason}"));
-        let response = self.peers.call(leader.node_id, &request, REQUEST_TIMEOUT).await;
+        let response = self.call(leader.node_id, &request).await;
         let response = response.map_err(|error| failed(error.to_string()))?;
         match response.topics.first().and_then(|topic| topic.partitions.first()) {
             Some(found) if found.error_code == ErrorCode::NONE => Ok((found.leader_epoch, found.end_offset)),
