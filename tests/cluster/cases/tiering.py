@@ -52,11 +52,11 @@ class History:
         self.records += fill(self.cluster, self.topic, ROUND, size, first=first, one_by_one=True)
         for node_id in offloaded_on:
             wait_until(lambda node_id=node_id: self.local_start(node_id) > first,
-                       lambda node_id=node_id: f"{self.cluster[node_id]} offloads offset {first}:\n{self.cluster[node_id].tail(8)}", 300)
+                       lambda node_id=node_id: f"{self.cluster[node_id]} offloads offset {first}:\n{self.cluster[node_id].tail(8)}")
 
     def verify(self, leader):
         client = leader.wire()
-        wait_until(lambda: client.fetch(self.topic, 0, self.start)[4], lambda: f"{leader} serves offset {self.start}:\n{leader.tail(8)}", 300, 0.1)
+        wait_until(lambda: client.fetch(self.topic, 0, self.start)[4], lambda: f"{leader} serves offset {self.start}:\n{leader.tail(8)}", pause=0.1)
         equal(client.offset_for(self.topic, 0, EARLIEST), (0, self.start), f"the log start on {leader}")
         check(read_all(self.cluster, self.topic, start=self.start) == self.records[self.start:], f"{leader} serves other records")
         for offset in range(self.start + 1, len(self.records), 37):
@@ -84,7 +84,7 @@ class History:
 
     def check_restored(self, node_id, like):
         """The replica joined the ISR without the remote records, and has the leader epochs of all of them."""
-        self.cluster.wait_partition(self.topic, 0, lambda it: node_id in it["isr"], f"broker {node_id} in the ISR", 300)
+        self.cluster.wait_partition(self.topic, 0, lambda it: node_id in it["isr"], f"broker {node_id} in the ISR")
         check(self.local_start(node_id) > 0, "the replica has all records")
         if self.cluster[node_id].kind == WEIR:
             check("starts from remote storage" in self.cluster[node_id].log.read_text(), "it did not start from remote storage")
@@ -164,7 +164,7 @@ def with_kafka(test):
         history.lead(2)
         history.start = 4 * ROUND
         equal(cluster[2].wire().delete_records(history.topic, 0, history.start), (0, history.start), "DeleteRecords")
-        wait_until(lambda: history.bases()[0] > 3 * ROUND, lambda: f"Kafka deletes the segments of both: {history.bases()}", 300)
+        wait_until(lambda: history.bases()[0] > 3 * ROUND, lambda: f"Kafka deletes the segments of both: {history.bases()}")
         history.lead(1)
         cluster.delete_topic(history.topic)
         wait_until(lambda: not history.directory(), lambda: f"the objects are deleted: {history.objects()}")
@@ -270,7 +270,7 @@ def many_readers(test):
         client = cluster[1].wire()
         for offset, value in enumerate(records.values(0, end + 1, MIB)):
             equal(client.produce(history.topic, 0, batches.build([value])), (0, offset), "(error, offset) of Produce")
-        wait_until(lambda: all(history.local_start(n) == end for n in cluster.brokers), "all replicas offload", 300)
+        wait_until(lambda: all(history.local_start(n) == end for n in cluster.brokers), "all replicas offload")
         cluster[2].stop()
         cluster[2].start()
         read = records.read_at_once(cluster.move_leader(history.topic, 0, 2), history.topic, 1, end, 200, 4)
