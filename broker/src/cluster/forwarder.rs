@@ -127,7 +127,7 @@ impl Forwarder {
         (api, version): (ApiKey, i16),
         envelope: &EnvelopeRequest,
     ) -> Result<PeerResponse<Vec<u8>>, ForwardError> {
-        let PeerResponse { body, lease, .. } = self.channel.call(envelope, self.timeout).await?;
+        let PeerResponse { body, lease } = self.channel.call(envelope, self.timeout).await?;
         match body.error_code {
             ErrorCode::NONE => {}
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => return Err(ForwardError::BrokerDenied),
@@ -139,7 +139,7 @@ impl Forwarder {
             .map_err(|_| ForwardError::Malformed)?;
         let header_bytes = reader.position();
         body.drain(..header_bytes);
-        Ok(PeerResponse { body, version, lease })
+        Ok(PeerResponse { body, lease })
     }
 }
 

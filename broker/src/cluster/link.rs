@@ -45,10 +45,6 @@ impl ControllerLink {
         });
     }
 
-    pub(crate) fn leader(&self) -> Option<Endpoint> {
-        self.0.leader.borrow().clone()
-    }
-
     /// The active controller's versions of an API.
     pub(crate) fn versions(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
         self.0.versions.read().iter().find(|(known, _)| *known == key).map(|(_, versions)| versions.clone())

@@ -7,7 +7,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_coordinator::transaction::Marker;
+use weir_coordinator::transaction::{Marker, Producer};
 use weir_protocol::records::{
     BatchBuilder, BatchError, BatchHeader, Codec, ControlRecordType, EndTxnMarker, HEADER_SIZE_BYTES,
 };
@@ -18,7 +18,7 @@ use crate::runtime::executor::block_in_place;
 
 #[derive(Debug)]
 struct Permit {
-    producer_id: i64,
+    producer: Producer,
     bumps_epoch: bool,
     /// It stands for a marker that is being appended, and allows nothing.
     is_marker: bool,
@@ -41,33 +41,33 @@ pub(crate) struct VerificationGuard {
 
 impl VerificationGuard {
     /// With `bumps_epoch`, the producer starts every transaction at sequence 0.
-    pub(crate) fn new(partition: &Arc<Partition>, producer_id: i64, bumps_epoch: bool) -> Self {
-        Self::register(partition, producer_id, bumps_epoch, false)
+    pub(crate) fn new(partition: &Arc<Partition>, producer: Producer, bumps_epoch: bool) -> Self {
+        Self::register(partition, producer, bumps_epoch, false)
     }
 
-    fn register(partition: &Arc<Partition>, producer_id: i64, bumps_epoch: bool, is_marker: bool) -> Self {
+    fn register(partition: &Arc<Partition>, producer: Producer, bumps_epoch: bool, is_marker: bool) -> Self {
         let leader_epoch = partition.leader_epoch();
-        let permit = Arc::new(Permit {
-            producer_id,
-            bumps_epoch,
-            is_marker,
-            leader_epoch,
-            is_valid: Mutex::new(true),
-        });
+        let permit =
+            Arc::new(Permit { producer, bumps_epoch, is_marker, leader_epoch, is_valid: Mutex::new(true) });
         partition.guards.0.lock().push(Arc::clone(&permit));
         VerificationGuard { partition: Arc::clone(partition), permit }
     }
 
-    /// Whether the producer has an open transaction of this epoch in the partition, so that its coordinator need not be
+    /// Whether the producer has an open transaction of its epoch in the partition, so that its coordinator need not be
     /// asked again. Any marker that ends that transaction revokes this guard.
-    pub(crate) fn continues_transaction(&self, epoch: i16) -> bool {
-        let producer_id = self.permit.producer_id;
+    pub(crate) fn continues_transaction(&self) -> bool {
+        let Producer { id: producer_id, epoch } = self.permit.producer;
         // A marker in progress may have revoked the others before this one existed.
         let is_ending =
-            self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer_id == producer_id);
+            self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer.id == producer_id);
         !is_ending
             && (self.partition.active_producer(producer_id))
                 .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
+    }
+
+    /// Whether a marker has come since it was taken.
+    pub(crate) fn is_revoked(&self) -> bool {
+        !*self.permit.is_valid.lock()
     }
 
     /// Runs `append` under `guard`, if there is one.
@@ -157,9 +157,12 @@ impl Partition {
                     });
                 }
             }
-            let _in_progress = VerificationGuard::register(self, producer.id, bumps_epoch, true);
+            let _in_progress = VerificationGuard::register(self, producer, bumps_epoch, true);
+            // A bumped epoch is that of the next transaction, whose first batch may be on its way already.
+            let is_ended =
+                |it: Producer| it.id == producer.id && !(bumps_epoch && it.epoch >= producer.epoch);
             let permits: Vec<_> =
-                self.guards.0.lock().iter().filter(|it| it.producer_id == producer.id).cloned().collect();
+                self.guards.0.lock().iter().filter(|it| is_ended(it.producer)).cloned().collect();
             for permit in permits {
                 *permit.is_valid.try_lock().unwrap_or_else(|| block_in_place(|| permit.is_valid.lock())) =
                     false;

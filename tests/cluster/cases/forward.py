@@ -94,7 +94,7 @@ def admin(test, version):
         equal(results, {"1": INVALID_REQUEST, "2": INVALID_REQUEST, "": 0, "open": 0}, "the results by resource")
         equal(set_configs(client, (BROKER_LOGGER, "1", "root", "DEBUG")), {"1": INVALID_REQUEST}, "a log level")
         wait_until(lambda: config_of(cluster[2], BROKER, "", "message.max.bytes") == str(2 << 20), "the default on the other broker")
-        equal(config_of(broker, BROKER, "1", "log.retention.ms"), "-1", "the refused config")
+        equal(config_of(broker, BROKER, "1", "log.retention.ms"), None, "the refused config")
         test.prove("broker configs are validated before they are forwarded, and the valid resources of the same request apply")
 
         client.call("Metadata", topics=[{"id": bytes(16), "name": "wanted"}], create=True, authorized=False)

@@ -227,20 +227,19 @@ impl Transactions {
         partition: &Arc<Partition>,
         bumps_epoch: bool,
     ) -> Result<VerificationGuard, ErrorCode> {
-        let (topic, index) = (partition.name().topic(), partition.index());
-        let guard = VerificationGuard::new(partition, producer.id, bumps_epoch);
-        let verified = match &self.coordinator.remote {
-            None => self.verify_or_add(id, producer, (topic, index), bumps_epoch).await,
-            Some(_) if guard.continues_transaction(producer.epoch) => Ok(()),
+        let admitted = match &self.coordinator.remote {
             Some(remote) => {
-                Box::pin(self.verify_in_cluster(remote, id, producer, (topic, index), bumps_epoch)).await
+                Box::pin(self.admit_in_cluster(remote, id, producer, partition, bumps_epoch)).await
+            }
+            None => {
+                let guard = VerificationGuard::new(partition, producer, bumps_epoch);
+                let name = (partition.name().topic(), partition.index());
+                self.verify_or_add(id, producer, name, bumps_epoch).await.map(|()| guard)
             }
         };
-        match verified {
-            Ok(()) => Ok(guard),
-            Err(ErrorCode::PRODUCER_FENCED) => Err(ErrorCode::INVALID_PRODUCER_EPOCH),
-            Err(code) => Err(code),
-        }
+        admitted.map_err(|code| {
+            if code == ErrorCode::PRODUCER_FENCED { ErrorCode::INVALID_PRODUCER_EPOCH } else { code }
+        })
     }
 
     async fn verify_or_add(
@@ -258,25 +257,31 @@ impl Transactions {
         }
     }
 
-    async fn verify_in_cluster(
+    async fn admit_in_cluster(
         self: &Arc<Self>,
         remote: &Remote,
         id: &str,
         producer: Producer,
-        partition: (&str, i32),
+        partition: &Arc<Partition>,
         adds: bool,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<VerificationGuard, ErrorCode> {
+        let name = (partition.name().topic(), partition.index());
         let (began, mut backoff) = (Instant::now(), FIRST_COMPLETION_BACKOFF);
         loop {
+            let guard = VerificationGuard::new(partition, producer, adds);
             let verified = match self.home(id) {
-                Ok(_) => self.verify_or_add(id, producer, partition, adds).await,
-                Err(_) => remote.verify(id, producer, partition, adds).await,
+                _ if guard.continues_transaction() => return Ok(guard),
+                Ok(_) => self.verify_or_add(id, producer, name, adds).await,
+                Err(_) => remote.verify(id, producer, name, adds).await,
             };
-            if verified != Err(ErrorCode::CONCURRENT_TRANSACTIONS)
-                || !adds
-                || began.elapsed() >= COMPLETION_WAIT
-            {
-                return verified;
+            match verified {
+                // The marker may be the previous transaction's: before Kafka 4.2, it does not say that it bumps the epoch.
+                Ok(()) if adds && guard.is_revoked() => {}
+                Err(ErrorCode::CONCURRENT_TRANSACTIONS) if adds => {}
+                verified => return verified.map(|()| guard),
+            }
+            if began.elapsed() >= COMPLETION_WAIT {
+                return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
             }
             tokio::time::sleep(backoff).await;
             backoff *= 2;

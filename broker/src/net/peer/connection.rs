@@ -26,7 +26,6 @@ const REBALANCE_EVERY: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct PeerResponse<T> {
     pub(crate) body: T,
-    pub(crate) version: i16,
     pub(crate) lease: Lease,
 }
 
@@ -131,7 +130,7 @@ impl PeerConnection {
                     let held = reader.charged().saturating_sub(INCLUDED_BYTES);
                     drop(bytes);
                     lease.shrink_to(held as u64);
-                    return Ok(PeerResponse { body, version, lease });
+                    return Ok(PeerResponse { body, lease });
                 }
                 Err(DecodeError::OverBudget { .. }) => {
                     lease.try_grow(lease.bytes() + INCLUDED_BYTES as u64)?
