@@ -212,13 +212,17 @@ impl Request {
     /// In a cluster, before a wait for replication or for the controller. A follower's fetch needs the budgets that the
     /// request holds, so all of it moves to that of waiting requests. False if there is no room; then it must not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
-        let waiting = &self.broker.budgets.waiting;
-        if self.broker.member.is_none() || self.lease.budget().name() == waiting.name() {
+        // Long polls can fill the first, and must not stop all commits.
+        let (waiting, markers) = (&self.broker.budgets.waiting, &self.broker.budgets.markers);
+        if self.broker.member.is_none()
+            || [waiting.name(), markers.name()].contains(&self.lease.budget().name())
+        {
             return true;
         }
         let own = self.lease.bytes().saturating_sub(self.spare as u64);
         let bytes = own + self.work.as_ref().map_or(0, Lease::bytes) + PEER_WAIT_BYTES;
-        let Ok(lease) = waiting.try_lease(bytes, Holder::new(self.api.name(), self.connection.id)) else {
+        let holder = Holder::new(self.api.name(), self.connection.id);
+        let Ok(lease) = waiting.try_lease(bytes, holder).or_else(|_| markers.try_lease(bytes, holder)) else {
             let what = format_args!("no memory for a {} request to wait", self.api.name());
             self.broker.telemetry.limit_reached(keys::MAX_WAITING_REQUESTS.name, &what);
             return false;

@@ -76,7 +76,7 @@ pub(crate) struct Memory {
     pub(crate) replication: Budget,
     /// Fetch sessions of followers.
     pub(crate) followers: Budget,
-    /// Transaction markers and verifications on their way to other brokers.
+    /// Transaction markers and verifications on their way to other brokers, and requests for which `waiting` is full.
     pub(crate) markers: Budget,
     /// Connections to controllers, apart from `controller` so that a reconnection never waits behind a metadata fetch.
     pub(crate) controller_link: Budget,

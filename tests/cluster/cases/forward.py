@@ -158,7 +158,6 @@ case("full", "forward with SCRAM and a JAAS file", 30)(functools.partial(secured
 @case("full", "forward with bad credentials", 15)
 def bad_credentials(test):
     with Cluster(test, [WEIR], security="SASL_PLAINTEXT", properties={"initial.broker.registration.timeout.ms": 3000}, start=False) as cluster:
-        test.expect_errors("")
         node, name = cluster[1], "listener.name.controller.plain.sasl.jaas.config"
         module = node.properties.pop(name)
         check(name in (said := node.start_fails()), "the missing property is named", said[-600:])

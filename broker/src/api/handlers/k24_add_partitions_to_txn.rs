@@ -62,7 +62,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             response.results_by_transaction.push(result);
         }
     }
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+    let reply = request.reply(|w| response.encode(w, request.version)).await?;
+    // Quotas do not apply between brokers.
+    Ok(Some(if !is_from_client && request.broker.member.is_some() { reply.unmetered() } else { reply }))
 }
 
 /// All partitions are added, or none.

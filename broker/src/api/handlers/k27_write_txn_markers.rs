@@ -63,5 +63,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Reply>, Connec
             ..Default::default()
         });
     }
-    Ok(Some(request.reply(|w| response.encode(w, request.version)).await?))
+    let reply = request.reply(|w| response.encode(w, request.version)).await?;
+    // Quotas do not apply between brokers.
+    Ok(Some(if permitted.is_ok() && request.broker.member.is_some() { reply.unmetered() } else { reply }))
 }
