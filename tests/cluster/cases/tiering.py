@@ -154,7 +154,9 @@ def with_kafka(test):
             cluster[follower].start()
             history.check_restored(follower, like=leader)
             history.lead(follower)
-            repeat(cluster[follower])
+            # Kafka 3.9.2 loses its producers when it starts from the store, also if Kafka wrote the segments.
+            if cluster[follower].kind == WEIR:
+                repeat(cluster[follower])
         cluster.wait_in_sync()
         cluster[1].swap(WEIR)
         history.lead(1)
@@ -168,7 +170,7 @@ def with_kafka(test):
         history.lead(1)
         cluster.delete_topic(history.topic)
         wait_until(lambda: not history.directory(), lambda: f"the objects are deleted: {history.objects()}")
-        test.prove(f"{len(history.records)} records read back after each move and each swap; both rebuilt epochs and producers from the store")
+        test.prove(f"{len(history.records)} records read back after each move and each swap; both rebuilt the leader epochs from the store, and weir the producers")
 
 
 @case("full/tiering", "an unclean leader serves none of the records that it lost", seconds=60)
@@ -202,7 +204,11 @@ def metadata_unavailable(test):
             cluster.reassign(METADATA, index, [3])
         cluster[3].stop()
         before, local_start = history.objects(), history.local_start(2)
-        client = cluster.move_leader(history.topic, 0, 2).wire()
+        # The kit's wait for a new leader asks for the earliest offset, which is not available here.
+        cluster.reassign(history.topic, 0, [2, 1])
+        wait_until(lambda: not cluster.elect(history.topic), "the election of broker 2")
+        cluster.wait_partition(history.topic, 0, lambda it: it["leader"] == 2, "broker 2 as the leader")
+        client = cluster[2].wire()
         history.write()
         cluster.alter(history.topic, {"retention.bytes": 1, "local.retention.bytes": -2})
         equal(wait_until(lambda: client.fetch(history.topic, 0, 0)[0], "an error"), REPLICA_NOT_AVAILABLE, "the error of Fetch")
