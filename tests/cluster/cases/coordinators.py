@@ -112,8 +112,9 @@ def hand_over(cluster, first, second, bumps_epoch):
 
 @case("coordinators", "hand over", 12)
 def between_weirs(test):
-    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION | {"min.insync.replicas": 2}, budget_mib=32) as cluster:
+    with Cluster(test, [WEIR, WEIR], properties=ONE_PARTITION, budget_mib=32) as cluster:
         create_internal_topics(cluster)
+        cluster.alter(OFFSETS, {"min.insync.replicas": 2})
         one, two = cluster[1], cluster[2]
         hand_over(cluster, one, two, False)
         hand_over(cluster, two, one, True)
@@ -152,7 +153,7 @@ for release in (KAFKA_3, KAFKA_4):
 
 @case("full", "coordinators with a frozen broker", 40)
 def frozen(test):
-    with Cluster(test, properties=ONE_PARTITION | {"min.insync.replicas": 2, "request.timeout.ms": 600_000}) as cluster:
+    with Cluster(test, properties=ONE_PARTITION | {"request.timeout.ms": 600_000}) as cluster:
         create_internal_topics(cluster)
         one, two, three = cluster.brokers.values()
         for internal in (OFFSETS, TRANSACTIONS):
