@@ -3,10 +3,12 @@
 import contextlib
 import os
 import socket
+import struct
 import threading
-from pathlib import Path
 
 from brokers import free_port
+
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, ANY = 4, 20, 1, 0xFFFFFFFF
 
 
 class Network:
@@ -62,14 +64,21 @@ class Network:
 
     def _owner(self, local_port, remote_port):
         """The id of the node whose process holds this end of a connection, or None."""
-        # The kernel's table is not a snapshot: it can omit a socket while others are closed.
-        for _ in range(3):
-            rows = (line.split() for name in ("tcp", "tcp6") if (table := Path("/proc/net", name)).exists()
-                    for line in table.read_text().splitlines())
-            names = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{local_port:04X}") and row[2].endswith(f":{remote_port:04X}")}
-            if names:
-                return next((node.id for node in list(self.nodes.values()) if node.running and not names.isdisjoint(_open_files(node.pid))), None)
-        return None
+        name = f"socket:[{_inode(local_port, remote_port)}]"
+        return next((node.id for node in list(self.nodes.values()) if node.running and name in _open_files(node.pid)), None)
+
+
+def _inode(local_port, remote_port):
+    """The inode of a loopback TCP socket, from sock_diag(7). Reading /proc/net/tcp instead is slow enough to delay heartbeats."""
+    loopback = socket.inet_aton("127.0.0.1").ljust(16, b"\0")
+    request = (struct.pack("=BBBxI", socket.AF_INET, socket.IPPROTO_TCP, 0, ANY) + struct.pack(">HH", local_port, remote_port)
+               + loopback * 2 + struct.pack("=III", 0, ANY, ANY))
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(struct.pack("=IHHII", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0) + request)
+        response = kernel.recv(4096)
+    if struct.unpack_from("=H", response, 4)[0] != SOCK_DIAG_BY_FAMILY:
+        raise OSError("the connection is gone")
+    return struct.unpack_from("=I", response, 84)[0]
 
 
 def _open_files(pid):
