@@ -185,9 +185,7 @@ def unclean_election(kind, test):
         cluster[2].start()
         cluster.wait_in_sync()
         equal(cluster.compare_replicas(topic), 2, "batches")
-        equal(cluster.compare_replicas(behind, start=2), 0, "batches after the leader's end")
-        produce(cluster[1], behind, wire.batch([b"on both again"]))
-        cluster.compare_replicas(behind, start=2)
+        equal(cluster.compare_replicas(behind, start=1), 1, "batches of a follower that began anew at the divergence")
         check(cluster[2].said(topic, "truncating committed records"), "the loss was not logged")
         test.prove("after an unclean election, the follower truncates below its high watermark and below its log start")
 
