@@ -196,6 +196,7 @@ mod tests {
 
     #[test]
     fn an_ended_task_keeps_less_than_the_request_context_that_an_idle_connection_lacks() {
-        const { assert!(REMAINDER_BYTES <= size_of::<RequestContext>() + CLIENT_ID_BYTES) };
+        let (kept, lacking) = (REMAINDER_BYTES, size_of::<RequestContext>() + CLIENT_ID_BYTES);
+        assert!(kept <= lacking, "{kept} > {lacking}");
     }
 }
