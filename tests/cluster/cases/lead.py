@@ -262,13 +262,13 @@ def read_from_rack(cluster, topic, count):
 
 
 def jvm_follower(test, version):
-    properties = {**BY_RACK, "min.insync.replicas": 2, "message.max.bytes": 4 * MIB}
+    properties = {**BY_RACK, "message.max.bytes": 4 * MIB}
     overrides = {1: {"broker.rack": "a", "replica.lag.time.max.ms": 10_000 if test.full else 2000},
                  2: {"broker.rack": "b", "replica.lag.time.max.ms": FOREVER_MS}}
     with Cluster(test, [WEIR, JVM], version, properties=properties, overrides=overrides, proxies=True,
                  controller_properties={"broker.session.timeout.ms": FOREVER_MS}) as cluster:
         leader, follower = cluster[1], cluster[2]
-        topic = cluster.create_topic([[1, 2]] * (1500 if test.full else 3))
+        topic = cluster.create_topic([[1, 2]] * (1500 if test.full else 3), {"min.insync.replicas": 2})
         written = fill(leader, topic, 200, one_by_one=True)
         written += fill(leader, topic, 2, size=3 * MIB, first=200, **{"message.max.bytes": 4 * MIB})
         cluster.wait_in_sync(topic)
