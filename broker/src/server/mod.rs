@@ -388,14 +388,15 @@ impl Server {
             // Its directory is not clean; the logs of the others are closed all the same.
             broker.metadata_log.log_dir().mark_offline(format!("the metadata log is not closed: {error}"));
         }
-        broker.logs.close(broker.broker_epoch, now_ms())?;
+        let logs_closed = broker.logs.close(broker.broker_epoch, now_ms());
+        // First, since a failed directory also keeps logs from being closed.
+        if let Some(reason) = broker.member.as_ref().and_then(|member| member.status().failure) {
+            return Err(ServerError::Cluster(reason));
+        }
+        logs_closed?;
         metadata_closed?;
         tracing::info!("stopped");
-        broker
-            .member
-            .as_ref()
-            .and_then(|member| member.status().failure)
-            .map_or(Ok(()), |it| Err(ServerError::Cluster(it)))
+        Ok(())
     }
 }
 
