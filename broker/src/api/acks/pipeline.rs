@@ -19,7 +19,7 @@ use crate::runtime::executor::Task;
 
 /// Responses that one connection may have outstanding. Idempotent producers need 5; librdkafka sends a request for each
 /// partition.
-const MAX_RESPONSES: usize = 64;
+const MAX_RESPONSES: u16 = 64;
 /// How long responses are still sent after the peer's last request, for a client that has closed only its sending side.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -37,9 +37,9 @@ struct Shared {
 struct Queue {
     waiting: VecDeque<Box<DelayedProduce>>,
     /// Those in `waiting` and those that the task has taken. The task ends when it reaches 0.
-    unsent: usize,
+    unsent: u16,
     /// The connection reads on once at most so many are unsent.
-    resume_at: usize,
+    resume_at: u16,
 }
 
 impl Pipeline {
@@ -102,7 +102,7 @@ impl Pipeline {
 
 /// Beyond half of the budget a connection gets one response at a time, so that the producers of a stalled partition
 /// leave memory for the others.
-fn depth(streams: &Budget) -> usize {
+fn depth(streams: &Budget) -> u16 {
     if streams.used() > streams.limit() / 2 || streams.is_contended() { 1 } else { MAX_RESPONSES }
 }
 
@@ -175,8 +175,8 @@ mod tests {
     use crate::api::context::{CLIENT_ID_BYTES, RequestContext};
     use crate::api::response::FREE_REPLY_BYTES;
 
-    /// The shared queue and a task without its future.
-    const REMAINDER_BYTES: usize = size_of::<Shared>() + 16 + 128;
+    /// The shared queue, and a task without its future: a header of 40 bytes and two pointers.
+    const REMAINDER_BYTES: usize = size_of::<Shared>() + 16 + 64;
 
     #[test]
     fn a_delayed_response_and_its_task_fit_in_their_lease() {
