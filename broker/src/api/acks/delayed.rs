@@ -117,7 +117,7 @@ impl DelayedProduce {
 
     /// Writes the results that are known into the response. True once all are.
     pub(super) fn settle(&mut self) -> bool {
-        self.batches.retain_mut(|batch| match batch.uncommitted.outcome() {
+        self.batches.retain(|batch| match batch.uncommitted.outcome() {
             Some(code) => {
                 self.reply.set_error(batch.error_position, code);
                 false

@@ -106,7 +106,7 @@ pub(in crate::api) async fn stream(
                 }
                 Some(length) => one_batch(broker, &mut frame, &target, length).await?,
             };
-            if let Some(mut uncommitted) = response.uncommitted.take() {
+            if let Some(uncommitted) = response.uncommitted.take() {
                 match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
                     // The error code follows the partition's index.
                     (None, Some(delayed), Some(bytes)) => delayed.push(uncommitted, bytes.position() + 4),

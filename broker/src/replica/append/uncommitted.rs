@@ -18,7 +18,7 @@ pub(crate) struct Uncommitted {
 
 impl Uncommitted {
     /// The producer's result, or `None` until the partition changes.
-    pub(crate) fn outcome(&mut self) -> Option<ErrorCode> {
+    pub(crate) fn outcome(&self) -> Option<ErrorCode> {
         let partition = &self.partition;
         let Some(epoch) = partition.leading_epoch(-1).ok().filter(|_| !partition.is_out_of_service()) else {
             return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -30,7 +30,6 @@ impl Uncommitted {
             if !end.is_some_and(|(found, end)| found == self.leader_epoch && end > self.last_offset) {
                 return Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-            self.leader_epoch = epoch;
         }
         if partition.check_min_isr(self.min_insync_replicas) == Err(ErrorCode::NOT_ENOUGH_REPLICAS) {
             return Some(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
@@ -57,7 +56,7 @@ mod tests {
             LogManager::lock(&Disk::new(), &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
         let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
         let partition = Arc::new(Partition::replica(log, Arc::default()));
-        let mut batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, min_insync_replicas };
+        let batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, min_insync_replicas };
         apply(&batch, true, 1, &[1, 2]);
         append(&batch.partition);
         assert_eq!(batch.outcome(), None);
@@ -88,7 +87,7 @@ mod tests {
     #[test]
     fn a_leader_that_was_deposed_and_wrote_the_offset_again_does_not_acknowledge_the_old_batch() {
         let root = tempfile::tempdir().unwrap();
-        let (_logs, mut batch) = waiting(root.path(), 1);
+        let (_logs, batch) = waiting(root.path(), 1);
         apply(&batch, false, 2, &[1, 2]);
         batch.partition.with_follower_role(2, |log| log.truncate_to(0, 0).unwrap()).unwrap();
         apply(&batch, true, 3, &[1]);
@@ -101,7 +100,7 @@ mod tests {
     fn a_new_epoch_of_the_same_leader_keeps_the_producer_waiting() {
         for (min, code) in [(1, ErrorCode::NONE), (2, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)] {
             let root = tempfile::tempdir().unwrap();
-            let (_logs, mut batch) = waiting(root.path(), min);
+            let (_logs, batch) = waiting(root.path(), min);
             apply(&batch, true, 2, &[1, 2]);
             assert_eq!(batch.outcome(), None);
             apply(&batch, true, 3, &[1]);
