@@ -11,3 +11,8 @@ pub fn fuzz_snapshot(data: &[u8]) {
 pub fn fuzz_quorum_state(data: &[u8]) {
     untrusted::quorum_state(data);
 }
+
+/// A controller's response to a fetch of the metadata log.
+pub fn fuzz_metadata_fetch(data: &[u8]) {
+    crate::cluster::member::fuzz_fetch_response(data);
+}

@@ -4,7 +4,7 @@
 mod damage;
 
 use damage::run;
-use weir_broker::fuzz::{fuzz_quorum_state, fuzz_snapshot};
+use weir_broker::fuzz::{fuzz_metadata_fetch, fuzz_quorum_state, fuzz_snapshot};
 
 #[test]
 fn snapshots_survive_damage() {
@@ -14,4 +14,9 @@ fn snapshots_survive_damage() {
 #[test]
 fn quorum_states_survive_damage() {
     run("quorum_state", fuzz_quorum_state);
+}
+
+#[test]
+fn metadata_fetch_responses_survive_damage() {
+    run("metadata_fetch", fuzz_metadata_fetch);
 }

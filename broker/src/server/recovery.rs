@@ -74,6 +74,9 @@ pub(super) fn load_logs(
             tracing::info!(opened, all, checked_bytes, "opening logs");
         }
     };
+    // A cluster member has checked its metadata log, which it does also after a clean shutdown.
+    let unreported =
+        if claims.is_member { logs.counters().logs_recovered.load(Ordering::Relaxed) } else { 0 };
     let summary = logs.load(&claims, now_ms(), &tell)?;
     for stray in &summary.strays {
         tracing::warn!(path = %stray.display(), "no topic claims this directory: it is kept aside");
@@ -89,7 +92,7 @@ pub(super) fn load_logs(
         );
     }
     let counters = logs.counters();
-    let recovered = counters.logs_recovered.load(Ordering::Relaxed);
+    let recovered = counters.logs_recovered.load(Ordering::Relaxed) - unreported;
     if recovered > 0 {
         tracing::info!(
             logs = recovered,

@@ -86,7 +86,7 @@ impl Registration {
             let reason = match response.map(|it| (it.error_code, it.broker_epoch)) {
                 Ok((ErrorCode::NONE, epoch)) => return Ok(epoch),
                 Ok((ErrorCode::DUPLICATE_BROKER_REGISTRATION, _)) => format!(
-                    "another process is registered as broker {id}. After a crash its session expires by itself; \
+                    "another process is registered as broker {id}. After a restart the old session expires by itself; \
                      otherwise stop it or change node.id"
                 ),
                 Ok((code @ ErrorCode::INVALID_REGISTRATION, _)) => {

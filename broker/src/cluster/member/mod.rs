@@ -24,6 +24,7 @@ use weir_metadata::properties::{BrokerConfig, Key, keys};
 use weir_protocol::wire::Uuid;
 
 pub(crate) use self::features::{check_features, supported_features};
+pub(crate) use self::fetch::fuzz as fuzz_fetch_response;
 pub(crate) use self::heartbeat::Registration;
 pub(crate) use self::observer::Observer;
 pub(crate) use self::probe::probe;

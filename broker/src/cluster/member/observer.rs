@@ -14,7 +14,7 @@ use weir_protocol::messages::{
 use weir_storage::{Log, LogDir, LogShared};
 
 use super::discovery::{self, Discovery};
-use super::fetch::{self, FetchError};
+use super::fetch::{self, FetchError, LogDestination};
 use super::{Member, OwnRuntime, Phase, millis};
 use crate::cluster::charge::ImageCharge;
 use crate::cluster::quorum::{
@@ -269,9 +269,9 @@ impl Observer {
             ..FetchRequest::default()
         };
         let mut frame = connection.stream(&request, version).await?;
-        let epoch = self.discovery.epoch();
-        let response =
-            fetch::read_response(&mut frame, version, self.log.log(), epoch, &mut self.buffer).await?;
+        let (mut log, epoch) = (LogDestination::new(self.log.log()), self.discovery.epoch());
+        let response = fetch::read_response(&mut frame, version, &mut log, epoch, &mut self.buffer).await?;
+        frame.receiver().release_if_empty();
         self.connection = Some(connection);
         Ok(response)
     }
