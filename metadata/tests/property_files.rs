@@ -106,7 +106,7 @@ fn what_distributions_add_is_told_apart_from_a_slip_of_the_pen() {
 }
 
 #[test]
-fn what_is_not_served_yet_is_refused_by_its_property_all_of_it_at_once() {
+fn what_is_not_supported_is_refused_by_its_property() {
     // As an operator for Kubernetes writes it.
     let operators = refusals(
         "node.id=0\nprocess.roles=broker\nconfig.providers=env\n\
@@ -117,13 +117,8 @@ fn what_is_not_served_yet_is_refused_by_its_property_all_of_it_at_once() {
          inter.broker.listener.name=REPLICATION-9091\n\
          authorizer.class.name=io.strimzi.kafka.oauth.server.authorizer.KeycloakAuthorizer\n",
     );
-    for part in [
-        "process.roles asks for a broker beside controllers",
-        "controller.quorum.voters asks for a quorum of 3",
-        "authorizer.class.name asks for the Java class",
-    ] {
-        assert!(operators.iter().any(|error| error.starts_with(part)), "{part}: {operators:#?}");
-    }
+    assert_eq!(operators.len(), 1, "{operators:#?}");
+    assert!(operators[0].starts_with("authorizer.class.name asks for the Java class"), "{operators:#?}");
     let ancient = refusals("broker.id=0\nzookeeper.connect=zk1:2181,zk2:2181\nlog.dirs=/tmp/kafka-logs\n");
     assert!(ancient[0].starts_with("zookeeper.connect asks for a ZooKeeper ensemble"), "{ancient:#?}");
 }

@@ -245,6 +245,17 @@ impl Registry {
         drop(task);
     }
 
+    /// Ends the longest idle connection of the listeners other than `kept`. Returns its id and peer.
+    pub(crate) fn close_idlest_except(&self, kept: usize) -> Option<(u64, SocketAddr)> {
+        let mut open = self.open.lock();
+        let others = open.entries.values_mut().filter(|it| it.state.listener != kept && it.task.is_some());
+        let idlest = others.max_by_key(|entry| entry.state.idle())?;
+        let (closed, task) = ((idlest.state.id, idlest.state.peer), idlest.task.take());
+        drop(open);
+        drop(task);
+        Some(closed)
+    }
+
     /// Ends every connection, for good.
     pub(crate) fn close_all(&self) {
         let mut open = self.open.lock();

@@ -11,16 +11,21 @@ use weir_net::Transport;
 use crate::api::connection;
 use crate::broker::Broker;
 use crate::net::listener::configure;
-use crate::net::registry::{Allowance, Refused};
+use crate::net::registry::{Allowance, Refused, Registered};
 
 /// How long to rest after the system refused to accept, for example because descriptors ran out.
 const REST: Duration = Duration::from_millis(100);
+const DISPLACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
 /// Accepts until the task is ended.
 pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index: usize) {
     let mut allowance = Allowance::new();
+    // As in Kafka, clients of other listeners cannot keep brokers from connecting.
+    let is_protected = broker.member.is_some()
+        && broker.listeners.len() > 1
+        && broker.listener_name(index) == broker.config.load().listeners().inter_broker;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -40,14 +45,21 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     note_rate(&broker, peer, rate.into());
                     tokio::time::sleep(pause).await;
                 }
-                while let Some(pause) = broker.registry.pause(Instant::now()) {
+                while !is_protected && let Some(pause) = broker.registry.pause(Instant::now()) {
                     // Those behind it wait in the kernel.
                     note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
                 let is_login = broker.sasl.listener(index).is_some();
                 broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
-                accept(&broker, stream, peer, index);
+                let mut registered = broker.registry.register(peer, index);
+                if let Err(refused @ (Refused::InAll(_) | Refused::Memory)) = &registered
+                    && is_protected
+                {
+                    displace_client(&broker, index, refused).await;
+                    registered = broker.registry.register(peer, index);
+                }
+                accept(&broker, stream, peer, registered);
             }
             Err(error) => {
                 if let Some(unsaid) = broker.telemetry.client_log.allow() {
@@ -71,8 +83,26 @@ fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
     broker.telemetry.limit_reached(RATE.name, &what);
 }
 
-fn accept(broker: &Arc<Broker>, stream: TcpStream, peer: SocketAddr, index: usize) {
-    let registered = match broker.registry.register(peer, index) {
+/// Closes the longest idle connection of another listener, and waits a moment for its place.
+async fn displace_client(broker: &Broker, index: usize, refused: &Refused) {
+    let Some((id, client)) = broker.registry.close_idlest_except(index) else { return };
+    broker.telemetry.state_refused(
+        refused.property(),
+        &format_args!("closed {client} to admit a connection of the inter-broker listener: {refused}"),
+    );
+    let deadline = Instant::now() + DISPLACE_TIMEOUT;
+    while broker.registry.peer(id).is_some() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn accept(
+    broker: &Arc<Broker>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    registered: Result<Registered, Refused>,
+) {
+    let registered = match registered {
         Ok(registered) => registered,
         Err(refused) => {
             broker.telemetry.metrics.refused_connection();

@@ -25,6 +25,11 @@ use crate::plan::{Layout, Memory, REPLICA_BYTES};
 /// As `/health` names it once it has failed.
 pub(super) const PART: &str = "cluster membership";
 
+/// How many of `limit` file descriptors are kept for connections to controllers and other brokers.
+pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
+    if config.is_cluster_member() { (limit / 16).min(4096) } else { 0 }
+}
+
 /// Ends the member's threads when it is dropped.
 pub(super) struct Membership(Arc<Member>);
 
@@ -122,6 +127,7 @@ impl Joining {
             |image: &MetadataImage| (0..=image.last_offset()).contains(&member.broker_epoch());
         self.image =
             member.wait_for(|it| is_registered(&it.image)).await.map_err(ServerError::Cluster)?.image;
+        member.check_registration(&self.image).map_err(ServerError::Cluster)?;
         member.set_published(&self.image);
         Ok(member.broker_epoch())
     }
@@ -157,6 +163,11 @@ impl Joining {
             let status = runtime.block_on(next)?;
             if status.phase == Phase::Stopped {
                 return Ok(());
+            }
+            match member.check_registration(&status.image) {
+                // Its successor may register as soon as the controlled shutdown is complete.
+                Err(_) if member.is_shutting_down() => return Ok(()),
+                checked => checked?,
             }
             let _context = runtime.enter();
             broker.tell_of_changes(&broker.follow(&old, &status.image), &status.image);

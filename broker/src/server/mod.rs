@@ -128,7 +128,10 @@ impl Server {
         let connections_are_set = written_connections(&config).is_some();
         let descriptor_limit = raise_descriptor_limit();
         let descriptors = Descriptors::share(
-            descriptor_limit.saturating_sub(tiering::descriptors(&config, descriptor_limit)),
+            descriptor_limit.saturating_sub(
+                tiering::descriptors(&config, descriptor_limit)
+                    + membership::descriptors(&config, descriptor_limit),
+            ),
             layout.counts.connections,
             connections_are_set,
         )?;

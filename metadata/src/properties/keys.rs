@@ -63,6 +63,7 @@ keys! {
     CONTROLLER_QUORUM_VOTERS: Vec<String> = "controller.quorum.voters";
     CONTROLLER_QUOTA_WINDOW_NUM: i32 = "controller.quota.window.num";
     CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS: i32 = "controller.quota.window.size.seconds";
+    CORDONED_LOG_DIRS: Vec<String> = "cordoned.log.dirs";
     DEFAULT_REPLICATION_FACTOR: i32 = "default.replication.factor";
     DELETE_TOPIC_ENABLE: bool = "delete.topic.enable";
     DYNAMIC_CONFIG_IGNORE: Vec<String> = "dynamic.config.ignore";
@@ -167,7 +168,6 @@ keys! {
     REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS: i64 = "replica.high.watermark.checkpoint.interval.ms";
     REPLICA_LAG_TIME_MAX_MS: i64 = "replica.lag.time.max.ms";
     REPLICA_SELECTOR_CLASS: Option<String> = "replica.selector.class";
-    REPLICA_SOCKET_RECEIVE_BUFFER_BYTES: i32 = "replica.socket.receive.buffer.bytes";
     REPLICA_SOCKET_TIMEOUT_MS: i32 = "replica.socket.timeout.ms";
     REQUEST_TIMEOUT_MS: i32 = "request.timeout.ms";
     SASL_MECHANISM_CONTROLLER_PROTOCOL: String = "sasl.mechanism.controller.protocol";

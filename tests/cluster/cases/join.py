@@ -66,6 +66,20 @@ def serves_its_own_replicas(test, cluster):
     return topic
 
 
+def admits_brokers_first(test, cluster):
+    node = cluster[2]
+    cluster.alter(2, {"max.connections": 12}, kind=4)
+    with contextlib.ExitStack() as held:
+        def is_admitted(address):
+            with contextlib.suppress(frames.Unanswered):
+                return held.enter_context(contextlib.closing(frames.Client(address))).call("Metadata", topics=[], create=False, authorized=False)
+            return False
+        wait_until(lambda: not is_admitted(node.bootstrap), "clients are refused", pause=0.01)
+        check(all(is_admitted(node.addresses["INTERNAL"]) for _ in range(3)), "a connection of the inter-broker listener was refused")
+    cluster.alter(2, {"max.connections": None}, kind=4)
+    test.prove("at max.connections, a connection of the inter-broker listener displaces a client")
+
+
 def restarts(test, cluster, topic):
     one, two = cluster[1], cluster[2]
     epoch = health(one)["cluster"]["broker_epoch"]
@@ -173,6 +187,7 @@ def loses_the_controller(test, cluster, topic, stopped):
 def lifecycle(test, version):
     with Cluster(test, [WEIR, WEIR], version, properties={"broker.session.timeout.ms": 3000}) as cluster:
         topic = serves_its_own_replicas(test, cluster)
+        admits_brokers_first(test, cluster)
         restarts(test, cluster, topic)
         third = formats(test, cluster)
         refuses_foreign_directories(test, cluster, third)
@@ -180,8 +195,9 @@ def lifecycle(test, version):
         loses_the_controller(test, cluster, topic, third)
 
 
-case("join", "lifecycle", 25)(lambda test: lifecycle(test, KAFKA_4))
-case("full", "join: lifecycle on 3.9", 25)(lambda test: lifecycle(test, KAFKA_3))
+# Restarts are quicker on 3.9, which ends the session of a broker that has shut down.
+case("join", "lifecycle", 20)(lambda test: lifecycle(test, KAFKA_3))
+case("full", "join: lifecycle on 4.4", 30)(lambda test: lifecycle(test, KAFKA_4))
 
 
 @case("full", "join: share and streams groups", 20)
@@ -195,6 +211,30 @@ def share_and_streams_groups(test):
         kafka_tool(cluster, "org.apache.kafka.tools.FeatureCommand", *shlex.split(command[1]))
         node.start()
         test.prove(f"refused without a write; it joins after the printed command: {command[0]}")
+
+
+@case("full", "join: eligible leaders", 30)
+def eligible_leaders(test):
+    """The controller keeps a broker among the eligible leaders only if it registers with the epoch of a clean shutdown."""
+    with Cluster(test, [WEIR, WEIR, WEIR]) as cluster:
+        topic = cluster.create_topic([[1, 2]], {"min.insync.replicas": 2})
+
+        def describe():
+            return kafka_tool(cluster, "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", cluster[3].bootstrap, "--describe")
+
+        cluster[2].stop()
+        cluster[1].stop()
+        cluster.wait_partition(topic, 0, lambda it: it["leader"] == -1, "no leader")
+        eligible = re.search(r"\tElr: ([\d,]*)", described := describe())
+        equal(eligible and set(eligible[1].split(",")), {"1", "2"}, described)
+        cluster[2].start()
+        cluster.wait_leader(topic, among=[2])
+
+        cluster[2].stop()
+        (cluster[1].data / ".kafka_cleanshutdown").unlink()
+        cluster[1].start()
+        equal(cluster.wait_partition(topic)["leader"], -1, "the leader after an unclean shutdown of broker 1")
+        test.prove("DescribeTopicPartitions lists the ELR; a broker is elected from it after a clean shutdown, and not without the marker")
 
 
 @case("full", "join: fencing", 20)

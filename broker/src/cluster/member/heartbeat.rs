@@ -166,13 +166,8 @@ impl Registration {
                     None
                 }
                 Ok(response) => match response.error_code {
-                    code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
-                        member.status.send_modify(|status| status.has_lost_registration = true);
-                        return Err(format!(
-                            "the controller no longer knows broker {} with epoch {} ({code:?}): another process has \
-                             registered with this node.id, or the broker was unregistered",
-                            request.broker_id, request.broker_epoch
-                        ));
+                    ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
+                        return Err(member.lose_registration());
                     }
                     code => Some(format!("{code:?}")),
                 },

@@ -139,6 +139,25 @@ impl Member {
             .is_none_or(|it| it.fenced || it.broker_epoch != self.broker_epoch())
     }
 
+    /// Refuses an image in which this broker's id has passed to another process: its leaderships are not ours.
+    pub(crate) fn check_registration(&self, image: &MetadataImage) -> Result<(), String> {
+        match image.cluster().broker(self.node_id) {
+            Some(registered) if registered.broker_epoch == self.broker_epoch() => Ok(()),
+            _ => Err(self.lose_registration()),
+        }
+    }
+
+    /// Returns the reason with which the membership fails.
+    fn lose_registration(&self) -> String {
+        self.status.send_modify(|status| status.has_lost_registration = true);
+        format!(
+            "the controller no longer knows broker {} with epoch {}: another process has registered with this node.id, or \
+             the broker was unregistered",
+            self.node_id,
+            self.broker_epoch()
+        )
+    }
+
     /// Why the controller counts as lost: no heartbeat or no metadata fetch has succeeded for a whole session.
     pub(crate) fn lost_controller(&self) -> Option<String> {
         let status = self.status.borrow();
