@@ -51,6 +51,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 /// The leases of a cluster member's image. It cannot refuse metadata, so it blocks until it has the memory.
 pub(crate) struct ImageCharge {
     image: Lease,
+    /// What `image` lacks while clients' state has reached the pool's state limit.
+    overflow: Lease,
     /// The parts of older images that the newest no longer shares.
     copies: Lease,
     buffers: Lease,
@@ -64,17 +66,22 @@ impl ImageCharge {
         transient: &Budget,
         keeps_waiting: impl Fn(Duration) -> bool + Send + 'static,
     ) -> Self {
-        let [image, copies, buffers] =
-            [image, transient, transient].map(|budget| budget.empty_lease(Holder::new("metadata", 0)));
-        Self { image, copies, buffers, keeps_waiting: Box::new(keeps_waiting) }
+        let [image, overflow, copies, buffers] = [image, transient, transient, transient]
+            .map(|budget| budget.empty_lease(Holder::new("metadata", 0)));
+        Self { image, overflow, copies, buffers, keeps_waiting: Box::new(keeps_waiting) }
     }
 
     pub(crate) fn cover(&mut self, image: &MetadataImage) -> Result<(), BudgetError> {
-        let bytes = Self::bytes_of(image);
-        if self.image.bytes() >= bytes + HEADROOM_BYTES {
+        let bytes = Self::bytes_of(image) + HEADROOM_BYTES;
+        if self.image.bytes() + self.overflow.bytes() >= bytes {
             return Ok(());
         }
-        cover(&mut self.image, bytes + 2 * HEADROOM_BYTES, &self.keeps_waiting)
+        match self.image.try_cover(bytes + HEADROOM_BYTES) {
+            Err(BudgetError::Exhausted { .. }) => {
+                cover(&mut self.overflow, bytes + HEADROOM_BYTES - self.image.bytes(), &self.keeps_waiting)
+            }
+            outcome => outcome,
+        }
     }
 
     /// Call it before a topic of `image` changes, which copies its partitions.
@@ -101,7 +108,11 @@ impl ImageCharge {
     /// Call it when `image` is the only one in use.
     pub(crate) fn settle(&mut self, image: &MetadataImage) {
         self.copies.shrink_to(0);
-        self.image.shrink_to(self.image.bytes().min(Self::bytes_of(image) + 2 * HEADROOM_BYTES));
+        let bytes =
+            (self.image.bytes() + self.overflow.bytes()).min(Self::bytes_of(image) + 2 * HEADROOM_BYTES);
+        if self.image.try_resize(bytes).is_ok() {
+            self.overflow.shrink_to(0);
+        }
     }
 
     fn bytes_of(image: &MetadataImage) -> u64 {

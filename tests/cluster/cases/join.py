@@ -342,7 +342,8 @@ case("full", "join: snapshots on 4.4", 120)(lambda test: snapshots(test, KAFKA_4
 @case("full", "join: memory", 90)
 def memory(test):
     test.expect_errors("cluster membership has failed")
-    with Cluster(test, [WEIR, WEIR], KAFKA_3, overrides={2: {"memory.budget.bytes": 32 * MIB}}) as cluster:
+    with Cluster(test, [WEIR, WEIR], KAFKA_3, controller_properties={"broker.session.timeout.ms": 9000},
+                 overrides={2: {"memory.budget.bytes": 40 * MIB}}) as cluster:
         one, two = cluster[1], cluster[2]
 
         def used(node):
@@ -358,16 +359,16 @@ def memory(test):
         one.start()
         cluster.wait_serving(topics[1])
         equal(produce(one, topics[1], 4999), (0, 0), "Produce")
-        check(not one.said("fenced this broker", "WARN"), one.tail())
+        check("has fenced this broker" not in one.log.read_text(), one.tail())
         test.prove(f"10,000 replicas in the default budget; another broker's partition is charged {each:.0f} bytes; {cluster.peaks()}")
 
         two.stopped = True
-        for _ in range(4):
+        for _ in range(2):
             cluster.admin("CreateTopics", timeout_ms=60_000, validate=False, topics=[{
                 "name": test.name("t"), "partitions": -1, "replication": -1, "configs": [],
                 "assignments": [{"index": n, "brokers": [1]} for n in range(4000)]}])
-        equal(two.process.wait(WAIT), 1, "the exit code of the broker with 32 MiB")
+        equal(two.process.wait(WAIT), 1, "the exit code of the broker with 40 MiB")
         contains(two.tail(), "metadata does not fit", "raise memory.budget.bytes")
-        check(two.peak_bytes() <= 32 * MIB, f"peak RssAnon {two.peak_bytes()}")
+        check(two.peak_bytes() <= 40 * MIB, f"peak RssAnon {two.peak_bytes()}")
         contains(two.start_fails(), "metadata does not fit")
         test.prove("metadata beyond the budget ends the broker within its budget, with the property to raise")

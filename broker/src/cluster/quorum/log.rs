@@ -72,9 +72,7 @@ pub(crate) enum MetadataLogError {
     )]
     Diverged { dir: PathBuf, offset: i64, committed: i64 },
     /// The image has no lease.
-    #[error(
-        "the cluster's metadata does not fit: {0}; raise memory.budget.bytes, and max.metadata.bytes if it is set"
-    )]
+    #[error("the cluster's metadata does not fit: {0}; raise memory.budget.bytes or max.metadata.bytes")]
     Memory(weir_budget::BudgetError),
     /// The folder was written by newer software.
     #[error(

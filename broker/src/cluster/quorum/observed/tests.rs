@@ -26,7 +26,7 @@ fn open(dir: &Path) -> (ObservedLog, ImageCharge) {
 }
 
 fn id(number: u64) -> Uuid {
-    Uuid::from_halves(1, number as _)
+    Uuid::from_halves(1, number)
 }
 
 fn topic(number: u64) -> MetadataRecord {
@@ -134,4 +134,20 @@ fn a_standalone_server_and_a_member_refuse_each_others_log() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).0.store_leader(101, 3, &[]).unwrap();
     assert!(matches!(super::super::tests::open(dir.path()), Err(MetadataLogError::SharedQuorum(_))));
+}
+
+#[test]
+fn the_image_borrows_from_the_controllers_budget_while_its_own_is_exhausted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, _) = open(dir.path());
+    let (state, transient) = (Budget::root("metadata", 8 << 20), Budget::root("controller", 8 << 20));
+    let mut charge = ImageCharge::new(&state, &transient, |_| false);
+    let others = state.try_lease(state.limit(), Default::default()).unwrap();
+    (0..1000).for_each(|number| append(&log, 1, topic(number)));
+    log.apply(1000, &mut charge, |_, _| {}).unwrap();
+    assert!(transient.used() > 1 << 20);
+    drop(others);
+    charge.release_buffers();
+    log.settle(&mut charge);
+    assert!(state.used() > 1 << 20 && transient.used() == 0);
 }
