@@ -15,14 +15,14 @@ Generated from the property table (`metadata/src/properties/table`) by `cargo xt
 
 `weir server FILE` takes Kafka's `server.properties` as they are. Every property of Kafka 3.9 and 4.x is known. One that
 does not fit its type or range keeps the server from starting, with the value and the limit; so does one that asks for
-what is not served and would matter: a custom authorizer, a quorum of several controllers, a
+what is not served and would matter: a custom authorizer, the controller role in a quorum of several, a
 ZooKeeper on other machines (one on this machine, as the file of 3.9 names it, is not asked, and the start warns of it),
 a plug-in for remote storage. Everything else is accepted, and the start says what became of it. An unknown name is a
 warning that names the nearest known one.
 
-Sizes also take `KiB`, `MiB`, `GiB` and `TiB`. `--override name=value` wins over the file. A single node keeps one
+Sizes also take `KiB`, `MiB`, `GiB` and `TiB`. `--override name=value` wins over the file. A standalone server keeps one
 replica of everything: replication factors above 1 in the file become 1, `min.insync.replicas` counts at most the one
-replica that there is, and the start says so.
+replica that there is, and the start says so. \"In a cluster\" marks what only a [cluster member](replication.md) reads.
 
 **Change** is how a value changes while the server runs: `restart`: not at all; `broker`: for one broker; `cluster`: for one
 broker or for all, with `kafka-configs --alter` or IncrementalAlterConfigs; `any`: where it is set. A value that the memory
