@@ -191,7 +191,8 @@ def lifecycle(test, version):
         restarts(test, cluster, topic)
         third = formats(test, cluster)
         refuses_foreign_directories(test, cluster, third)
-        loses_its_id(test, cluster)
+        if test.full:
+            loses_its_id(test, cluster)
         loses_the_controller(test, cluster, topic, third)
 
 
