@@ -17,6 +17,8 @@ import measure
 
 GATE, GOAL = 1.0, 3.0
 RECORDS_PER_BATCH, VALUE_BYTES, HOUR_MS = 150, 100, 3_600_000
+# With the default ratio, a pass that starts before the last segment is synced would leave that one dirty.
+TOPIC = {"segment.bytes": 64 << 20, "segment.ms": HOUR_MS, "min.cleanable.dirty.ratio": 0}
 
 
 def rates(kind: str, loads: dict[str, list[bytes]], warm_up: int, rounds: int) -> dict[str, float]:
@@ -34,14 +36,14 @@ def rates(kind: str, loads: dict[str, list[bytes]], warm_up: int, rounds: int) -
             return float(measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid))
 
         def one_round(topic: str, load: list[bytes]) -> float:
-            equal(client.create_topic(topic, 1, {"segment.bytes": 64 << 20, "segment.ms": HOUR_MS}), 0, "CreateTopics")
+            equal(client.create_topic(topic, 1, TOPIC), 0, "CreateTopics")
             wait_until(lambda: client.offset_for(topic, 0, -1)[0] == 0, "a leader")
             for batch in load:
                 equal(client.produce(topic, 0, batch)[0], 0, "Produce")
             _, end = client.produce(topic, 0, keyed.batch([0], b"", int(time.time() * 1000)))
             before = cpu_seconds()
             equal(client.alter(topic, {"cleanup.policy": "compact"})[0], 0, "IncrementalAlterConfigs")
-            wait_until(lambda: keyed.cleaned_offset(broker.data, topic) >= end, "the cleaner", 1800, 0.01)
+            wait_until(lambda: keyed.cleaned_offset(broker.data, topic) >= end, "the cleaner", 300, 0.01)
             seconds = cpu_seconds() - before
             measure.drop_topic(broker.bootstrap, topic)
             return sum(map(len, load)) / (1 << 20) / seconds

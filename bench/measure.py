@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "interop"))
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests" / "interop"))
 import brokers
 from brokers import INTEROP
 

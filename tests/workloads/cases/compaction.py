@@ -187,7 +187,16 @@ def offsets_topic(test):
                 client = server.crash()
                 await_coordinator(client)
                 check_committed(client, "busy", ["t"], 200, offset)
-        wait_until(lambda: len(server.segments("__consumer_offsets")) <= 3 and server.metric("kafka_log_log_size") < 2.2 * MIB,
+
+        def active_base():
+            return max(int(path.stem) for path in server.segments("__consumer_offsets"))
+
+        sealed = active_base()
+        await_clean(server.data, "__consumer_offsets", sealed, 120)
+        # A pass groups segments by their size before it, so only the next one merges those that it has shrunk.
+        while active_base() == sealed:
+            commit(client, "busy", ["t"], 200, 600)
+        wait_until(lambda: len(server.segments("__consumer_offsets")) <= 3 and server.metric("kafka_log_log_size") < 0.2 * MIB,
                    "6 MiB of commits shrink to the live offsets and the newest segments")
         client = server.crash()
         await_coordinator(client)
