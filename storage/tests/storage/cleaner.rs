@@ -238,6 +238,25 @@ fn random_logs_keep_the_latest_value_of_each_key_and_end_with_nothing_else() {
     }
 }
 
+#[test]
+fn a_compacted_log_keeps_no_snapshots_inside_its_segments() {
+    let home = Home::new(compacted(1 << 20));
+    for _ in 0..5 {
+        let log = home.open(true);
+        put(&log, "key", Some("before a shutdown"));
+        log.close(NOW, true).unwrap();
+        drop(log);
+        let log = home.open(true);
+        put(&log, "key", Some("after it"));
+        seal(&log);
+        clean(&log, &with_map(1 << 20), NOW).unwrap();
+        log.close(NOW, true).unwrap();
+    }
+    let files = Disk::new().list(&home.dir()).unwrap();
+    let snapshots: Vec<_> = files.iter().map(|it| &it.0).filter(|name| name.ends_with(".snapshot")).collect();
+    assert_eq!(snapshots, ["00000000000000000010.snapshot"]);
+}
+
 /// A log whose next passes merge segments, rewrite batches and remove tombstones and markers.
 fn prepare(log: &Log, seed: u64) -> Model {
     let (mut model, mut random) = (Model::default(), Random(seed));

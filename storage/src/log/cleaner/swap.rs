@@ -52,6 +52,7 @@ impl Log {
         for segment in group {
             self.remove_replaced(segment, segment.base_offset == output.base_offset)?;
         }
+        self.remove_inner_snapshots(output.base_offset)?;
         if renamed_indexes.is_err() {
             self.cleaning.has_stuck_swap.store(true, Ordering::Release);
             // Lookups rebuild the other indexes by themselves.
@@ -177,9 +178,18 @@ impl Log {
             }
             disk.remove_file(&path).context("remove", &path)?;
         }
+        Ok(())
+    }
+
+    /// Removes the producer snapshots inside the cleaned segment at `base_offset`: nothing else ever would.
+    fn remove_inner_snapshots(&self, base_offset: i64) -> Result<(), CleanerError> {
+        let _paths = self.lock_paths()?;
         let mut writer = self.writer.lock();
-        if !is_first && !writer.closed && writer.snapshots.contains(&segment.base_offset) {
-            self.remove_snapshot(&mut writer, segment.base_offset)?;
+        let next_base =
+            self.segments.read().iter().map(|segment| segment.base_offset).find(|base| *base > base_offset);
+        let inner = base_offset + 1..next_base.filter(|_| !writer.closed).unwrap_or(base_offset);
+        while let Some(offset) = writer.snapshots.iter().copied().find(|offset| inner.contains(offset)) {
+            self.remove_snapshot(&mut writer, offset)?;
         }
         Ok(())
     }
