@@ -66,7 +66,8 @@ impl Provider {
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
         match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
-                .map(|pattern| Regex::new(&format!("^(?:{pattern})$")))
+                // Alone first: an unbalanced parenthesis would escape the anchors.
+                .map(|pattern| Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))))
                 .transpose()
                 .map(Self::Environment)
                 .map_err(|_| {

@@ -166,6 +166,8 @@ def providers(test):
         check("broker.rack" in weir("config", "--describe", "--broker", 1, "--all", "--format", form, "--command-config", client), "configs")
         weir("plan", server.dir / "server.properties", "--format", form)
     check("ALICE" in weir("topic", "--list", "--command-config", client, "-Xconfig.providers.env.param.allowlist.pattern=B.*", code=1), "allow list")
+    check("not a regular expression" in weir("topic", "--list", "--command-config", client,
+                                             "-Xconfig.providers.env.param.allowlist.pattern=A)|(B", code=1), "an unbalanced allow list")
     check_no_secret(server)
     test.prove("three providers resolve in server.properties and client.properties; no value in the log, the plan or DescribeConfigs")
 
