@@ -54,7 +54,8 @@ impl CacheConfig {
         let blocks = (capacity / 32).min(quarter as u64 * BLOCK_BYTES);
         let records = capacity - capacity / 8 - blocks;
         // Small enough that many readers fit, large enough for a request's latency, and few enough for the descriptors.
-        let chunk = (capacity / 64).clamp(256 * KIB, 4 * MIB).max(records / (2 * quarter as u64));
+        let chunk = (capacity / 64).clamp(256 * KIB, 4 * MIB).max((capacity / 256).min(8 * MIB));
+        let chunk = chunk.max(records / (2 * quarter as u64));
         [
             shape(blocks, quarter, BLOCK_BYTES),
             shape(capacity / 8, quarter, u64::from(u32::MAX)),

@@ -118,6 +118,14 @@ impl Shared {
         }
     }
 
+    pub(super) fn prefetch(&self, reader: u64, object: Object<'_>, want_bytes: u64) {
+        if let Ok(ask) = ask_for(object, 0, 1, want_bytes) {
+            let ask = Ask { owner: reader, is_sequential: true, ..ask };
+            self.state.lock().lanes[RECORDS].prefetch(&ask, Instant::now());
+            self.kick.notify_one();
+        }
+    }
+
     fn ask(&self, lane: usize, ask: &Ask) -> Lookup<Vec<FileRange>> {
         let lookup = self.state.lock().lanes[lane].ask(ask, Instant::now());
         if ask.is_sequential || matches!(lookup, Lookup::Pending(_)) {

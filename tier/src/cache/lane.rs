@@ -19,7 +19,7 @@ use weir_storage::{FileHandle, FileRange};
 use super::{Lookup, Wait};
 use crate::store::StoreError;
 
-const MAX_READ_AHEAD_BYTES: u64 = 64 << 20;
+const MAX_READ_AHEAD_BYTES: u64 = 128 << 20;
 /// A failure is reported for this long before the download is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// A place in the queue, or a failure, that nobody asks about for this long is dropped.
@@ -181,6 +181,26 @@ impl Lane {
         }
     }
 
+    /// Reads ahead from the start of an object that the reader will come to, unless others wait for space.
+    pub(super) fn prefetch(&mut self, ask: &Ask, now: Instant) {
+        let id = (Arc::clone(&ask.key), ask.owner);
+        if self.claims.contains_key(&id)
+            || self.claims.len() >= self.shape.max_entries / 2
+            || self.first_queued().is_some()
+        {
+            return;
+        }
+        let mut claim = self.new_claim(ask, now);
+        claim.want_end = self.read_ahead_end(&claim, ask, 0, self.share());
+        claim.state = State::Admitted { loaded_at: None };
+        self.claims.insert(id, claim);
+    }
+
+    /// The most read-ahead that one more reader gets.
+    fn share(&self) -> u64 {
+        self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).max(4)
+    }
+
     /// The cached bytes from the start of `need` up to `end`, if they include all of `need`.
     pub(super) fn cached(
         &mut self,
@@ -225,8 +245,7 @@ impl Lane {
             claim.state = State::Admitted { loaded_at: None };
         }
         claim.served_bytes += bytes;
-        let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).max(4);
-        claim.want_end = self.read_ahead_end(&claim, ask, end, share);
+        claim.want_end = self.read_ahead_end(&claim, ask, end, self.share());
         (claim.need, claim.is_waiting, claim.asked_at) = (need, false, now);
         self.claims.insert(id, claim);
     }

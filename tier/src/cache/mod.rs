@@ -155,6 +155,11 @@ impl Cache {
         self.0.read(reader, object, position, need_bytes, want_bytes)
     }
 
+    /// Starts to download the first `want_bytes` of an object that `reader` will read next, if the cache has space to spare.
+    pub(crate) fn prefetch(&self, reader: u64, object: Object<'_>, want_bytes: u64) {
+        self.0.prefetch(reader, object, want_bytes);
+    }
+
     /// Forgets all objects whose key begins with `prefix`, after they were deleted. Open responses stay valid.
     pub fn invalidate(&self, prefix: &str) {
         self.0.invalidate(prefix);

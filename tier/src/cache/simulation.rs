@@ -76,16 +76,18 @@ fn run(load: &Load, seed: u64) -> f64 {
             let need = reader.position..reader.position + load.batch_bytes;
             let want_end = (reader.position + WANT_BYTES).clamp(need.end, OBJECT_BYTES);
             let key = Arc::clone(&reader.key);
-            match lane.ask(
-                &Ask { key, owner, size_bytes: Some(OBJECT_BYTES), need, want_end, is_sequential: true },
-                now,
-            ) {
+            let ask = Ask { key, owner, size_bytes: Some(OBJECT_BYTES), need, want_end, is_sequential: true };
+            match lane.ask(&ask, now) {
                 Lookup::Ready(ranges) => {
                     let bytes: u64 = ranges.iter().map(|range| u64::from(range.length)).sum();
                     assert!((load.batch_bytes..=want_end - reader.position).contains(&bytes));
                     let whole = bytes - bytes % load.batch_bytes;
                     (reader.position, read) = (reader.position + whole, read + whole);
                     reader.sending = Some((ranges, tick + random.u32(1..20)));
+                    if trouble(&mut random) {
+                        let key = format!("{}/", random.u64(..load.objects)).into();
+                        lane.prefetch(&Ask { key, need: 0..1, want_end: WANT_BYTES, ..ask }, now);
+                    }
                 }
                 Lookup::Pending(_) if trouble(&mut random) => reader.end = 0,
                 Lookup::Pending(wait) => reader.wait = Some(wait),

@@ -91,6 +91,17 @@ async fn readers_share_a_download_that_goes_on_without_them() {
 }
 
 #[tokio::test]
+async fn a_prefetched_object_is_read_without_waiting() {
+    let rig = Rig::new();
+    rig.put("log", 2 * MIB);
+    let object = Object { key: "log", size_bytes: 2 * MIB };
+    rig.cache.prefetch(0, object, MIB / 2);
+    assert_eq!(rig.cache.stats().waiting_reads, 0);
+    eventually(|| rig.cache.stats().downloaded_bytes == MIB / 2).await;
+    assert!(matches!(rig.cache.read(0, object, 0, MIB / 2, MIB / 2), Lookup::Ready(_)));
+}
+
+#[tokio::test]
 async fn missing_and_short_objects_are_errors_with_their_key() {
     let rig = Rig::new();
     rig.put("short", 999);

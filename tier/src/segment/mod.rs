@@ -283,6 +283,11 @@ impl SegmentReader<'_> {
         })
     }
 
+    /// Starts to download the first `max_bytes`, for a reader that is near the end of the segment before this one.
+    pub fn prefetch(&self, reader: u64, max_bytes: u64) {
+        self.segments.cache.prefetch(reader, self.object(), max_bytes);
+    }
+
     /// Continues `search` with this segment's markers from offset `from` on. Returns false if it has no transaction index.
     pub async fn find_aborted(&self, search: &mut AbortedSearch, from: i64) -> Result<bool, StoreError> {
         let key = self.key(Part::TransactionIndex);

@@ -35,6 +35,8 @@ const SLOT_BYTES: u64 = 2 * size_of::<(SlotKey, Slot)>() as u64;
 const READ_BYTES: u64 = 2048;
 /// What new reads leave free: the result of a running one must fit, or none would end.
 const RESULT_BYTES: u64 = 160 * 1024;
+/// A sequential reader this near the end of a segment has the start of the next one downloaded.
+const PREFETCH_BYTES: u64 = 32 << 20;
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the store is left alone for this long.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -400,6 +402,14 @@ impl RemoteLog {
             };
             let mut batches =
                 segment.read(reader, &first, fetch.max_bytes.into(), fetch.read_committed).await?;
+            let left_bytes = u64::from(found.segment.size_bytes).saturating_sub(batches.next_position);
+            if cursor.is_some()
+                && left_bytes <= PREFETCH_BYTES
+                && found.end < log.local_start_offset()
+                && let Some(next) = self.find(log, found.end)
+            {
+                self.reads.segments.open(&self.id, next).prefetch(reader, fetch.max_bytes.into());
+            }
             let ranges_bytes = batches.ranges.capacity() * size_of::<FileRange>();
             lease.try_cover((size_of::<Ready>() + ranges_bytes) as u64 + batches.aborted.memory_bytes())?;
             self.find_aborted(log, &mut batches.aborted).await?;
