@@ -62,6 +62,7 @@ first_lane() {
 }
 second_lane() {
   step 'security' 3600 python3 tests/security/run.py "${full[@]}" --report "$dir/security.json"
+  step 'cluster' 7200 python3 tests/cluster/run.py "${full[@]}" --report "$dir/cluster.json"
   step 'client' 1800 python3 tests/client/run.py "${full[@]}" --report "$dir/client.json"
   step 'workloads' 1800 python3 tests/workloads/run.py "${full[@]}" --jobs 2 --report "$dir/workloads.json"
   step 'client: memory' 900 python3 bench/client.py --short --check --report "$dir/client-memory.json"
