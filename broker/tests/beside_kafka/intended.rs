@@ -439,6 +439,12 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
         "results[].configs[]!",
+        ("absent", "{name: \"cluster.id"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
         ("absent", "{name: \"dynamic.config.ignore"),
         "a property of weir's own",
     ),
