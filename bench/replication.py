@@ -73,8 +73,8 @@ def piece(cluster: Cluster, load: dict[str, int], options: argparse.Namespace) -
             "p99_ms": result["p99_ms"], "cpu": used, "compiling": compiling}
 
 
-def speed(test: kit.Test, kind: str, options: argparse.Namespace) -> dict[str, Figures]:
-    """The medians of each load."""
+def speed(test: kit.Test, kind: str, options: argparse.Namespace) -> tuple[dict[str, Figures], bool]:
+    """The medians of each load, and whether the brokers were warm."""
     with Cluster(test, [kind] * 3, properties=PROPERTIES, controller_properties=CONTROLLER_PROPERTIES, heap="1g", start=False,
                  name=kind) as cluster:
         for node in cluster.brokers.values():
@@ -88,7 +88,7 @@ def speed(test: kit.Test, kind: str, options: argparse.Namespace) -> dict[str, F
                 break
         print(f"{kind}: warmed up for {time.monotonic() - began:.0f} s; compilers took {part:.0%} of the last round", flush=True)
         rounds = [{name: piece(cluster, load, options) for name, load in LOADS.items()} for _ in range(options.rounds)]
-    return {name: {key: statistics.median(it[name][key] for it in rounds) for key in rounds[0][name]} for name in LOADS}
+    return {name: {key: statistics.median(it[name][key] for it in rounds) for key in rounds[0][name]} for name in LOADS}, part <= WARM_PART
 
 
 def memory(test: kit.Test, options: argparse.Namespace) -> list[list[str]]:
@@ -121,7 +121,7 @@ def memory(test: kit.Test, options: argparse.Namespace) -> list[list[str]]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka")
+    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka, or if Kafka is not warm")
     parser.add_argument("--only", choices=("speed", "memory"))
     parser.add_argument("--warm-up", type=float, default=70, metavar="SECONDS", help="after which Kafka begins no further warm-up round")
     parser.add_argument("--seconds", type=float, default=1, help="of each piece; a paced one takes twice as long")
@@ -137,14 +137,15 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="weir-replication-") as directory:
         test = kit.Test(None, directory, {})
         if options.only != "memory":
-            weir, kafka = (speed(test, kind, options) for kind in (WEIR, JVM))
+            (weir, _), (kafka, is_warm) = (speed(test, kind, options) for kind in (WEIR, JVM))
             ratios = {name: weir[name]["per_cpu_second"] / kafka[name]["per_cpu_second"] for name in LOADS}
             measure.print_table([["load", "broker", "records per CPU-second", "records per second", "p99, ms", "weir × Kafka"]] + [
                 [name, label, f"{it['per_cpu_second']:.0f}", f"{it['per_second']:.0f}", f"{it['p99_ms']:.1f}", ratio]
                 for name in LOADS for label, it, ratio in (("weir", weir[name], f"{ratios[name]:.2f}"), (f"Kafka {KAFKA_4}", kafka[name], ""))])
             mean, p99 = statistics.geometric_mean(ratios.values()), weir[PACED]["p99_ms"] / kafka[PACED]["p99_ms"]
-            missed = mean < GATE
-            print(f"weir / Kafka: {mean:.2f} per CPU-second, {p99:.2f} of the paced p99 (gate {GATE}: {'MISSED' if missed else 'met'}; "
+            verdict = "MISSED" if mean < GATE else "met" if is_warm else "NOT WARM"
+            missed = verdict != "met"
+            print(f"weir / Kafka: {mean:.2f} per CPU-second, {p99:.2f} of the paced p99 (gate {GATE}: {verdict}; "
                   f"goal {GOAL} with {P99_GOAL} of the p99: {'met' if mean >= GOAL and p99 <= P99_GOAL else 'missed'})", flush=True)
         if options.only != "speed":
             measure.print_table(memory(test, options))
