@@ -299,8 +299,9 @@ async fn serve_request(
     throttle: &mut Throttle,
 ) -> Result<Took, ConnectionError> {
     let (began, version) = (Instant::now(), context.version);
+    let is_replication = context.is_from_fetcher(broker);
     let share = match size {
-        _ if context.is_from_fetcher(broker) => &broker.budgets.replication,
+        _ if is_replication => &broker.budgets.replication,
         ..=SMALL_BYTES => &broker.budgets.small,
         _ => &broker.budgets.control,
     };
@@ -312,7 +313,7 @@ async fn serve_request(
     .await
     .inspect_err(|_| sizes::note_request(broker, &context, size, false))?;
     sizes::note_request(broker, &context, size, true);
-    let request = Box::pin(receive(broker, receiver, *context, size, lease)).await?;
+    let request = Box::pin(receive(broker, receiver, *context, size, lease, is_replication)).await?;
     receiver.release_if_empty();
     let queue_us = micros(began);
     let began = Instant::now();
@@ -402,13 +403,13 @@ async fn receive(
     mut context: RequestContext,
     size: usize,
     lease: Lease,
+    is_replication: bool,
 ) -> Result<Request, ConnectionError> {
     let mut frame = Vec::new();
     if size <= SMALL_BYTES {
         frame.extend_from_slice(&receiver.available()[..size]);
         receiver.consume(size);
     } else {
-        let is_replication = lease.budget().name() == broker.budgets.replication.name();
         let _owes_progress =
             receiver.state.holds(if is_replication { Holding::Replication } else { Holding::Control });
         receiver.read_into(&mut frame, size).await?;
@@ -419,7 +420,7 @@ async fn receive(
     let body_start = reader.position();
     frame.drain(..body_start);
     context.client_id = header.client_id.unwrap_or_default();
-    Ok(Request::new(Arc::clone(broker), context, frame, lease))
+    Ok(Request::new(Arc::clone(broker), context, frame, lease, is_replication))
 }
 
 #[cfg(test)]

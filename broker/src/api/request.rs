@@ -116,9 +116,14 @@ impl std::ops::Deref for Request {
 
 impl Request {
     /// A request with the bytes after its header; `lease` covers them and what is decoded from them.
-    pub(crate) fn new(broker: Arc<Broker>, context: RequestContext, body: Vec<u8>, lease: Lease) -> Self {
+    pub(crate) fn new(
+        broker: Arc<Broker>,
+        context: RequestContext,
+        body: Vec<u8>,
+        lease: Lease,
+        is_replication: bool,
+    ) -> Self {
         let is_authorized = AtomicBool::new(false);
-        let is_replication = lease.budget().name() == broker.budgets.replication.name();
         Request {
             broker,
             context,
