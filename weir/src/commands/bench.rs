@@ -28,12 +28,12 @@ enum Command {
 #[derive(Debug, Args)]
 struct Target {
     /// Bootstrap servers (weir or Kafka) [default: 127.0.0.1:9092]
-    #[arg(long, visible_alias = "bootstrap", value_name = "HOST:PORT,…")]
+    #[arg(long, short = 'b', visible_alias = "bootstrap", value_name = "HOST:PORT,…")]
     bootstrap_server: Option<String>,
     #[command(flatten)]
     properties: ClientProperties,
     /// The topic
-    #[arg(long, default_value = "weir-bench")]
+    #[arg(long, short = 't', default_value = "weir-bench")]
     topic: String,
     /// Output format; progress goes to standard error
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
