@@ -14,6 +14,9 @@ const MAX_FILES: u64 = 2 * 4096 + 4096 / EVICTED_FILES_DIVISOR as u64;
 /// With fewer descriptors than this there is no start.
 const MIN_DESCRIPTORS: u64 = 160;
 
+/// A limit of at least this many connections needs no warning, unless `max.connections` asks for more.
+const AMPLE_CONNECTIONS: u64 = 8192;
+
 /// Raises this process's soft limit on descriptors to the hard one and returns it.
 pub fn raise_descriptor_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -43,7 +46,7 @@ impl Descriptors {
         let files =
             limit.saturating_sub(reserved + max_connections).max(limit / 4).clamp(MIN_FILES, MAX_FILES);
         let connections = max_connections.min(limit - reserved - files);
-        if connections < max_connections {
+        if connections < max_connections && (set || connections < AMPLE_CONNECTIONS) {
             tracing::warn!(
                 connections,
                 wanted = max_connections,
