@@ -40,6 +40,8 @@ LOADS: dict[str, Load] = {
 SMALL_REQUESTS: Load = {"producers": 4, "size": 100, "rate": 40_000, "set": "linger.ms=0"}
 # Kafka is warm if its compilers take no more than this part of its CPU time in the measured pieces.
 WARM_PART = 0.05
+# The warm-up ends after this many consecutive rounds in which every load meets that.
+WARM_ROUNDS = 2
 # Kafka's defaults, where the tests' clusters differ, and a quick removal of deleted topics.
 PROPERTIES = {"log.index.size.max.bytes": None, "broker.heartbeat.interval.ms": None, "replica.fetch.backoff.ms": None,
               "log.segment.delete.delay.ms": 200, "log.initial.task.delay.ms": 0}
@@ -86,11 +88,12 @@ def compiler_part(pieces: list[Figures]) -> float:
 def warm_up(cluster: Cluster, limit_seconds: float) -> None:
     """First many small requests, because the JIT compiler counts calls; then the measured loads."""
     began = time.monotonic()
-    for loads, seconds in (([SMALL_REQUESTS], 10), (list(LOADS.values()), 2)):
-        part = 1.0
-        while part > WARM_PART and time.monotonic() - began < limit_seconds:
+    for loads, seconds, wanted in (([SMALL_REQUESTS], 10, 1), (list(LOADS.values()), 2, WARM_ROUNDS)):
+        quiet = 0
+        while quiet < wanted and time.monotonic() - began < limit_seconds:
             with new_topic(cluster) as topic:
-                part = compiler_part([produce(cluster, topic, load, seconds) for load in loads])
+                part = max(compiler_part([produce(cluster, topic, load, seconds)]) for load in loads)
+            quiet = quiet + 1 if part <= WARM_PART else 0
             print(f"warm-up, {time.monotonic() - began:.0f} s: compilers take {part:.0%}", flush=True)
 
 
@@ -168,7 +171,7 @@ def main() -> int:
     parser.add_argument("--only", choices=("speed", "memory"))
     parser.add_argument("--warm-up", type=float, default=600, metavar="SECONDS", help="after which Kafka begins no further warm-up round")
     parser.add_argument("--seconds", type=float, default=1, help="of each piece; a paced one takes twice as long")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--pace", type=float, default=1, help="scales the rate of the paced load")
     parser.add_argument("--touch-mib", type=int, default=3072, help="memory to touch before each piece")
     parser.add_argument("--replicas", type=int, default=1000, help="of each kind, for the memory")

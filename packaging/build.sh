@@ -42,7 +42,7 @@ gzip -9n "$share"/man/man1/*.1
 "$weir" generate completions fish >"$share/fish/vendor_completions.d/weir.fish"
 install -Dm644 "$root/packaging/server.properties" "$tree/etc/weir/server.properties"
 install -Dm644 -t "$share/doc/weir" "$root"/{README.md,CHANGELOG.md,LICENSE}
-install -Dm644 -t "$share/doc/weir/docs" "$root"/docs/*.md
+install -Dm644 -t "$share/doc/weir/docs" "$root"/docs/*.{md,svg}
 install -Dm644 -t "$share/weir/monitoring" "$root"/packaging/monitoring/*
 
 if $with_deb; then
