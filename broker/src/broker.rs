@@ -116,8 +116,8 @@ pub(crate) struct Broker {
     pub(crate) to_assign: Mutex<Vec<Assignment>>,
     pub(crate) random: AtomicU64,
     pub(crate) started: Instant,
-    /// Held while a round of the work on the logs runs; true once there are to be no more.
-    pub(crate) rounds: Mutex<bool>,
+    /// Read-locked while log maintenance or a background flush runs. True once the broker is stopping.
+    pub(crate) rounds: parking_lot::RwLock<bool>,
     /// Set once a part of the server is gone.
     pub(crate) failure: Arc<Failure>,
 }

@@ -1,7 +1,7 @@
-//! What runs beside the requests: the reaper with its sample of the memory, trimming, checkpoints, retention, flushes, deletions, the scrub, groups.
+//! The broker's periodic tasks.
 //!
-//! Method: short work runs on the runtime's timer; what touches files runs on one blocking thread, one job after the
-//! other, so that it never competes with itself.
+//! Short tasks run on the runtime's timer. Flushes take one blocking thread, and all other log maintenance takes
+//! another, so that a slow disk sync does not delay retention.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,6 +47,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the replica fetchers", super::fetchers::run(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("log maintenance", look_after_logs(Arc::clone(broker))),
+        failure.watch("the log flusher", flush_logs(Arc::clone(broker))),
         failure.watch("the log directory monitor", super::directory_failure::run(Arc::clone(broker))),
         failure.watch("the ISR updates", update_isrs(Arc::clone(broker))),
         failure.watch("group loading", Arc::clone(&broker.groups).load_all()),
@@ -186,6 +187,24 @@ impl Schedule {
     }
 }
 
+async fn flush_logs(broker: Arc<Broker>) {
+    let mut beat = interval(LOGS_EVERY);
+    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        beat.tick().await;
+        let own = Arc::clone(&broker);
+        let round = tokio::task::spawn_blocking(move || {
+            let is_stopping = own.rounds.read();
+            if !*is_stopping {
+                own.logs.flush_due(now_ms());
+            }
+        });
+        if let Err(error) = round.await {
+            tracing::error!("the log flusher thread failed: {error}");
+        }
+    }
+}
+
 async fn look_after_logs(broker: Arc<Broker>) {
     let mut beat = interval(LOGS_EVERY);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -218,14 +237,13 @@ async fn look_after_logs(broker: Arc<Broker>) {
 
 fn one_round(broker: &Broker, schedule: &mut Schedule) {
     // Aborted, the task goes and this thread does not: the stop waits for it, or it would work on closed logs.
-    let is_stopping = broker.rounds.lock();
+    let is_stopping = broker.rounds.read();
     if *is_stopping {
         return;
     }
     let config = broker.config.load();
     let now_ms = now_ms();
     let logs = &broker.logs;
-    logs.flush_due(now_ms);
     logs.run_deletes(Instant::now());
     logs.tick(now_ms);
     broker.open_missing();

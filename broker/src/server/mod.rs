@@ -279,7 +279,7 @@ impl Server {
             lacks_logs: AtomicBool::new(false),
             random: AtomicU64::new(uuid::Uuid::new_v4().as_u64_pair().0),
             started: began,
-            rounds: parking_lot::Mutex::default(),
+            rounds: parking_lot::RwLock::default(),
             failure,
         });
         broker.follow(&MetadataImage::empty(), &image);
@@ -388,7 +388,7 @@ impl Server {
         }
         self.source.stop(broker).await;
         broker.cleaner.stop();
-        *broker.rounds.lock() = true;
+        *broker.rounds.write() = true;
         let metadata_closed = broker.metadata_log.close(now_ms(), true);
         if let Err(error) = &metadata_closed {
             // Its directory is not clean; the logs of the others are closed all the same.
