@@ -1,10 +1,9 @@
 """What the attacks and the benchmarks measure a broker with: its CPU time, its anonymous memory from /proc, our
-C programs, topics, and the machine's memory touched before anything is timed."""
+C programs, and topics."""
 
 import contextlib
 import ctypes
 import json
-import mmap
 import os
 import subprocess
 import sys
@@ -119,12 +118,6 @@ def drop_topic(bootstrap, name):
         client.delete_topics([name])[name].result(300)
     except Exception as e:  # a broker that an attack has ended
         return str(e)
-
-
-def touch_machine(size):
-    """Takes `size` bytes of memory, touches them, and gives them back: the first touch of a virtual machine's memory is
-    dearer than the second, and the first contender must not pay for all."""
-    mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
 
 
 def mib(value):

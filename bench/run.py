@@ -28,12 +28,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 import gates
 import measure
+import page_supply
 import server_log
 from measure import INTEROP, MIB, Peak, compiler_seconds, cpu_seconds, mib, program, rss_anon
 
 PARTITIONS = 8
-# Seconds of a load in which one contender has its turn. Before each the machine's memory is touched, and what lies free
-# for longer a virtual machine's host may take back: then the same work costs ten times as much.
+# Seconds of a load in which one contender has its turn.
 PIECE = 1
 PACED_PIECE = 3  # writes little, and making its connections must not count for much
 # A server is warm after so many pieces in a row in which compilers took no more than this part of its CPU time.
@@ -105,13 +105,12 @@ class Contender:
         topic, seconds = f"load-{time.time_ns()}", PACED_PIECE if "rate" in load else PIECE
         self.make_topic(topic)
         subprocess.run(["sync"], check=True)
-        measure.touch_machine(WRITTEN if "codec" in load or "rate" in load else TOUCHED)
         arguments = [x for k, v in load.items() for x in (f"--{k}", v)]
-        compiled, before = compiler_seconds(self.broker.pid), cpu_seconds(self.broker.pid)
-        with Peak(self.broker.pid) as peak:
+        with page_supply.supplied(WRITTEN if "rate" in load else TOUCHED), Peak(self.broker.pid) as peak:
+            compiled, before = compiler_seconds(self.broker.pid), cpu_seconds(self.broker.pid)
             result = program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", seconds, *arguments)
-        cpu = cpu_seconds(self.broker.pid) - before
-        compiling = (compiler_seconds(self.broker.pid) - compiled) / cpu
+            cpu = cpu_seconds(self.broker.pid) - before
+            compiling = (compiler_seconds(self.broker.pid) - compiled) / cpu
         if "codec" in load and sum(f.stat().st_size for f in self.broker.data.glob(f"{topic}-*/*.log")) > result["bytes"] * 0.8:
             raise RuntimeError(f"{self.kind}: librdkafka did not compress with {load['codec']}")
         self.drop_topic(topic)
@@ -229,8 +228,8 @@ def one_round(kinds, directory, loads, options):
 def floor(directory, size):
     out = {}
     for mode in ("receive", "crc", "append"):
-        measure.touch_machine(2 * size)
-        out[mode] = program("floor", mode, "--bytes", size, "--file", directory / "floor")
+        with page_supply.supplied(2 * size):
+            out[mode] = program("floor", mode, "--bytes", size, "--file", directory / "floor")
     return out
 
 

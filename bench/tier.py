@@ -24,6 +24,7 @@ import measure
 
 measure.in_venv()
 
+import page_supply
 import records
 import stores
 from brokers import Broker
@@ -101,8 +102,9 @@ def cold_reader(directory: Path, segment_mib: int, delay_ms: int) -> Result:
             # A restart empties the cache.
             broker.stop()
             broker.start()
-            plain.append(plain_download(store, port))
-            read = records.read_at_once(broker, TOPIC, 1, end, 1, end, verify=False)
+            with page_supply.supplied(2 * SEGMENTS * segment_mib * MIB):
+                plain.append(plain_download(store, port))
+                read = records.read_at_once(broker, TOPIC, 1, end, 1, end, verify=False)
             ours.append(read["bytes"] / MIB / read["seconds"])
         name = f"MinIO + {delay_ms} ms, MiB/s beside a plain download"
         return name, statistics.median(ours), statistics.median(plain), 0.5, 0.9
@@ -120,7 +122,6 @@ def main() -> int:
     options = parser.parse_args()
     results: list[Result] = []
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
-        measure.touch_machine(4 * SEGMENTS * options.segment_mib * MIB)
         if options.only != "minio":
             ours, kafka = (mib_per_cpu_second(kind, Path(scratch, kind), options.segment_mib) for kind in ("weir", "kafka-3.9.2"))
             results.append(("file://, MiB per CPU-second beside Kafka 3.9.2", ours, kafka, 2, 5))
