@@ -136,6 +136,17 @@ class Faults:
     def freeze_controller(self):
         self._without_controller(lambda it: it.pause(), lambda it: it.resume())
 
+    def wipe_controller(self):
+        """A standby loses its disk and copies the metadata log again. The quorum then depends on it."""
+        active = self.cluster.controller()
+        standby = self.chance.choice([it for it in self.cluster.controllers.values() if it is not active])
+        standby.wipe()
+        wanted = wait_until(self.cluster.quorum, "the quorum")["high_watermark"] + 2
+        standby.start()
+        wait_until(lambda: any(it["id"] == standby.id and it["end"] > wanted for it in (self.cluster.quorum() or {"voters": []})["voters"]),
+                   f"{standby} has the metadata log")
+        self.kill_controller()
+
     def isolate_controller(self):
         controller = self.cluster.controller()
         self.cluster.isolate(controller.id)
@@ -146,7 +157,7 @@ class Faults:
 
 SHORT = [Faults.kill_controller, Faults.freeze_leader, Faults.wipe_disk, Faults.isolate_leader]
 ALL = [*SHORT, Faults.kill_leader, Faults.restart_leader_at_once, Faults.kill_all_brokers, Faults.cut_leader_from_controllers,
-       Faults.cut_leader_from_followers, Faults.freeze_controller, Faults.isolate_controller]
+       Faults.cut_leader_from_followers, Faults.freeze_controller, Faults.isolate_controller, Faults.wipe_controller]
 
 
 def chaos(test, kinds, rounds):
