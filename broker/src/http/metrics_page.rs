@@ -9,20 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use weir_coordinator::{ConsumerGroupState, GroupState};
-use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::keys;
 use weir_storage::FlushTimes;
 
 use super::own_metrics;
 use super::process::disk_bytes;
-use super::text::{Gone, Kind, Page, Small};
+use super::shown::{OfPartition, Shown, by_partition};
+use super::text::{Gone, Kind, Page, QUANTILES, Small};
 use crate::broker::Broker;
-use crate::replica::{Partition, Topic};
-use crate::telemetry::metrics::{Api, Counter, Times, Traffic, quantile_ms};
-
-/// Quantiles that the JMX exporter gives for Kafka's histograms.
-pub(super) const QUANTILES: [(&str, f64); 6] =
-    [("0.50", 0.50), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
+use crate::telemetry::counter::Counter;
+use crate::telemetry::metrics::{Api, Traffic};
+use crate::telemetry::times::{Times, quantile_ms};
 
 type Written = Result<(), Gone>;
 
@@ -44,39 +40,6 @@ pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) 
     own_metrics::render(&mut page, &broker).await?;
     page.gauge("weir_ready", "1: /readyz passes", u8::from(is_ready)).await?;
     page.finish().await
-}
-
-/// Topics that have series of their own.
-struct Shown {
-    image: Arc<MetadataImage>,
-    most: usize,
-}
-
-impl Shown {
-    fn of(broker: &Broker) -> Self {
-        let most = broker.config.load().get(keys::MAX_METRIC_PARTITIONS).max(0) as usize;
-        Shown { image: broker.image(), most }
-    }
-
-    /// The topic behind `after` in the order of the page: the internal ones come last.
-    fn next(&self, broker: &Broker, after: Option<&Topic>) -> Option<Arc<Topic>> {
-        let from = after.map_or("", |topic| &topic.name);
-        let mut internal = after.is_some_and(|topic| topic.internal);
-        let mut from = Some(from);
-        loop {
-            let start = from.unwrap_or("");
-            let found = self
-                .image
-                .topics()
-                .iter_from(start)
-                .filter(|topic| from.is_none_or(|from| from.is_empty() || topic.name() > from))
-                .find_map(|topic| broker.topics.by_name(topic.name()).filter(|it| it.internal == internal));
-            if found.is_some() || internal {
-                return found;
-            }
-            (internal, from) = (true, None);
-        }
-    }
 }
 
 /// A figure of a topic's traffic.
@@ -317,9 +280,6 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     Ok(())
 }
 
-/// A figure of a partition.
-pub(super) type OfPartition = fn(&Partition) -> u64;
-
 async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     let offline = broker.logs.dirs().iter().filter(|dir| !dir.is_online()).count();
     page.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that are offline", offline)
@@ -354,26 +314,4 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     let left_out = broker.topics.partition_count().saturating_sub(Shown::of(broker).most);
     let help = "Partitions omitted from per-partition metrics because of max.metric.partitions";
     page.gauge("weir_metrics_partitions_left_out", help, left_out).await
-}
-
-/// Writes a gauge for each of the first `max.metric.partitions` partitions on this broker.
-pub(super) async fn by_partition(
-    page: &mut Page,
-    broker: &Broker,
-    (name, help, figure): (&str, &str, OfPartition),
-) -> Written {
-    page.family(name, help, Kind::Gauge).await?;
-    let shown = Shown::of(broker);
-    let (mut left, mut topic) = (shown.most, None);
-    while left > 0 {
-        topic = shown.next(broker, topic.as_deref());
-        let Some(topic) = &topic else { break };
-        for index in 0..topic.partition_count() as i32 {
-            let Some(partition) = topic.partition(index).filter(|_| left > 0) else { continue };
-            left -= 1;
-            let index = Small::of(index);
-            page.value(&[("partition", index.as_str()), ("topic", &topic.name)], figure(&partition)).await?;
-        }
-    }
-    Ok(())
 }

@@ -21,6 +21,7 @@ mod quorum_metrics;
 mod remote_metrics;
 mod replication_metrics;
 mod sasl_metrics;
+mod shown;
 mod site;
 mod status;
 mod text;

@@ -10,7 +10,7 @@ use super::process::{cpu_seconds, open_descriptors, process_memory};
 use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
 use crate::security::quotas::Kind as QuotaKind;
-use crate::telemetry::metrics::{TIME_BUCKETS, bucket_us};
+use crate::telemetry::times::{TIME_BUCKETS, bucket_us};
 
 type Written = Result<(), Gone>;
 

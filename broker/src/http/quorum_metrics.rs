@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use super::metrics_page::QUANTILES;
-use super::text::{Gone, Kind, Page};
+use super::text::{Gone, Kind, Page, QUANTILES};
 use crate::broker::Broker;
 use crate::cluster::member::Member;
 use crate::runtime::now_ms;

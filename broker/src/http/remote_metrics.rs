@@ -4,8 +4,7 @@ use std::time::Instant;
 
 use weir_metadata::properties::keys;
 
-use super::metrics_page::QUANTILES;
-use super::text::{Gone, Kind, Page};
+use super::text::{Gone, Kind, Page, QUANTILES};
 use crate::broker::Broker;
 use crate::replica::remote::RemoteStatus;
 

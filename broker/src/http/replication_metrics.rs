@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::metrics_page::{OfPartition, by_partition};
+use super::shown::{OfPartition, by_partition};
 use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
 use crate::cluster::member::Phase;

@@ -16,6 +16,10 @@ const MAX_LINE_BYTES: usize = 2048;
 /// Memory of a page: the piece in the making, the one that waits, the one that is sent.
 pub(super) const PAGE_BYTES: u64 = 3 * (PIECE_BYTES + MAX_LINE_BYTES) as u64;
 
+/// Quantiles that the JMX exporter gives for Kafka's histograms.
+pub(super) const QUANTILES: [(&str, f64); 6] =
+    [("0.50", 0.50), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
+
 /// Labels of one series.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 

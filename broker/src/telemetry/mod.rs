@@ -1,5 +1,6 @@
 //! Metrics and rate-limited logging, shared by every layer.
 
+pub(crate) mod counter;
 pub(crate) mod history;
 pub(crate) mod largest;
 mod log_limiter;
@@ -9,6 +10,7 @@ pub(crate) mod quorum;
 pub(crate) mod range;
 pub(crate) mod rate;
 pub(crate) mod replication;
+pub(crate) mod times;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

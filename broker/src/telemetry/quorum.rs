@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::metrics::{Counter, Times};
+use super::counter::Counter;
 use super::rate::Rate;
+use super::times::Times;
 
 /// The controller of a standalone server.
 #[derive(Debug, Default)]

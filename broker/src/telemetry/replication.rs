@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::metrics::Counter;
+use super::counter::Counter;
 use super::rate::Rate;
 
 /// All stay 0 on a standalone server.

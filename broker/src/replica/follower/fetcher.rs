@@ -10,7 +10,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_replication::{EpochEnd, follower};
 use weir_storage::{Log, StorageError};
 
-use super::records::{Halt, Intake, RecordReader, Target};
+use super::records::{Failure, Halt, Intake, RecordReader, Target};
 use super::request::{self, Changes, ReplicaFetch};
 use super::reset::{Cause, Reset, Resets, truncate};
 use super::session::{Session, State};
@@ -26,17 +26,6 @@ const RESETTING_WAIT: Duration = Duration::from_millis(50);
 const MAX_FRUITLESS_FETCHES: u8 = 8;
 /// Errors that newer metadata resolves are logged when they have occurred this often in a row.
 const LOGGED_FAILURES: u8 = 8;
-
-/// Why a partition is not fetched for a while.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    #[error("the leader responded with {0:?}")]
-    Refused(ErrorCode),
-    #[error(transparent)]
-    Halted(#[from] Halt),
-    #[error("{0}")]
-    Other(String),
-}
 
 /// What a response did to a partition.
 #[derive(Debug)]

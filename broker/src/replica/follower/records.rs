@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use weir_budget::{Budget, Chunk, ChunkPool, Holder, Lease, Pool};
 use weir_client::fetch::Watchdog;
 use weir_net::{Frame, FrameError, SMALL_BYTES};
+use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, CRC_COVERED_START, Crc32c, HEADER_SIZE_BYTES, LOG_OVERHEAD_BYTES};
 use weir_storage::{Log, Replicated, Spool, StorageError, batch_size_bytes};
 
@@ -87,6 +88,17 @@ pub(super) enum Halt {
     Storage(#[from] StorageError),
     #[error("the leader sent a batch that cannot be replicated: {0}")]
     Batch(String),
+}
+
+/// Why a partition is not fetched for a while.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the leader responded with {0:?}")]
+    Refused(ErrorCode),
+    #[error(transparent)]
+    Halted(#[from] Halt),
+    #[error("{0}")]
+    Other(String),
 }
 
 /// A log as a request saw it, and as the response has changed it since.

@@ -8,8 +8,7 @@ use weir_protocol::messages::{ErrorCode, ListOffsetsPartition, ListOffsetsReques
 use weir_replication::follower::{self, Reset as Decision};
 use weir_storage::{Log, StorageError};
 
-use super::fetcher::Failure;
-use super::records::Target;
+use super::records::{Failure, Target};
 use super::{Assignment, Context, Key};
 use crate::replica::remote::LeaderStart;
 use crate::runtime::now_ms;

@@ -15,8 +15,8 @@ use weir_protocol::wire::Reader;
 use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
 
-use super::fetcher::{Failure, Outcome, apply};
-use super::records::{Halt, Target};
+use super::fetcher::{Outcome, apply};
+use super::records::{Failure, Halt, Target};
 use super::request::{Changes, ReplicaFetch};
 use super::session::{Session, State};
 use super::*;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use weir_storage::Tiering;
 
 use super::{Lead, RemoteLogManager};
-use crate::telemetry::metrics::{Counter, Times};
+use crate::telemetry::counter::Counter;
 use crate::telemetry::rate::Rate;
+use crate::telemetry::times::Times;
 
 /// Copying is stuck when a closed segment has waited this long, beyond two task intervals, without any being copied.
 const STUCK_AFTER: Duration = Duration::from_secs(300);

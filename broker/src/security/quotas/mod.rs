@@ -26,8 +26,8 @@ use weir_net::ConnectionState;
 
 use self::rules::{ABSENT, DEFAULT, Names, Rule, Rules};
 use crate::telemetry::Telemetry;
+use crate::telemetry::counter::Counter;
 use crate::telemetry::meter::{Meter, Sample, Windows};
-use crate::telemetry::metrics::Counter;
 
 /// Client ids are told apart by this many bytes, which is what a streamed request keeps of them.
 pub(crate) const CLIENT_ID_BYTES: usize = 128;

@@ -14,7 +14,7 @@ use weir_net::sasl::{Mechanism, Secret, check_class};
 
 use super::keys::Keys;
 use crate::plan::Memory;
-use crate::telemetry::metrics::Counter;
+use crate::telemetry::counter::Counter;
 
 const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";

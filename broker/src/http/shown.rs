@@ -1,0 +1,68 @@
+//! Selects the topics and partitions that have series of their own, up to `max.metric.partitions`.
+
+use std::sync::Arc;
+
+use weir_metadata::image::MetadataImage;
+use weir_metadata::properties::keys;
+
+use super::text::{Gone, Kind, Page, Small};
+use crate::broker::Broker;
+use crate::replica::{Partition, Topic};
+
+/// Topics that have series of their own.
+pub(super) struct Shown {
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) most: usize,
+}
+
+impl Shown {
+    pub(super) fn of(broker: &Broker) -> Self {
+        let most = broker.config.load().get(keys::MAX_METRIC_PARTITIONS).max(0) as usize;
+        Shown { image: broker.image(), most }
+    }
+
+    /// The topic behind `after` in the order of the page: the internal ones come last.
+    pub(super) fn next(&self, broker: &Broker, after: Option<&Topic>) -> Option<Arc<Topic>> {
+        let from = after.map_or("", |topic| &topic.name);
+        let mut internal = after.is_some_and(|topic| topic.internal);
+        let mut from = Some(from);
+        loop {
+            let start = from.unwrap_or("");
+            let found = self
+                .image
+                .topics()
+                .iter_from(start)
+                .filter(|topic| from.is_none_or(|from| from.is_empty() || topic.name() > from))
+                .find_map(|topic| broker.topics.by_name(topic.name()).filter(|it| it.internal == internal));
+            if found.is_some() || internal {
+                return found;
+            }
+            (internal, from) = (true, None);
+        }
+    }
+}
+
+/// A figure of a partition.
+pub(super) type OfPartition = fn(&Partition) -> u64;
+
+/// Writes a gauge for each of the first `max.metric.partitions` partitions on this broker.
+pub(super) async fn by_partition(
+    page: &mut Page,
+    broker: &Broker,
+    (name, help, figure): (&str, &str, OfPartition),
+) -> Result<(), Gone> {
+    page.family(name, help, Kind::Gauge).await?;
+    let shown = Shown::of(broker);
+    let (mut left, mut topic) = (shown.most, None);
+    while left > 0 {
+        topic = shown.next(broker, topic.as_deref());
+        let Some(topic) = &topic else { break };
+        for index in 0..topic.partition_count() as i32 {
+            let Some(partition) = topic.partition(index).filter(|_| left > 0) else { continue };
+            left -= 1;
+            let index = Small::of(index);
+            page.value(&[("partition", index.as_str()), ("topic", &topic.name)], figure(&partition)).await?;
+        }
+    }
+    Ok(())
+}
