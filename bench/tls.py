@@ -19,6 +19,7 @@ TESTS = Path(__file__).resolve().parents[1] / "tests"
 sys.path += [str(TESTS / name) for name in ("security", "faults", "interop")]
 
 import measure
+import page_supply
 from encrypted import Listeners
 from run import PARTITIONS, PIECE, TOUCHED, WARM_PART, WARM_PIECES
 
@@ -60,13 +61,24 @@ class Contender:
                 time.sleep(0.05)
         self.filled = f"load-{time.time_ns()}"
         measure.make_topic(self.broker.bootstrap, self.filled, PARTITIONS)
-        measure.touch_machine(TOUCHED // 2)
-        figures = self.load("produce", "--topic", self.filled, "--seconds", PIECE, "--producers", 4, "--size", 1024, "--acks", 1)
+        with page_supply.supplied(TOUCHED // 2):
+            figures = self.load("produce", "--topic", self.filled, "--seconds", PIECE, "--producers", 4, "--size", 1024, "--acks", 1)
         subprocess.run(["sync", "--file-system", self.broker.data], check=True)
         return figures
 
     def fetch(self) -> tuple[float, float]:
         return self.load("consume", "--topic", self.filled, "--partitions", PARTITIONS)
+
+    def small_requests(self) -> float:
+        """Many small produce and fetch requests, because the JIT compiler counts calls. Returns the compilers' larger share."""
+        topic = f"small-{time.time_ns()}"
+        measure.make_topic(self.broker.bootstrap, topic, PARTITIONS)
+        produced = self.load("produce", "--topic", topic, "--seconds", 5, "--producers", 4, "--size", 100, "--acks", 1, "--rate", 20_000,
+                             "--set", "linger.ms=0", "--set", "batch.num.messages=2")
+        fetched = self.load("consume", "--topic", topic, "--partitions", PARTITIONS, "--seconds", 60,
+                            "--set", "max.partition.fetch.bytes=1000", "--set", "fetch.wait.max.ms=0", "--set", "socket.nagle.disable=true")
+        measure.drop_topic(self.broker.bootstrap, topic)
+        return max(produced[1], fetched[1])
 
 
 def compare(ours: Contender, peer: Contender, piece: Callable[[Contender], tuple[float, float]], options: argparse.Namespace) -> list[str]:
@@ -90,12 +102,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--check", action="store_true", help=f"exit code 1 below {GATE} times Kafka, or if Kafka is not warm")
     parser.add_argument("--pieces", type=int, default=5, help="measured turns of each broker at each load")
-    parser.add_argument("--warm-seconds", type=int, default=65, help="the longest warm-up of Kafka at each load")
+    parser.add_argument("--warm-seconds", type=int, default=120, help="the longest warm-up of Kafka with small requests, and at each load")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="weir-bench-") as directory:
         try:
             ours, peer = (Contender(kind, Path(directory, kind)) for kind in ("weir", PEER))
+            deadline = time.monotonic() + options.warm_seconds
+            while peer.small_requests() > WARM_PART and time.monotonic() < deadline:
+                pass
             rows = [compare(ours, peer, piece, options) for piece in (Contender.produce, Contender.fetch)]
         finally:
             for broker in measure.brokers.STARTED:
