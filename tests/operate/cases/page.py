@@ -262,7 +262,7 @@ def many(test, topics, groups, client_ids):
         client, names = server.wire(), [f"{n:05}".ljust(240, "t") for n in range(topics)]
         for name in names:
             budgeted.create(client, name, 1, {"max.message.bytes": 1000} if name == names[0] else None)
-        equal(client.produce(names[-1], 0, wire.batch([bytes(50)] * groups * 2))[0], 0, "Produce")
+        equal(client.produce(names[-1], 0, wire.batch([bytes(10)] * groups * 2))[0], 0, "Produce")
         budgeted.await_coordinator(client)
         for n in range(groups):
             # JSON needs six bytes for a control character.
