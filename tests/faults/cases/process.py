@@ -110,7 +110,9 @@ def panic(test):
                           stdin=subprocess.DEVNULL)
     said = done.stdout + done.stderr
     check(done.returncode == 1, f"exit code {done.returncode}\n{said[-3000:]}")
-    for words in ("panic: ", "log maintenance has failed", "restart the server", "stopped"):
+    # Whichever of the two asks for a thread first.
+    check("log maintenance has failed" in said or "the log flusher has failed" in said, f"it does not name the task:\n{said[-3000:]}")
+    for words in ("panic: ", "restart the server", "stopped"):
         check(words in said, f"it does not say {words!r}:\n{said[-3000:]}")
     server.start()
     check(not server.said("recovered from an unclean shutdown"), "the logs were not closed")
