@@ -265,6 +265,32 @@ class Mount:
             subprocess.run(["umount", "-l", str(self.path)], stdin=subprocess.DEVNULL)
 
 
+SLOW_DISK = r"""
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+/* While the file HOLD exists, reads and syncs of the partition t-0 wait, and create the file HELD. */
+static void hold(int fd) {
+    char link[32], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof path - 1) < 0 || !strstr(path, "/t-0/") || !strstr(path, ".log")) return;
+    for (; access(getenv("HOLD"), F_OK) == 0; usleep(10000)) close(creat(getenv("HELD"), 0600));
+}
+
+ssize_t pread64(int fd, void *out, size_t size, off64_t at) {
+    hold(fd);
+    return ((ssize_t (*)(int, void *, size_t, off64_t))dlsym(RTLD_NEXT, "pread64"))(fd, out, size, at);
+}
+int fdatasync(int fd) { hold(fd); return ((int (*)(int))dlsym(RTLD_NEXT, "fdatasync"))(fd); }
+int fsync(int fd) { hold(fd); return ((int (*)(int))dlsym(RTLD_NEXT, "fsync"))(fd); }
+"""
+
+
 def preloaded(test, source, **environment):
     """A prefix for a server with a library loaded into it, which is made of this C code."""
     code, library = test.scratch / "preload.c", test.scratch / "preload.so"

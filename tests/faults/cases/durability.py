@@ -6,7 +6,7 @@ import time
 
 import wire
 from kit import case, check, equal, wait_until
-from weir import Weir, admin, preloaded, read_all, topic_of
+from weir import SLOW_DISK, Weir, admin, preloaded, read_all, topic_of
 
 SOURCE = r"""
 #define _GNU_SOURCE
@@ -14,7 +14,6 @@ SOURCE = r"""
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
 /* SYNC_CONTROL names a file: empty or missing, or milliseconds to wait, or -1 to fail, or -2 to wait until it changes. */
@@ -30,20 +29,9 @@ static int control(void) {
     return value;
 }
 
-/* If SYNC_ONLY is not empty, only files with it in their path are affected, and the first such sync creates SYNC_SEEN. */
-static int is_affected(int fd) {
-    char link[32], path[4096] = "";
-    const char *only = getenv("SYNC_ONLY");
-    if (!only || !*only) return 1;
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    if (readlink(link, path, sizeof path - 1) < 0 || !strstr(path, only)) return 0;
-    fclose(fopen(getenv("SYNC_SEEN"), "w"));
-    return 1;
-}
-
 static int sync_with(const char *name, int fd) {
-    int value = 0;
-    if (is_affected(fd)) while ((value = control()) == -2) usleep(1000);
+    int value;
+    while ((value = control()) == -2) usleep(1000);
     if (value < 0) { errno = EIO; return -1; }
     int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
     return real(fd);
@@ -58,9 +46,9 @@ HOLD = -2
 
 
 class Syncs:
-    def __init__(self, test, only=""):
-        self.file, self.seen = test.scratch / "control", test.scratch / "seen"
-        self.prefix = preloaded(test, SOURCE, SYNC_CONTROL=self.file, SYNC_ONLY=only, SYNC_SEEN=self.seen)
+    def __init__(self, test):
+        self.file = test.scratch / "control"
+        self.prefix = preloaded(test, SOURCE, SYNC_CONTROL=self.file)
         self.set(0)
 
     def set(self, value):
@@ -119,20 +107,22 @@ def no_flush(test):
 
 @case("durability", "retention during a slow sync")
 def retention_during_sync(test):
-    syncs = Syncs(test, only="/slow-0/00000000000000000000.log")
-    server = syncs.server(test, **{"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"})
+    hold, held = test.scratch / "hold", test.scratch / "held"
+    # The scrubber is off, because its reads would be held too.
+    settings = {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0", "scrub.bytes.per.second": "0"}
+    server = Weir(test, overrides=settings, prefix=preloaded(test, SLOW_DISK, HOLD=hold, HELD=held))
     segment = {"segment.bytes": 1 << 20, "retention.ms": -1}
-    topic_of(test, server, name="slow", **segment)
-    capped = topic_of(test, server, **segment, **{"retention.bytes": 1})
+    slow = topic_of(test, server, name="t", **segment)
+    capped = topic_of(test, server, "capped", **segment, **{"retention.bytes": 1})
     one, batch = server.wire(), wire.batch([bytes(600_000)])
-    syncs.set(HOLD)
+    hold.touch()
     for n in range(2):
-        equal(one.produce("slow", 0, batch), (0, n), "response")
-    wait_until(syncs.seen.exists, "the rolled segment is being synced")
+        equal(one.produce(slow, 0, batch), (0, n), "response")
+    wait_until(held.exists, "the rolled segment is being synced")
     for n in range(3):
         equal(one.produce(capped, 0, batch), (0, n), "response")
     wait_until(lambda: one.offsets([(capped, 0)], -2)[capped, 0] == 2, "retention deletes the closed segments")
-    syncs.set(0)
+    hold.unlink()
     test.prove("retention deletes segments while the sync of another partition does not return")
 
 
