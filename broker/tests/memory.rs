@@ -8,7 +8,8 @@ mod support;
 
 use std::alloc::System;
 use std::io::{IoSlice, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use support::{Call, Client, Running, frame, frame_of};
@@ -41,6 +42,23 @@ fn unleased<R>(work: impl FnOnce() -> R) -> (u64, R) {
     reset_peaks();
     let result = work();
     (peak_unaccounted_bytes().saturating_sub(before), result)
+}
+
+/// The allocated bytes without those of a passing background job, such as a checkpoint.
+fn settled_bytes() -> u64 {
+    let sample = |_| {
+        std::thread::sleep(Duration::from_millis(10));
+        allocated_bytes()
+    };
+    (0..50).map(sample).min().unwrap()
+}
+
+fn wait_until(server: &Running, what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(300);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "{what}: {:?}", server.budgets());
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 /// Connections that all send `bytes`, again and again as long as the server takes them, and read nothing.
@@ -81,12 +99,9 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
 
 /// What groups hold stays; everything else is given back.
 fn assert_at_rest(server: &Running, name: &str) {
-    let deadline = Instant::now() + Duration::from_secs(300);
-    let held = || server.budgets().into_iter().skip(1).any(|it| it.used > 0 && it.name != "memory/groups");
-    while held() {
-        assert!(Instant::now() < deadline, "{name}: still leased: {:?}", server.budgets());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_until(server, &format!("{name}: still leased"), || {
+        server.budgets().into_iter().skip(1).all(|it| it.used == 0 || it.name == "memory/groups")
+    });
 }
 
 fn bytes_of<C: Call>(request: &C, version: i16) -> Vec<u8> {
@@ -122,10 +137,10 @@ fn delete(client: &mut Client, names: Vec<String>) {
 /// What partitions take is charged by their number, also while they are made.
 fn partitions(server: &Running) {
     let mut client = server.client();
-    let before = allocated_bytes();
+    let before = settled_bytes();
     let (peak, codes) = unleased(|| create(&mut client, vec![topic("wide", PARTITIONS)]));
     assert_eq!(codes, [ErrorCode::NONE]);
-    let each = (allocated_bytes() - before) / PARTITIONS as u64;
+    let each = (settled_bytes() - before) / PARTITIONS as u64;
     println!(
         "{PARTITIONS} partitions of one topic: {each} B each, at most {} while they were made",
         peak / PARTITIONS as u64
@@ -139,31 +154,31 @@ fn partitions(server: &Running) {
 
 /// The most that a topic takes: one partition, a name of the greatest length.
 fn topics(server: &Running) {
-    const COUNT: u64 = 1000;
+    /// The size of the file cache at this budget.
+    const COUNT: u64 = 1024;
     let name = |number: u64| format!("{:x<249}", format!("t{number}.x_"));
     let mut client = server.client();
-    let before = allocated_bytes();
-    for first in (0..COUNT).step_by(100) {
-        let list = (first..first + 100).map(|number| topic(&name(number), 1)).collect();
-        let codes = create(&mut client, list);
-        assert!(codes.iter().all(|code| code.is_ok()), "{codes:?}");
-    }
-    let each = (allocated_bytes() - before) / COUNT;
-    println!("{COUNT} topics of one partition: {each} B each");
-    assert!(each <= PARTITION_BYTES - SEGMENT_BYTES + 1500, "{each} bytes for a topic of one partition");
     let mut batch = BatchBuilder::new(Codec::None);
     batch.append(1, None, Some(b"v"), &[]).unwrap();
     let batch = batch.build().unwrap();
-    for number in 0..COUNT {
-        client.produce_batch(&name(number), 0, batch.clone());
-    }
-    let each = (allocated_bytes() - before) / COUNT;
-    println!("the same with a record in each: {each} B each");
-    assert!(
-        each <= PARTITION_BYTES - SEGMENT_BYTES + 1500,
-        "{each} bytes for a topic of one partition that is written to"
-    );
-    for chunk in (0..COUNT).collect::<Vec<_>>().chunks(100) {
+    let mut create_and_write = |numbers: Range<u64>| {
+        let before = settled_bytes();
+        for first in numbers.clone().step_by(128) {
+            let list = (first..first + 128).map(|number| topic(&name(number), 1)).collect();
+            let codes = create(&mut client, list);
+            assert!(codes.iter().all(|code| code.is_ok()), "{codes:?}");
+        }
+        for number in numbers {
+            client.produce_batch(&name(number), 0, batch.clone());
+        }
+        (settled_bytes() - before) / COUNT
+    };
+    // The first topics also fill the file cache, which is a term of its own in the plan.
+    let with_file = create_and_write(0..COUNT);
+    let each = create_and_write(COUNT..2 * COUNT);
+    println!("a topic of one partition with a record: {each} B, and {with_file} B with its open file");
+    assert!(each <= PARTITION_BYTES - SEGMENT_BYTES + 1500, "{each} bytes for a topic of one partition");
+    for chunk in (0..2 * COUNT).collect::<Vec<_>>().chunks(100) {
         delete(&mut client, chunk.iter().map(|number| name(*number)).collect());
     }
 }
@@ -468,7 +483,7 @@ fn groups(server: &Running) {
 /// A connection takes what the plan says, also with a part of a frame in its buffer.
 fn connections(server: &Running) {
     const COUNT: u64 = 1000;
-    let (grown, ()) = unleased(|| {
+    let (grown, streams) = unleased(|| {
         let mut streams = Vec::with_capacity(COUNT as usize);
         for _ in 0..COUNT {
             let mut stream = TcpStream::connect(server.address()).unwrap();
@@ -476,9 +491,16 @@ fn connections(server: &Running) {
             streams.push(stream);
         }
         std::thread::sleep(Duration::from_millis(500));
+        streams
     });
     println!("a connection: {} B", grown / COUNT);
     assert!(grown <= 64 * KIB, "{} bytes a connection", grown / COUNT);
+    // Connections that are still closing would count towards the baseline of the next measurement.
+    for mut stream in streams {
+        stream.shutdown(Shutdown::Write).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+    }
 }
 
 /// A reply that is not read holds the metadata of its time: not for long once they have changed.
@@ -491,31 +513,21 @@ fn metadata_that_change(server: &Running) {
         stream
     };
     let held = || server.budgets().into_iter().find(|it| it.name == "memory/replies").unwrap().used;
-    let wait_until = |is_so: &mut dyn FnMut() -> bool, what: &str| {
-        let deadline = Instant::now() + Duration::from_secs(300);
-        while !is_so() {
-            assert!(Instant::now() < deadline, "{what}: {:?}", server.budgets());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    };
     // Until a reply is held and nothing comes any more: what was sent fills the sockets.
     let stuck = |stream: &TcpStream| {
         let (mut came, mut since) = (0, Instant::now());
-        wait_until(
-            &mut || {
-                let now = rustix::io::ioctl_fionread(stream).unwrap();
-                if now != came || held() == 0 {
-                    (came, since) = (now, Instant::now());
-                }
-                since.elapsed() > Duration::from_secs(1)
-            },
-            "all replies were sent",
-        );
+        wait_until(server, "all replies were sent", || {
+            let now = rustix::io::ioctl_fionread(stream).unwrap();
+            if now != came || held() == 0 {
+                (came, since) = (now, Instant::now());
+            }
+            since.elapsed() > Duration::from_secs(1)
+        });
     };
     let before = ask();
     stuck(&before);
     assert_eq!(create(&mut server.client(), vec![topic("changes-all", 1)]), [ErrorCode::NONE]);
-    wait_until(&mut || held() == 0, "old metadata are held for as long as a client likes");
+    wait_until(server, "old metadata are held for as long as a client likes", || held() == 0);
     let after = ask();
     stuck(&after);
     std::thread::sleep(Duration::from_secs(7));
