@@ -181,7 +181,9 @@ impl FileHandles {
         Ok(handle)
     }
 
-    fn open(&self, access: Access, path: PathBuf) -> io::Result<FileHandle> {
+    fn open(&self, access: Access, mut path: PathBuf) -> io::Result<FileHandle> {
+        // The handle keeps the path, and joining can have doubled its capacity.
+        path.shrink_to_fit();
         let attempt = || match access {
             Access::Read => self.disk.open_read(&path),
             Access::Write => self.disk.open_write(&path),
@@ -251,6 +253,15 @@ mod tests {
             let again = handles.get(&slots[0], Access::Read, || path(0)).unwrap();
             assert_eq!(Arc::as_ptr(&again), identity, "the file used in between was closed");
         }
+    }
+
+    #[test]
+    fn a_handle_keeps_no_spare_capacity_in_its_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut path = dir.path().join("file");
+        path.reserve(4096);
+        let handle = FileHandles::new(Disk::new(), 8).open(Access::Write, path).unwrap();
+        assert_eq!(handle.path.capacity(), handle.path.as_os_str().len());
     }
 
     #[test]
