@@ -25,13 +25,19 @@ impl Watchdog {
             let mut last = runtime.spawn(async {});
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // They must not pile up while all workers are stuck.
-                if last.is_finished() {
+                if last.is_finished() && is_any_worker_busy(&runtime) {
                     last = runtime.spawn(async {});
                 }
             }
         })?;
         Ok(Watchdog { _running })
     }
+}
+
+fn is_any_worker_busy(runtime: &Handle) -> bool {
+    let metrics = runtime.metrics();
+    // The count is odd while a worker is parked.
+    (0..metrics.num_workers()).any(|worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2))
 }
 
 #[cfg(test)]
@@ -44,6 +50,19 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn idle_workers_are_not_woken() {
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let _watchdog = Watchdog::start(runtime.handle().clone()).unwrap();
+        let parks = || [0, 1].map(|worker| runtime.metrics().worker_park_count(worker));
+        let is_quiet = |_| {
+            let before = parks();
+            std::thread::sleep(20 * INTERVAL);
+            parks() == before
+        };
+        assert!((0..20).any(is_quiet));
+    }
 
     #[test]
     fn a_task_that_is_stuck_keeps_nobody_from_its_socket() {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use weir_metadata::controller::ControllerResult;
 use weir_metadata::properties::keys;
 use weir_storage::Scrubber;
@@ -57,9 +57,15 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     ]
 }
 
-async fn reap(broker: Arc<Broker>) {
-    let mut beat = interval(REAP_EVERY);
+/// A timer that does not make up for missed ticks.
+fn delaying_interval(period: Duration) -> Interval {
+    let mut beat = interval(period);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    beat
+}
+
+async fn reap(broker: Arc<Broker>) {
+    let mut beat = delaying_interval(REAP_EVERY);
     loop {
         beat.tick().await;
         let config = broker.config.load();
@@ -188,10 +194,13 @@ impl Schedule {
 }
 
 async fn flush_logs(broker: Arc<Broker>) {
-    let mut beat = interval(LOGS_EVERY);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut beat = delaying_interval(LOGS_EVERY);
     loop {
         beat.tick().await;
+        let now = now_ms();
+        if !broker.logs.logs().iter().any(|log| log.is_flush_due(now)) {
+            continue;
+        }
         let own = Arc::clone(&broker);
         let round = tokio::task::spawn_blocking(move || {
             let is_stopping = own.rounds.read();
@@ -206,8 +215,7 @@ async fn flush_logs(broker: Arc<Broker>) {
 }
 
 async fn look_after_logs(broker: Arc<Broker>) {
-    let mut beat = interval(LOGS_EVERY);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut beat = delaying_interval(LOGS_EVERY);
     let mut schedule = Schedule::begin(&broker);
     loop {
         beat.tick().await;
