@@ -46,7 +46,7 @@ impl Descriptors {
         let files =
             limit.saturating_sub(reserved + max_connections).max(limit / 4).clamp(MIN_FILES, MAX_FILES);
         let connections = max_connections.min(limit - reserved - files);
-        if connections < max_connections && (set || connections < AMPLE_CONNECTIONS) {
+        if needs_warning(connections, max_connections, set) {
             tracing::warn!(
                 connections,
                 wanted = max_connections,
@@ -62,5 +62,27 @@ impl Descriptors {
     pub(super) fn cached_files(&self) -> u64 {
         let divisor = EVICTED_FILES_DIVISOR as u64;
         (self.files * divisor / (2 * divisor + 1)).max(MIN_FILES)
+    }
+}
+
+fn needs_warning(connections: u64, max_connections: u64, set: bool) -> bool {
+    connections < max_connections && (set || connections < AMPLE_CONNECTIONS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_reported_if_it_is_low_or_below_what_the_operator_set() {
+        let warns = |limit, wanted, set| {
+            needs_warning(Descriptors::share(limit, wanted, set).unwrap().connections, wanted, set)
+        };
+        assert!(warns(1024, 40_000, false));
+        assert!(!warns(1024, 100, true));
+        assert!(!warns(20_000, 40_000, false));
+        assert!(warns(20_000, 40_000, true));
+        assert!(needs_warning(AMPLE_CONNECTIONS - 1, 40_000, false));
+        assert!(!needs_warning(AMPLE_CONNECTIONS, 40_000, false));
     }
 }
