@@ -70,10 +70,14 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         drop(started);
         let (mut signals, early) =
             watch.await.map_err(|error| format!("cannot watch for signals: {error}"))?;
+        let signal = async {
+            match early {
+                Some(name) => name,
+                None => signals.stop().await,
+            }
+        };
         let failed = tokio::select! {
-            // Said already.
-            () = std::future::ready(()), if early => None,
-            name = signals.stop() => {
+            name = signal => {
                 tracing::info!(signal = name, "stopping");
                 None
             }
@@ -107,26 +111,26 @@ impl Signals {
         })
     }
 
-    /// Waits for the end of the start, and returns whether a signal to stop came meanwhile. A second one ends the process:
+    /// Waits for the end of the start, and returns the signal to stop that came meanwhile. A second one ends the process:
     /// after a crash there may be much to check, and to be ended in the middle of that loses nothing.
     async fn during_start(
         mut self,
         started: oneshot::Receiver<()>,
         interrupt: oneshot::Sender<()>,
-    ) -> (Self, bool) {
-        let (mut early, mut interrupt) = (false, Some(interrupt));
+    ) -> (Self, Option<&'static str>) {
+        let (mut early, mut interrupt) = (None, Some(interrupt));
         tokio::pin!(started);
         loop {
             tokio::select! {
                 // Nothing is ever sent.
                 _ = &mut started => return (self, early),
                 name = self.stop() => {
-                    if early {
+                    if early.is_some() {
                         tracing::warn!(signal = name, "exiting before startup has completed");
                         std::process::exit(1);
                     }
                     tracing::info!(signal = name, "shutting down after startup; a second signal exits immediately");
-                    early = true;
+                    early = Some(name);
                     drop(interrupt.take());
                 }
             }
