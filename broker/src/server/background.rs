@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use weir_metadata::controller::ControllerResult;
 use weir_metadata::properties::keys;
-use weir_storage::Scrubber;
+use weir_storage::{LogManager, Scrubber};
 
 use super::pressure;
 use crate::broker::Broker;
@@ -194,23 +194,38 @@ impl Schedule {
 }
 
 async fn flush_logs(broker: Arc<Broker>) {
+    on_flusher_thread(&broker, flush_recovered_logs).await;
     let mut beat = delaying_interval(LOGS_EVERY);
     loop {
         beat.tick().await;
         let now = now_ms();
-        if !broker.logs.logs().iter().any(|log| log.is_flush_due(now)) {
-            continue;
+        if broker.logs.logs().iter().any(|log| log.is_flush_due(now)) {
+            on_flusher_thread(&broker, |logs| _ = logs.flush_due(now_ms())).await;
         }
-        let own = Arc::clone(&broker);
-        let round = tokio::task::spawn_blocking(move || {
-            let is_stopping = own.rounds.read();
-            if !*is_stopping {
-                own.logs.flush_due(now_ms());
-            }
-        });
-        if let Err(error) = round.await {
-            tracing::error!("the log flusher thread failed: {error}");
+    }
+}
+
+/// Writes the recovery points without the usual delay. Otherwise a broker that crashes within seconds of each startup
+/// would check an ever longer tail of each log.
+fn flush_recovered_logs(logs: &LogManager) {
+    let flushed = logs.flush_due(now_ms());
+    // The manager logs a failure, and log maintenance tries again.
+    if flushed > 0 && logs.checkpoint().is_ok() {
+        tracing::info!(logs = flushed, "flushed the recovered logs");
+    }
+}
+
+/// Runs `flush` on a blocking thread, unless the broker is stopping.
+async fn on_flusher_thread(broker: &Arc<Broker>, flush: fn(&LogManager)) {
+    let broker = Arc::clone(broker);
+    let round = tokio::task::spawn_blocking(move || {
+        let is_stopping = broker.rounds.read();
+        if !*is_stopping {
+            flush(&broker.logs);
         }
+    });
+    if let Err(error) = round.await {
+        tracing::error!("the log flusher thread failed: {error}");
     }
 }
 
