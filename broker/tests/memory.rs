@@ -53,14 +53,6 @@ fn settled_bytes() -> u64 {
     (0..50).map(sample).min().unwrap()
 }
 
-fn wait_until(server: &Running, what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(300);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}: {:?}", server.budgets());
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Connections that all send `bytes`, again and again as long as the server takes them, and read nothing.
 fn attack(server: &Running, name: &str, connections: usize, bytes: &[u8]) {
     attack_and_read(server, name, connections, bytes, false, 0);
@@ -99,7 +91,7 @@ fn attack_and_read(server: &Running, name: &str, connections: usize, bytes: &[u8
 
 /// What groups hold stays; everything else is given back.
 fn assert_at_rest(server: &Running, name: &str) {
-    wait_until(server, &format!("{name}: still leased"), || {
+    server.wait_until(&format!("{name}: still leased"), || {
         server.budgets().into_iter().skip(1).all(|it| it.used == 0 || it.name == "memory/groups")
     });
 }
@@ -516,7 +508,7 @@ fn metadata_that_change(server: &Running) {
     // Until a reply is held and nothing comes any more: what was sent fills the sockets.
     let stuck = |stream: &TcpStream| {
         let (mut came, mut since) = (0, Instant::now());
-        wait_until(server, "all replies were sent", || {
+        server.wait_until("all replies were sent", || {
             let now = rustix::io::ioctl_fionread(stream).unwrap();
             if now != came || held() == 0 {
                 (came, since) = (now, Instant::now());
@@ -527,7 +519,7 @@ fn metadata_that_change(server: &Running) {
     let before = ask();
     stuck(&before);
     assert_eq!(create(&mut server.client(), vec![topic("changes-all", 1)]), [ErrorCode::NONE]);
-    wait_until(server, "old metadata are held for as long as a client likes", || held() == 0);
+    server.wait_until("old metadata are held for as long as a client likes", || held() == 0);
     let after = ask();
     stuck(&after);
     std::thread::sleep(Duration::from_secs(7));

@@ -6,11 +6,20 @@ pub(crate) mod task;
 pub(crate) mod threads;
 pub(crate) mod watchdog;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 pub(crate) use leasing::{lease_or_retry, lease_with_timeout};
 
 /// The wall clock in milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}
+
+/// A timer that does not make up for missed ticks.
+pub(crate) fn delaying_interval(period: Duration) -> Interval {
+    let mut beat = interval(period);
+    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    beat
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::interval;
 use weir_metadata::controller::ControllerResult;
 use weir_metadata::properties::keys;
 use weir_storage::{LogManager, Scrubber};
@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::cluster::alter_partition::IsrUpdates;
 use crate::http::process::process_memory;
 use crate::net::Holding;
-use crate::runtime::now_ms;
+use crate::runtime::{delaying_interval, now_ms};
 
 /// How often idle and stalled connections are looked for.
 const REAP_EVERY: Duration = Duration::from_millis(250);
@@ -55,13 +55,6 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("transaction loading", Arc::clone(&broker.transactions).load_all()),
         failure.watch("the transaction coordinator", run_transactions(Arc::clone(broker))),
     ]
-}
-
-/// A timer that does not make up for missed ticks.
-fn delaying_interval(period: Duration) -> Interval {
-    let mut beat = interval(period);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    beat
 }
 
 async fn reap(broker: Arc<Broker>) {

@@ -190,9 +190,14 @@ impl Running {
 
     /// Waits until no budget has anything leased, but for the page that asks.
     pub(crate) fn assert_at_rest(&self) {
+        self.wait_until("still leased", || self.budgets().iter().all(|budget| budget.used == 0));
+    }
+
+    /// Waits until `is_so`; after five minutes, fails with `otherwise` and the budgets.
+    pub(crate) fn wait_until(&self, otherwise: &str, mut is_so: impl FnMut() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(300);
-        while self.budgets().iter().any(|budget| budget.used > 0) {
-            assert!(Instant::now() < deadline, "still leased: {:?}", self.budgets());
+        while !is_so() {
+            assert!(Instant::now() < deadline, "{otherwise}: {:?}", self.budgets());
             std::thread::sleep(Duration::from_millis(10));
         }
     }

@@ -25,7 +25,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval};
 use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::wire::Uuid;
@@ -35,6 +34,7 @@ use super::Partition;
 use super::remote::RemoteLogManager;
 use super::throttle::ReplicationThrottle;
 use crate::net::peer::Peers;
+use crate::runtime::delaying_interval;
 use crate::runtime::task::Task;
 use crate::telemetry::Telemetry;
 
@@ -150,8 +150,7 @@ impl Followers {
             fetchers: HashMap::new(),
             lease: state.empty_lease(Holder::new("followed partitions", 0)),
         };
-        let (mut refused, mut ticks, mut beat) = (HashMap::new(), 0_u32, interval(TICK));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut refused, mut ticks, mut beat) = (HashMap::new(), 0_u32, delaying_interval(TICK));
         loop {
             tokio::select! {
                 () = self.0.arrived.notified() => {}

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::METADATA_TOPIC;
 
 use super::metadata_client::MetadataClient;
 use super::tasks::Task;
 use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError, blocking};
+use crate::runtime::delaying_interval;
 
 /// Metadata partitions that are read at once.
 const CONCURRENCY: usize = 3;
@@ -49,8 +50,7 @@ impl RemoteLogManager {
 
     /// Runs until it is dropped.
     pub(super) async fn run_catch_up(self: &Arc<Self>, client: &MetadataClient) {
-        let mut beat = interval(self.task_interval);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut beat = delaying_interval(self.task_interval);
         let (mut queue, mut running) = (VecDeque::new(), JoinSet::new());
         let mut retry_at = None;
         loop {

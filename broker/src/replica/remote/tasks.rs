@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
 use weir_storage::StorageError;
 
 use super::metadata_log::MetadataLog;
 use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError};
+use crate::runtime::delaying_interval;
 
 /// Partitions that each task works on at once.
 const CONCURRENCY: usize = 4;
@@ -64,8 +64,7 @@ impl RemoteLogManager {
     }
 
     async fn run_task(self: &Arc<Self>, task: Task) {
-        let mut beat = interval(self.task_interval);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut beat = delaying_interval(self.task_interval);
         let (mut queue, mut running) = (VecDeque::<Arc<RemoteLog>>::new(), JoinSet::new());
         loop {
             while running.len() < CONCURRENCY
