@@ -5,7 +5,7 @@
 //! part of one. A file that does not read as promised is an error: the caller rebuilds what it stood for.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::io::{self, Write};
 use std::path::Path;
 
 use crate::error::{IoContext, StorageError};
@@ -83,15 +83,18 @@ pub fn parse_offsets(bytes: &[u8], path: &Path) -> Result<OffsetMap, StorageErro
 pub fn format_offsets<'a>(
     offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, i64)> + Clone,
 ) -> Vec<u8> {
-    /// Two numbers, two spaces and the end of the line.
-    const REST_BYTES: usize = 11 + 20 + 3;
-    let length: usize = offsets.clone().map(|(name, _)| name.topic().len() + REST_BYTES).sum();
-    let mut text = String::with_capacity(32 + length);
-    let _ = write!(text, "0\n{}\n", offsets.len());
-    for (name, offset) in offsets {
-        let _ = writeln!(text, "{} {} {offset}", name.topic(), name.partition());
-    }
-    text.into_bytes()
+    let mut bytes = Vec::new();
+    // Writing to a vector cannot fail.
+    let _ = stream_offsets(&mut bytes, offsets);
+    bytes
+}
+
+fn stream_offsets<'a>(
+    out: &mut dyn Write,
+    mut offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, i64)>,
+) -> io::Result<()> {
+    write!(out, "0\n{}\n", offsets.len())?;
+    offsets.try_for_each(|(name, offset)| writeln!(out, "{} {} {offset}", name.topic(), name.partition()))
 }
 
 /// Reads the offset checkpoint at `path`. A file that is not there, or is empty, holds nothing.
@@ -103,7 +106,7 @@ pub fn read_offsets(disk: &Disk, path: &Path) -> Result<OffsetMap, StorageError>
         Ok(None) => Ok(OffsetMap::new()),
         Ok(Some(bytes)) if bytes.is_empty() => Ok(OffsetMap::new()),
         Ok(Some(bytes)) => parse_offsets(&bytes, path),
-        Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(StorageError::corrupt(path, format!("it is larger than {CHECKPOINT_LIMIT_BYTES} bytes")))
         }
         Err(error) => Err(error).context("read", path),
@@ -119,7 +122,7 @@ pub fn write_offsets<'a>(
     path: &Path,
     offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, i64)> + Clone,
 ) -> Result<(), StorageError> {
-    disk.replace(path, &format_offsets(offsets), true).context("write", path)
+    disk.replace_with(path, ".tmp", true, |out| stream_offsets(out, offsets)).context("write", path)
 }
 
 #[cfg(test)]
