@@ -5,12 +5,24 @@ use std::path::Path;
 
 use tikv_jemalloc_ctl::{Access, AsName, arenas};
 
+/// Whether jemalloc is built with 64 KiB pages, which is its default on aarch64 whatever the kernel uses.
+#[cfg(target_os = "linux")]
+const HAS_LARGE_PAGES: bool = match option_env!("JEMALLOC_SYS_WITH_LG_PAGE") {
+    Some(exponent) => matches!(exponent.as_bytes(), b"16"),
+    None => cfg!(target_arch = "aarch64"),
+};
+
 /// jemalloc's options, which the memory plan assumes: idle memory goes back within a second, from the two threads that the
 /// plan charges. Arenas are few and thread caches small, because an idle thread's cache pins whole pages.
 #[cfg(target_os = "linux")]
-const OPTIONS: &CStr =
+const OPTIONS: &CStr = if HAS_LARGE_PAGES {
+    // Each arena keeps a slab for every size class, and a slab has up to seven pages by default.
     c"background_thread:true,max_background_threads:2,dirty_decay_ms:1000,muzzy_decay_ms:0,\
-    narenas:4,tcache_nslots_small_max:20,tcache_max:4096";
+    narenas:1,tcache_nslots_small_max:20,tcache_max:4096,slab_sizes:1-16384:1"
+} else {
+    c"background_thread:true,max_background_threads:2,dirty_decay_ms:1000,muzzy_decay_ms:0,\
+    narenas:4,tcache_nslots_small_max:20,tcache_max:4096"
+};
 /// jemalloc has no background threads on macOS, and warns if it is asked for them.
 #[cfg(not(target_os = "linux"))]
 const OPTIONS: &CStr =
