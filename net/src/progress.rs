@@ -142,6 +142,12 @@ impl ConnectionState {
         self.awaited.load(Ordering::Acquire) > 0
     }
 
+    /// Whether the bytes that the connection waits for have arrived but were not read yet.
+    pub fn is_ready_to_read(&self) -> bool {
+        let awaited = self.awaited.load(Ordering::Acquire);
+        awaited > 0 && self.transport().is_some_and(|transport| transport.has_arrived(awaited as usize))
+    }
+
     /// False while a request is processed, and when the awaited bytes have arrived but were not read yet.
     pub(crate) fn waits_for_peer(&self) -> bool {
         self.transport().is_some_and(|transport| match self.awaited.load(Ordering::Acquire) {

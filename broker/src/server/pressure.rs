@@ -40,7 +40,8 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
         transport.rebalance_buffers();
         let queued = if must_measure { transport.queued_bytes() } else { 0 };
         total += queued;
-        if queued > 0 && connection.idle() >= STALLED {
+        // An idle client whose next request has just arrived is not stalled.
+        if queued > 0 && !connection.is_ready_to_read() && connection.idle() >= STALLED {
             stalled.push((queued, connection));
         }
     }
