@@ -86,14 +86,19 @@ def restarts(test, cluster, topic):
     one.stop()
     check(one.said("controlled shutdown is complete"), one.tail())
     equal(json.loads((one.data / ".kafka_cleanshutdown").read_text())["brokerEpoch"], epoch, "the marker's epoch")
+    cluster.wait_fenced(1)
     offline = cluster.wait_partition(topic, 0, lambda it: it["leader"] == -1, "no leader")
     equal((offline["offline"], two.unfenced()), ([1], {2}), "offline replicas and brokers")
     one.start()
     # Kafka 4 keeps the session of a broker that has shut down until it expires.
-    check(cluster.version != KAFKA_3 or not one.said("waiting to register"), one.tail())
-    one.kill()
-    one.start()
-    check(one.said("waiting to register", "another process is registered"), one.tail())
+    check(cluster.version != KAFKA_3 or not one.said("another process is registered"), one.tail())
+
+    def meets_old_session():
+        one.kill()
+        one.start()
+        return one.said("waiting to register", "another process is registered")
+    # A restart that takes longer than the session finds none.
+    wait_until(meets_old_session, lambda: f"the registration waits:\n{one.tail()}")
     cluster.wait_leader(topic)
     equal(produce(one, topic), (0, 1), "Produce after two restarts")
     test.prove("a controlled shutdown leaves the broker epoch in the marker; after kill -9 the registration waits for the old session")

@@ -1,5 +1,6 @@
 //! Registers this incarnation of the broker with the active controller, and keeps its session alive (KIP-631).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -80,9 +81,10 @@ impl Registration {
     async fn register(&self, member: &Member, channel: &ControllerChannel) -> Result<i64, String> {
         let (request, id) = (self.request(), self.config.node_id());
         let limit = millis(&self.config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
-        let (began, mut logged) = (Instant::now(), false);
+        let (began, mut logged) = (Instant::now(), HashSet::new());
         loop {
             let response = channel.call(&request, member.session_timeout / 2).await;
+            let code = response.as_ref().ok().map(|it| it.error_code);
             let reason = match response.map(|it| (it.error_code, it.broker_epoch)) {
                 Ok((ErrorCode::NONE, epoch)) => return Ok(epoch),
                 Ok((ErrorCode::DUPLICATE_BROKER_REGISTRATION, _)) => format!(
@@ -108,7 +110,7 @@ impl Registration {
                 let (property, limit_ms) =
                     (keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS.name, limit.as_millis());
                 return Err(format!("cannot register within {property}={limit_ms}: {reason}"));
-            } else if !std::mem::replace(&mut logged, true) {
+            } else if logged.insert(code) {
                 tracing::warn!("waiting to register: {reason}");
             }
             tokio::time::sleep(REGISTRATION_BACKOFF).await;
