@@ -68,6 +68,12 @@ class Directory(Store):
     def properties(self):
         return {"remote.log.storage.url": self.dir.as_uri()}
 
+    def restore(self, away):
+        """Atomically replaces the file that blocks the store with the directory that was moved to `away`."""
+        link = away.with_name("link")
+        link.symlink_to(away)
+        link.replace(self.dir)
+
     def objects(self):
         found = {}
         for parent, _, names in os.walk(self.dir):

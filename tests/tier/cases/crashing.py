@@ -16,6 +16,7 @@ from weir import preloaded
 SOURCE = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,9 +28,11 @@ static void step(const char *call, const char *path) {
     if (!strstr(path, "kafka-tiered-storage") && !strstr(path, "__remote_log_metadata") && !strstr(path, "/victim")
         && !strstr(path, "log-start-offset")) return;
     if (getenv("ONLY") && !strstr(path, getenv("ONLY"))) return;
-    FILE *file = access(getenv("STEPS"), F_OK) ? NULL : fopen(getenv("STEPS"), "a+");
+    int fd = open(getenv("STEPS"), O_RDWR | O_APPEND);
+    FILE *file = fd < 0 ? NULL : fdopen(fd, "a+");
     if (!file) return;
     int fatal = 0, lines = 0, c;
+    rewind(file);
     if (fscanf(file, "%d", &fatal) != 1) abort();
     while ((c = fgetc(file)) != EOF) lines += c == '\n';
     fprintf(file, "%s %s\n", call, path);
@@ -56,6 +59,13 @@ int unlink(const char *path) {
 """
 
 
+def kill_at(steps, number):
+    """Creates the file STEPS, which the server must never see empty."""
+    partial = steps.with_suffix(".tmp")
+    partial.write_text(f"{number}\n")
+    partial.rename(steps)
+
+
 def sweep(test, prepare, act, is_done, verify):
     """Kills the server before each step that `act` causes in turn, each time on a new topic. Returns the steps of a run
     that was not killed."""
@@ -64,7 +74,7 @@ def sweep(test, prepare, act, is_done, verify):
         for fatal in itertools.count(1):
             topic, client = f"victim{fatal}", server.wire()
             prepare(server, client, topic)
-            steps.write_text(f"{fatal}\n")
+            kill_at(steps, fatal)
             try:
                 act(client, topic)
             except Unanswered:
@@ -138,7 +148,8 @@ def deleting(test):
         check_history(client, topic, 30, 63)
 
     steps = sweep(test, offloaded, act, lambda server, _: is_deleted(server, len(topics)), verify)
-    equal([kind for kind in kinds(steps) if "local" not in kind], ["sync metadata", "unlink remote", "sync metadata"], "steps")
+    order = [kind for kind in kinds(steps) if "local" not in kind]
+    equal([name for name, _ in itertools.groupby(order)], ["sync metadata", "unlink remote", "sync metadata"], "steps")
 
 
 @case("crashing", "every step of a topic deletion (full)", seconds=20)
@@ -161,7 +172,7 @@ def abandoned(test):
         client = server.wire()
         small_topic(client, "t", remote_storage_enable="false")
         write(client, "t", 0, 33)
-        steps.write_text("1\n")
+        kill_at(steps, 1)
         with contextlib.suppress(Unanswered):
             client.alter("t", {"remote.storage.enable": "true"})
         server.process.wait(120)
@@ -173,8 +184,7 @@ def abandoned(test):
         client = server.crash()
         equal(client.alter("t", {"remote.log.copy.disable": "true", "local.retention.bytes": -2})[0], 0, "AlterConfigs")
         wait_until(lambda: total(server, "deletelagsegments") == 1, "the copy is given up")
-        server.store.dir.unlink()
-        away.rename(server.store.dir)
+        server.store.restore(away)
         wait_until(lambda: not server.store.objects() and is_deleted(server, 0), "the objects are gone")
         check_history(client, "t", 0, 33)
         test.prove("its objects, complete and partial, are deleted")

@@ -29,6 +29,8 @@ struct Call {
     root: Arc<Path>,
     path: PathBuf,
     attempt: Attempt,
+    /// Whether the root existed when the call began.
+    had_root: bool,
 }
 
 impl Directory {
@@ -42,8 +44,9 @@ impl Directory {
         attempt: &Attempt,
         work: impl FnOnce(&Call) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let call = Call { root: Arc::clone(&self.root), path: self.root.join(key), attempt: attempt.clone() };
-        tokio::task::spawn_blocking(move || work(&call)).await.map_err(Failure::unavailable)?
+        let (root, path, attempt) = (Arc::clone(&self.root), self.root.join(key), attempt.clone());
+        let call = move || work(&Call { had_root: root.exists(), root, path, attempt });
+        tokio::task::spawn_blocking(call).await.map_err(Failure::unavailable)?
     }
 }
 
@@ -167,7 +170,8 @@ impl Call {
     /// Without the root nothing is known about an object: the file system may not be mounted.
     fn check_root(&self) -> Result<(), Failure> {
         let root = self.root.display();
-        fs::metadata(&self.root).map(drop).map_err(|error| Failure::unavailable(format!("{root}: {error}")))
+        fs::metadata(&self.root).map_err(|error| Failure::unavailable(format!("{root}: {error}")))?;
+        if self.had_root { Ok(()) } else { Err(Failure::unavailable(format!("{root} was missing"))) }
     }
 
     fn read_failure(&self, error: io::Error) -> Failure {
@@ -210,4 +214,27 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 
 fn absent_is_fine(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::attempt::Class;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_root_that_returns_during_a_call_proves_no_object_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        let budget = weir_budget::Budget::root("store", 1 << 20);
+        let attempt = Class::new("reads", 1, 1).begin(&budget, Duration::from_secs(60)).await.unwrap();
+        let failures = Directory::new(&dir.path().join("root"))
+            .call("t-0/x", &attempt, |call| {
+                let not_found = File::open(&call.path).unwrap_err();
+                fs::create_dir(&call.root).unwrap();
+                Ok([call.read_failure(not_found), call.finish_delete(Ok(())).unwrap_err()])
+            })
+            .await;
+        assert!(failures.unwrap().iter().all(|failure| failure.kind == ErrorKind::Unavailable));
+    }
 }
