@@ -413,11 +413,6 @@ fn as_many_fetches_as_may_wait_do_and_all_go_on() {
     reached(&server, "max.waiting.requests", &[]);
 }
 
-fn find(client: &mut Client, group: &str) {
-    let request = FindCoordinatorRequest { coordinator_keys: vec![group.to_string()], ..Default::default() };
-    assert_eq!(client.call(&request, 4).coordinators[0].error_code, ErrorCode::NONE);
-}
-
 fn commit(client: &mut Client, group: &str, partition_index: i32, metadata: &str) -> ErrorCode {
     let partition = OffsetCommitRequestPartition {
         partition_index,
@@ -462,7 +457,7 @@ fn limits_of_groups() {
     let server = start("max.groups=2\nmax.group.offsets=3\noffset.metadata.max.bytes=10");
     let mut client = server.client();
     client.create(&[("t", 5, &[])]);
-    find(&mut client, "a");
+    client.find_coordinator("a");
     assert_eq!(commit(&mut client, "a", 0, "0123456789+"), ErrorCode::OFFSET_METADATA_TOO_LARGE);
     reached(&server, "offset.metadata.max.bytes", GROUPS);
     assert_eq!(commit(&mut client, "a", 0, ""), ErrorCode::NONE);
@@ -478,7 +473,7 @@ fn limits_of_groups() {
 #[test]
 fn limits_of_members() {
     let server = start("max.group.members=2\ngroup.max.size=1");
-    find(&mut server.client(), "a");
+    server.client().find_coordinator("a");
     let (_first, code) = join(&server, "a");
     assert_eq!(code, ErrorCode::NONE);
     assert_eq!(join(&server, "a").1, ErrorCode::GROUP_MAX_SIZE_REACHED);

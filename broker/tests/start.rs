@@ -15,7 +15,7 @@ const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-fn alter(running: &Running, name: &str, operation: i8, value: Option<&str>) -> (ErrorCode, Option<String>) {
+fn alter(client: &mut Client, name: &str, operation: i8, value: Option<&str>) -> (ErrorCode, Option<String>) {
     let config = IncrementalAlterConfigsRequestAlterableConfig {
         name: name.to_string(),
         config_operation: operation,
@@ -29,7 +29,7 @@ fn alter(running: &Running, name: &str, operation: i8, value: Option<&str>) -> (
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let answer = running.client().call(&request, 1).responses.remove(0);
+    let answer = client.call(&request, 1).responses.remove(0);
     (answer.error_code, answer.error_message)
 }
 
@@ -108,23 +108,27 @@ fn partitions_go_to_all_log_directories_and_the_metadata_log_to_its_own() {
 #[test]
 fn dynamic_limits_on_connections_hold_from_their_answer_on() {
     let running = Running::start("");
-    assert_eq!(alter(&running, "max.connections.per.ip", SET, Some("3")).0, ErrorCode::NONE);
+    assert_eq!(alter(&mut running.client(), "max.connections.per.ip", SET, Some("3")).0, ErrorCode::NONE);
     let held: Vec<_> = (0..5).filter_map(|_| is_let_in(&running)).collect();
     assert!((1..=3).contains(&held.len()), "{}", held.len());
     drop(held);
     let deadline = Instant::now() + Duration::from_secs(120);
-    while is_let_in(&running).is_none() {
+    let mut admitted = loop {
+        if let Some(client) = is_let_in(&running) {
+            break client;
+        }
         assert!(Instant::now() < deadline, "closed connections are not given back");
-    }
-    assert_eq!(alter(&running, "max.connections.per.ip", DELETE, None).0, ErrorCode::NONE);
+    };
+    assert_eq!(alter(&mut admitted, "max.connections.per.ip", DELETE, None).0, ErrorCode::NONE);
+    drop(admitted);
     let held: Vec<_> = (0..5).filter_map(|_| is_let_in(&running)).collect();
     assert_eq!(held.len(), 5);
 
-    let (code, message) = alter(&running, "max.connections", SET, Some("1000000"));
+    let (code, message) = alter(&mut running.client(), "max.connections", SET, Some("1000000"));
     assert_eq!(code, ErrorCode::INVALID_REQUEST);
     let message = message.unwrap();
     assert!(message.contains("max.connections") && message.contains("memory.budget.bytes"), "{message}");
-    assert_eq!(alter(&running, "max.connections", SET, Some("7")).0, ErrorCode::NONE);
+    assert_eq!(alter(&mut running.client(), "max.connections", SET, Some("7")).0, ErrorCode::NONE);
     let more: Vec<_> = (0..5).filter_map(|_| is_let_in(&running)).collect();
     assert!(more.len() <= 2, "{}", more.len());
 }
@@ -135,7 +139,7 @@ fn a_dynamic_message_size_is_the_limit_of_the_next_batch() {
     let mut client = running.client();
     client.create(&[("t", 1, &[])]);
     assert_eq!(client.produce("t", 0, Codec::None, &[1; 10]), 0);
-    assert_eq!(alter(&running, "message.max.bytes", SET, Some("500")).0, ErrorCode::NONE);
+    assert_eq!(alter(&mut running.client(), "message.max.bytes", SET, Some("500")).0, ErrorCode::NONE);
     let mut batch = BatchBuilder::new(Codec::None);
     batch.append(1, None, Some(&[b'v'; 600]), &[]).unwrap();
     let data = PartitionProduceData { index: 0, records: Some(batch.build().unwrap()), ..Default::default() };

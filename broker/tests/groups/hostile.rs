@@ -2,7 +2,7 @@
 
 use weir_protocol::messages::*;
 
-use crate::member::{Member, commit_topic, delete, find, groups_share, wait_until};
+use crate::member::{Member, commit_topic, delete, groups_share, wait_until};
 use crate::support::Running;
 
 const SMALL: &str = "memory.budget.bytes=64MiB\nsocket.request.max.bytes=104857600\n\
@@ -18,7 +18,7 @@ fn a_commit_whose_records_would_repeat_a_long_name_very_often_is_refused() {
     let mut client = server.client();
     client.create(&[("orders", 1, &[])]);
     let group = "g".repeat(30_000);
-    find(&mut client, &group);
+    client.find_coordinator(&group);
     // 2,000 partitions × 30 kB: a small request for 60 MB of records.
     let request = OffsetCommitRequest {
         group_id: group,
@@ -39,7 +39,7 @@ fn a_commit_whose_records_would_repeat_a_long_name_very_often_is_refused() {
         name: "orders".to_string(),
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }; 100_000],
     };
-    find(&mut client, "h");
+    client.find_coordinator("h");
     // Answered or cut off, but not carried out in memory.
     let _ = client.try_call(&OffsetDeleteRequest { group_id: "h".to_string(), topics: vec![topic] }, 0);
     assert_at_rest(&server);

@@ -34,7 +34,7 @@ impl Member {
     /// Looks the coordinator up and connects; has not joined.
     pub(crate) fn new(server: &Running, group: &str) -> Member {
         let mut client = server.client();
-        find(&mut client, group);
+        client.find_coordinator(group);
         Member {
             client,
             group: group.to_string(),
@@ -191,17 +191,6 @@ pub(crate) fn commit_topic(topic: &str, offsets: &[(i32, i64)]) -> OffsetCommitR
         partitions: partitions.collect(),
         ..OffsetCommitRequestTopic::default()
     }
-}
-
-/// Finds a group's coordinator; the first look-up creates the offsets topic.
-pub(crate) fn find(client: &mut Client, group: &str) -> Coordinator {
-    let request = FindCoordinatorRequest {
-        coordinator_keys: vec![group.to_string()],
-        ..FindCoordinatorRequest::default()
-    };
-    let found = client.call(&request, 6).coordinators.remove(0);
-    assert_eq!((found.error_code, found.key.as_str()), (ErrorCode::NONE, group));
-    found
 }
 
 /// Describes one group.

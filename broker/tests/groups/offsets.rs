@@ -2,9 +2,7 @@
 
 use weir_protocol::messages::*;
 
-use crate::member::{
-    Member, QUICK, all_offsets, commit_topic, delete, describe, find, groups_share, wait_until,
-};
+use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, groups_share, wait_until};
 use crate::support::{Client, Running};
 
 /// A commit from outside of any generation.
@@ -60,7 +58,7 @@ fn commits_need_the_current_generation_while_the_group_lives() {
     };
     let code =
         |client: &mut Client, version| client.call(&request, version).topics[0].partitions[0].error_code;
-    find(&mut client, "missing");
+    client.find_coordinator("missing");
     assert_eq!(code(&mut client, 8), ErrorCode::ILLEGAL_GENERATION);
     assert_eq!(code(&mut client, 9), ErrorCode::GROUP_ID_NOT_FOUND);
 }
@@ -70,7 +68,7 @@ fn offsets_can_be_deleted_one_by_one_unless_the_group_consumes_the_topic() {
     let server = Running::start(QUICK);
     let mut client = server.client();
     client.create(&[("orders", 3, &[]), ("other", 1, &[])]);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     assert_eq!(commit_as_administrator(&mut client, "g", "orders", &[(0, 1), (1, 2)]), ErrorCode::NONE);
     assert_eq!(commit_as_administrator(&mut client, "g", "other", &[(0, 3)]), ErrorCode::NONE);
     let topic = |name: &str, indexes: &[i32]| OffsetDeleteRequestTopic {
@@ -117,7 +115,7 @@ fn the_offsets_of_a_deleted_topic_go_with_it() {
     let mut client = server.client();
     client.create(&[("orders", 3, &[]), ("other", 1, &[])]);
     for group in ["g", "h", "i"] {
-        find(&mut client, group);
+        client.find_coordinator(group);
         assert_eq!(commit_as_administrator(&mut client, group, "orders", &[(0, 1), (2, 2)]), ErrorCode::NONE);
     }
     assert_eq!(commit_as_administrator(&mut client, "g", "other", &[(0, 3)]), ErrorCode::NONE);
@@ -132,13 +130,13 @@ fn everything_goes_with_the_offsets_topic_and_a_new_one_is_made() {
     let server = Running::start(QUICK);
     let mut client = server.client();
     client.create(&[("orders", 3, &[])]);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     assert_eq!(commit_as_administrator(&mut client, "g", "orders", &[(0, 1)]), ErrorCode::NONE);
     assert!(groups_share(&server) > 0);
     drop_topic(&mut client, "__consumer_offsets");
     assert_eq!(describe(&mut client, "g").error_code, ErrorCode::NOT_COORDINATOR);
     assert_eq!(groups_share(&server), 0);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     assert!(all_offsets(&mut client, "g").is_empty());
     assert_eq!(commit_as_administrator(&mut client, "g", "orders", &[(0, 2)]), ErrorCode::NONE);
     assert_eq!(all_offsets(&mut client, "g"), [("orders".to_string(), 0, 2)]);
@@ -160,7 +158,7 @@ fn a_topic_that_a_commit_names_twice_has_one_answer_where_something_is_refused()
     let server = Running::start(QUICK);
     let mut client = server.client();
     client.create(&[("orders", 3, &[])]);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     let mut request = OffsetCommitRequest {
         group_id: "g".to_string(),
         generation_id_or_member_epoch: -1,

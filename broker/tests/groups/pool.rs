@@ -4,7 +4,7 @@ use weir_coordinator::partition_for;
 use weir_protocol::messages::*;
 use weir_protocol::records::Codec;
 
-use crate::member::{Member, all_offsets, commit_topic, delete, find, wait_until};
+use crate::member::{Member, all_offsets, commit_topic, delete};
 use crate::support::{Client, Running};
 
 const OFFSETS: usize = 16;
@@ -16,13 +16,8 @@ fn start() -> (Running, Client) {
     );
     let mut client = server.client();
     client.create(&[("t", OFFSETS as i32, &[])]);
-    wait_loaded(&mut client);
+    client.find_coordinator("any");
     (server, client)
-}
-
-fn wait_loaded(client: &mut Client) {
-    find(client, "any");
-    wait_until("groups are loaded", || client.call(&ListGroupsRequest::default(), 4).error_code.is_ok());
 }
 
 fn commit(client: &mut Client, group: &str) -> ErrorCode {
@@ -46,7 +41,7 @@ fn fill(client: &mut Client, partition: i32) -> Vec<String> {
 fn assert_loaded_after_restart(server: &mut Running, groups: &[String]) {
     server.restart();
     let mut client = server.client();
-    wait_loaded(&mut client);
+    client.find_coordinator("any");
     assert!(groups.iter().all(|group| all_offsets(&mut client, group).len() == OFFSETS));
 }
 

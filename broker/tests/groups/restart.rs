@@ -2,14 +2,12 @@
 
 use weir_protocol::messages::*;
 
-use crate::member::{
-    Member, QUICK, all_offsets, commit_topic, delete, describe, find, groups_share, wait_until,
-};
+use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, groups_share, wait_until};
 use crate::support::{Client, Running};
 
 /// Offsets as soon as they are loaded.
 fn loaded_offsets(client: &mut Client, group: &str) -> Vec<(String, i32, i64)> {
-    find(client, group);
+    client.find_coordinator(group);
     wait_until("the group is loaded", || {
         describe(client, group).error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
     });
@@ -61,7 +59,7 @@ fn a_member_that_does_not_come_back_after_a_restart_is_dropped() {
     }
     server.restart();
     let mut client = server.client();
-    find(&mut client, "g");
+    client.find_coordinator("g");
     wait_until("the session has ended", || describe(&mut client, "g").group_state == "Empty");
 }
 
@@ -70,7 +68,7 @@ fn many_groups_in_all_partitions_are_read_back() {
     let mut server = Running::start(QUICK);
     let mut client = server.client();
     client.create(&[("orders", 3, &[])]);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     let mut commit = |round: i64| {
         for number in 0..200 {
             let request = OffsetCommitRequest {

@@ -3,7 +3,7 @@
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 
-use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe, find};
+use crate::member::{Member, QUICK, all_offsets, commit_topic, delete, describe};
 use crate::support::{Client, Running};
 
 #[test]
@@ -309,7 +309,7 @@ fn requests_before_there_is_a_coordinator_are_sent_to_look_for_it() {
     let answer = &response.topics[0].partitions[0];
     assert_eq!((answer.error_code, answer.committed_offset), (ErrorCode::NOT_COORDINATOR, -1));
     assert_eq!(client.call(&request, 2).error_code, ErrorCode::NOT_COORDINATOR);
-    find(&mut client, "g");
+    client.find_coordinator("g");
     assert_eq!(client.call(&request, 2).error_code, ErrorCode::NONE);
     assert_eq!(client.call(&request, 1).topics[0].partitions[0].error_code, ErrorCode::NONE);
 }
@@ -322,5 +322,5 @@ fn bytes_after_a_request_are_passed_over_as_kafka_does() {
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let response = client.call_with_tail(&all, 13, &[0, 0, 0]);
     assert_eq!(response.brokers.len(), 1);
-    find(&mut client, "g");
+    client.find_coordinator("g");
 }

@@ -390,6 +390,21 @@ impl Client {
         response
     }
 
+    /// Finds a group's coordinator and waits until all groups are loaded. The first look-up creates the offsets topic.
+    pub(crate) fn find_coordinator(&mut self, group: &str) -> Coordinator {
+        let request =
+            FindCoordinatorRequest { coordinator_keys: vec![group.to_string()], ..Default::default() };
+        let found = self.call(&request, 6).coordinators.remove(0);
+        assert_eq!((found.error_code, found.key.as_str()), (ErrorCode::NONE, group));
+        let deadline = Instant::now() + Duration::from_secs(300);
+        let no_groups = ListGroupsRequest { states_filter: vec!["Dead".to_string()], ..Default::default() };
+        while self.call(&no_groups, 4).error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
+            assert!(Instant::now() < deadline, "the groups are not loaded");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        found
+    }
+
     /// Produces one batch of records with these timestamps; answers its base offset.
     pub(crate) fn produce(&mut self, topic: &str, index: i32, codec: Codec, timestamps: &[i64]) -> i64 {
         let mut batch = BatchBuilder::new(codec);

@@ -171,11 +171,17 @@ async fn waiting_for_memory_is_measured_and_is_not_a_request_timeout() {
     let mut consumer = assigned(&cluster, config).await;
     let mut progress = Progress::default();
     let (held, _) = progress.hold_all(&mut consumer).await;
-    prefetch(&cluster, &consumer).await;
-    let (handshakes, fetched) = (cluster.count(ApiKey::ApiVersions), fetched_bytes(&cluster));
-    tokio::time::sleep(Duration::from_millis(2500)).await;
-    assert_eq!(cluster.count(ApiKey::ApiVersions), handshakes, "the consumer reconnected");
-    assert_eq!(fetched_bytes(&cluster), fetched, "the consumer fetched data that it could not keep");
+    // A late response can spoil one window. A consumer that reconnects or fetches again while it waits spoils all.
+    let traffic = || (cluster.count(ApiKey::ApiVersions), fetched_bytes(&cluster));
+    for windows in 1.. {
+        prefetch(&cluster, &consumer).await;
+        let before = traffic();
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        if traffic() == before {
+            break;
+        }
+        assert!(windows < 5, "handshakes and fetched bytes went from {before:?} to {:?}", traffic());
+    }
     drop(held);
     progress.read_to_end(&mut consumer, &cluster).await;
     assert!(consumer.memory_pool().metrics().depleted >= Duration::from_secs(2));

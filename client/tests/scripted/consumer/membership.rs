@@ -7,7 +7,7 @@ use super::support::*;
 const GROUP: &str = "g";
 
 async fn member(cluster: &Cluster, properties: &[(&str, &str)]) -> Consumer {
-    let config = config(cluster, MIB).group_id(GROUP).session_timeout(Duration::from_secs(2));
+    let config = config(cluster, MIB).group_id(GROUP);
     let config = with(config, &[("group.protocol", "classic"), ("heartbeat.interval.ms", "50")]);
     let mut consumer = Consumer::connect(with(config, properties)).await.unwrap();
     consumer.subscribe([TOPIC]).unwrap();
@@ -19,7 +19,7 @@ async fn heartbeats_commits_and_metadata_continue_while_the_application_holds_al
     // Enough partitions for responses above the size that bypasses every limit.
     let cluster = cluster(1, 300);
     Data::new(2, 5000).fill(&cluster, 1);
-    let mut consumer = member(&cluster, &[]).await;
+    let mut consumer = member(&cluster, &[("session.timeout.ms", "2000")]).await;
     let mut progress = Progress::default();
     let (held, _) = progress.hold_all(&mut consumer).await;
     let (generation, before) =
