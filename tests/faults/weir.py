@@ -291,15 +291,15 @@ int fsync(int fd) { hold(fd); return ((int (*)(int))dlsym(RTLD_NEXT, "fsync"))(f
 """
 
 
-def preloaded(test, source, **environment):
+def preloaded(test, source, name="preload", **environment):
     """A prefix for a server with a library loaded into it, which is made of this C code."""
-    code, library = test.scratch / "preload.c", test.scratch / "preload.so"
+    code, library = test.scratch / f"{name}.c", test.scratch / f"{name}.so"
     code.write_text(source)
     done = subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(library), str(code), "-ldl"],
                           capture_output=True, text=True, stdin=subprocess.DEVNULL)
     if done.returncode != 0:
         raise Skipped(f"gcc: {done.stderr}")
-    return ["env", f"LD_PRELOAD={library}", *(f"{name}={value}" for name, value in environment.items())]
+    return ["env", f"LD_PRELOAD={library}", *(f"{key}={value}" for key, value in environment.items())]
 
 
 def _mount(*arguments):

@@ -69,7 +69,7 @@ class Wire(Client):
         """Its error code."""
         configs = [{"name": name, "value": str(value)} for name, value in (config or {}).items()]
         made = {"name": topic, "partitions": partitions, "replication": 1, "assignments": [], "configs": configs}
-        return self.call("CreateTopics", topics=[made], timeout_ms=10_000, validate=False)["topics"][0]["error"]
+        return self.call("CreateTopics", topics=[made], timeout_ms=60_000, validate=False)["topics"][0]["error"]
 
     def alter(self, name, config, kind=2):
         """Sets configs of a topic, or of a broker (kind 4). Returns (error code, message)."""

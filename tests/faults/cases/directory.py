@@ -10,12 +10,16 @@ import wire
 from kit import Skipped, case, check, equal, wait_until
 from weir import Mount, SEGMENT_BYTES, Weir, admin, checkpoint, files_of, fill, read_all, still, topic_of
 
+# A client's metadata refresh must not recreate a deleted topic.
+NO_AUTO_CREATION = {"auto.create.topics.enable": "false"}
+
 
 @case("directory", "a second server")
 def second_server(test):
-    first = Weir(test)
+    first = Weir(test, overrides={"log.flush.offset.checkpoint.interval.ms": 100})
     topic = topic_of(test, first)
     fill(first, topic, 100)
+    wait_until(lambda: checkpoint(first, "replication-offset-checkpoint").get((topic, 0)) == 100, "the last checkpoint")
     before = still(first.data)
     text = (first.dir / "server.properties").read_text()
     text = text.replace(str(first.port), str(brokers.free_port())).replace(f"http.listener={first.http}", "http.listener=")
@@ -159,7 +163,7 @@ def leftovers(test):
 
 @case("directory", "crash during topic deletion")
 def cut_deletion(test):
-    server = Weir(test)
+    server = Weir(test, overrides=NO_AUTO_CREATION)
     keep, gone = topic_of(test, server, "keep"), topic_of(test, server, "gone", 2)
     acked = fill(server, keep, 20)
     fill(server, gone, 20)
@@ -183,7 +187,7 @@ def cut_deletion(test):
 
 @case("directory", "crash loop", seconds=17)
 def crash_loop(test):
-    server = Weir(test)
+    server = Weir(test, overrides=NO_AUTO_CREATION)
     keep = topic_of(test, server, "keep")
     done = []
     for round_ in range(8):
@@ -213,9 +217,7 @@ class SeveralDirectories:
         self.dirs = [test.scratch / f"disk{i}" / "log" for i in range(3)]
         for path in self.dirs:
             path.parent.mkdir()
-        self.server = Weir(test, data=self.dirs[0], overrides={"log.dirs": ",".join(map(str, self.dirs)),
-                                                               # A producer's metadata refresh must not recreate a deleted topic.
-                                                               "auto.create.topics.enable": "false"})
+        self.server = Weir(test, data=self.dirs[0], overrides={"log.dirs": ",".join(map(str, self.dirs)), **NO_AUTO_CREATION})
         self.topic = topic_of(test, self.server, partitions=8)
         self.acked = {p: fill(self.server, self.topic, 20, partition=p) for p in range(8)}
         self.homes = {p: next(i for i, d in enumerate(self.dirs) if (d / f"{self.topic}-{p}").is_dir()) for p in range(8)}

@@ -155,13 +155,11 @@ def read_only_mount(test):
     every = Everything(test, server)
     roller = topic_of(test, server, "roller", **{"segment.bytes": 1 << 20})
     doomed = topic_of(test, server, "doomed")
-    with Mount(server.data, "--bind", str(server.data)) as over:
-        if not over.allowed:
+    # A mount cannot become read-only while the broker writes through it. The second one inherits the flag.
+    with Mount(test.scratch / "read-only", "-o", "bind,ro", str(server.data)) as view, Mount(server.data, "--bind", str(view.path)) as over:
+        if not (view.allowed and over.allowed):
             every.load.stop()
-            raise Skipped("bind mounts are not allowed here")
-        if subprocess.run(["mount", "-o", "remount,bind,ro", str(server.data)], stdin=subprocess.DEVNULL).returncode:
-            every.load.stop()
-            raise Skipped("a bind mount cannot be made read-only here")
+            raise Skipped("read-only bind mounts are not allowed here")
         one, errors, rolled = server.wire(), [], []
         value = wire.batch([b"r" * 300_000])
 
@@ -260,7 +258,8 @@ def vanished(test):
     seconds = every.works_again()
     equal(server.metric("kafka_log_logmanager_offlinelogdirectorycount"), 0, "offline directories by the metric")
     every.nothing_is_lost()
-    shutil.rmtree(server.data)
+    # The broker may write a checkpoint meanwhile.
+    wait_until(lambda: shutil.rmtree(server.data, ignore_errors=True) or not server.data.exists(), "the directory is removed")
     one = server.wire()
     wait_until(lambda: one.produce(every.probe, 0, wire.batch([b"x"]))[0] == wire.STORAGE, "appends are refused")
     server.lives()

@@ -93,7 +93,7 @@ def connections(test):
     wait_until(lambda: [value for _, value in samples(server)[CONNECTIONS]] == [0], "the series go with their connections")
     for name in ("creation", "close"):
         check(total(server, f"kafka_server_socketservermetrics_connection_{name}_rate", listener="PLAINTEXT") > 0, f"no {name} rate")
-    check(0 < total(server, "kafka_network_acceptor_acceptorblockedpercent") <= 100, "the rate limit did not block the acceptor")
+    check(0 < total(server, "kafka_network_acceptor_acceptorblockedpercent") <= 100, "the acceptor's blocked time is not measured")
     test.prove("80 names make 64 series and `other`, which go with their connections; rates and the blocked acceptor are measured")
 
 

@@ -20,7 +20,8 @@ def wait_for(server, expected):
 @case("probes", "live and not ready during recovery and shutdown")
 def recovery_and_shutdown(test):
     hold, held = test.scratch / "hold", test.scratch / "held"
-    server = Weir(test, prefix=preloaded(test, SLOW_DISK, HOLD=hold, HELD=held))
+    # The scrubber's reads would be held too.
+    server = Weir(test, overrides={"scrub.bytes.per.second": 0}, prefix=preloaded(test, SLOW_DISK, HOLD=hold, HELD=held))
     client = server.wire()
     equal((client.create_topic("t"), client.produce("t", 0, wire.batch([b"a"]))), (0, (0, 0)), "CreateTopics and Produce")
     server.kill()
@@ -37,6 +38,7 @@ def recovery_and_shutdown(test):
         equal(probes(server), STARTING, "the probes beside waiting requests")
         hold.unlink()
     wait_for(server, READY)
+    server.said_soon("flushed the recovered logs")
     equal(server.wire().produce("t", 0, wire.batch([b"b"])), (0, 1), "Produce once it is ready")
     equal((server.health(), total(server, "weir_ready")), (200, 1), "/health and weir_ready")
 
