@@ -26,6 +26,7 @@ from encrypted import SECRET, USER
 from kit import WAIT, Failed, equal, wait_until
 from network import Network
 from node import JVM, WEIR, Node
+from weir import preloaded
 from witness import Witness
 
 __all__ = ["JVM", "KAFKA_3", "KAFKA_4", "MIB", "WEIR", "Cluster"]
@@ -54,6 +55,8 @@ CONTROLLER_PROPERTIES = {
     "num.network.threads": 1,
     "num.io.threads": 2,
 }
+# For the controllers of the short forms. Other suites load the same disk, and a controller that waits for a sync fences healthy brokers.
+NO_SYNCS = "int fsync(int fd) { return 0; } int fdatasync(int fd) { return 0; }"
 
 _RESULT = (("index", "i32"), ("error", "i16"), ("message", "str"))
 frames.APIS.update({
@@ -128,10 +131,12 @@ class Cluster:
             self._quorum = {"controller.quorum.bootstrap.servers": ",".join(it["CONTROLLER"] for it in advertised.values())}
         else:
             self._quorum = {"controller.quorum.voters": ",".join(f"{node_id}@{it['CONTROLLER']}" for node_id, it in advertised.items())}
+        prefix = [] if getattr(self.test, "full", True) else preloaded(self.test, NO_SYNCS, name="no-syncs")
         for node in self.controllers.values():
             node.properties = {**self._common(node, advertised[node.id]), "process.roles": "controller",
                                "controller.listener.names": ",".join(listeners), **CONTROLLER_PROPERTIES, **properties}
             node.write_properties()
+            node.prefix = prefix
         initial = {node_id: (it["CONTROLLER"], jvm.new_id()) for node_id, it in advertised.items()} if dynamic_quorum else None
         jvm.format_controllers(self.version, list(self.controllers.values()), format_arguments, initial)
 

@@ -99,6 +99,10 @@ def remote_metric(node, name):
     return float(node.metrics()[REMOTE + name])
 
 
+def wait_copied(leader):
+    wait_until(lambda: remote_metric(leader, "copylagsegments") == 0, f"{leader} has copied all segments")
+
+
 def problems(node):
     """What /health says about tiered storage."""
     with urllib.request.urlopen(f"http://{node.http}/health", timeout=60) as page:
@@ -114,8 +118,10 @@ def among_weir(test):
         metadata = cluster.wait_partitions([METADATA], bool, "the metadata topic")
         equal([len(it["replicas"]) for it in metadata.values()], [2, 2, 2], "the replicas of the metadata topic")
         equal(remote_metric(cluster[2], "copyrequests_total"), 0, "copies by the follower")
+        wait_copied(cluster[1])
         history.lead(2)
         history.write([1, 2])
+        wait_copied(cluster[2])
         equal(history.bases().count(0), 1, "copies of the first segment")
 
         before = history.objects()
@@ -231,7 +237,7 @@ def leftovers(test):
         history, unwatched = History(cluster, [1, 2]), History(cluster, [1])
         unwatched.write([1])
         history.write([1, 2])
-        wait_until(lambda: remote_metric(cluster[1], "copylagsegments") == 0, "all segments are copied")
+        wait_copied(cluster[1])
         # A file in place of the directory makes uploads fail.
         directory = history.directory()
         directory.rename(test.scratch / "away")
