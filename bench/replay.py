@@ -36,7 +36,7 @@ import stores
 from cluster import JVM, WEIR, Cluster
 from incident import chart, deployment
 from incident.chart import size_text
-from incident.clients import TIMEOUT_S, Load, is_remote_only, write_history
+from incident.clients import TIMEOUT_S, Client, Load, is_remote_only, write_history
 from incident.data import History, Values, verify_consumed
 from incident.deployment import BATCH_BYTES, BUDGET_MIB, CLIENT_LISTENER, FETCH_BYTES, HISTORY, LARGE, MIB, Form
 from incident.sampler import Samples, sampling, status_bytes
@@ -138,7 +138,10 @@ class Replay:
         with ThreadPoolExecutor(form.kafka_clients_at_once) as pool:
             try:
                 with sampling([broker.pid]) as samples:
-                    runs = [pool.submit(client.run) for client in load.interleaved()]
+                    clients = load.interleaved()
+                    # A replica fetcher and a request handler have their buffers before the readers can exhaust the memory.
+                    list(pool.map(Client.run, clients[:2]))
+                    runs = [pool.submit(client.run) for client in clients[2:]]
                     failure = wait_until(lambda: FAILURE.search(broker.log.read_text(errors="replace")),
                                          lambda: f"a network thread cannot reserve direct memory:\n{broker.tail()}", TIMEOUT_S // 2, 0.1)
             finally:
