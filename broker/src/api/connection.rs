@@ -15,7 +15,7 @@ use weir_net::{ConnectionState, Frame, ReceiveError, Receiver, SMALL_BYTES, Tran
 use weir_protocol::messages::{ApiKey, ErrorCode, RequestHeader};
 use weir_protocol::wire::Reader;
 
-use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline};
+use super::acks::{DELAYED_BYTES, DelayedProduce, Pipeline, Refusals};
 use super::context::{CLIENT_ID_POSITION, FIXED_HEADER_BYTES, RequestContext, client_id, client_id_end};
 use super::error::ConnectionError;
 use super::login::{self, Session};
@@ -126,6 +126,7 @@ async fn run(
     login: Option<Box<Login>>,
 ) -> Result<(), ConnectionError> {
     let mut first = login.is_none();
+    let mut refusals = Refusals::default();
     let mut session: Option<Session> = match login {
         Some(login) => login::authenticate(broker, receiver, login, None).await?,
         None => None,
@@ -194,7 +195,7 @@ async fn run(
         throttle.begin(broker, &context);
         let took = match api.handler(broker.member.is_some()) {
             Handler::Produce => {
-                match serve_produce(broker, receiver, pipeline, &context, size, &mut throttle)
+                match serve_produce(broker, receiver, pipeline, &mut refusals, &context, size, &mut throttle)
                     .await
                     .transpose()
                 {
@@ -236,6 +237,7 @@ async fn serve_produce(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
     pipeline: &mut Pipeline,
+    refusals: &mut Refusals,
     context: &RequestContext,
     size: usize,
     throttle: &mut Throttle,
@@ -247,7 +249,8 @@ async fn serve_produce(
         0 => None,
         bytes => Some(broker.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?),
     };
-    let (reply, delayed) = throttle.timed(Box::pin(stream(broker, receiver, context, size, lease))).await?;
+    let (reply, delayed) =
+        throttle.timed(Box::pin(stream(broker, receiver, refusals, context, size, lease))).await?;
     let reply = throttle.charge(broker, (context.api, context.version), size, reply);
     receiver.release_if_empty();
     let local_us = micros(began);
@@ -273,6 +276,7 @@ async fn serve_produce(
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
+    refusals: &mut Refusals,
     context: &RequestContext,
     size: usize,
     mut lease: Option<Lease>,
@@ -285,7 +289,7 @@ async fn stream(
     let _owes_progress = lease.is_some().then(|| receiver.state.holds(Holding::Stream));
     receiver.consume(FIXED_HEADER_BYTES);
     let frame = Frame::new(receiver, size - FIXED_HEADER_BYTES);
-    let reply = k00_produce::stream(broker, context, frame, delayed.as_deref_mut()).await?;
+    let reply = k00_produce::stream(broker, context, frame, delayed.as_deref_mut(), refusals).await?;
     Ok((reply, delayed))
 }
 
@@ -432,7 +436,14 @@ mod tests {
     }
 
     fn size_of_stream<'a, F>(
-        _: impl Fn(&'a Arc<Broker>, &'a mut Receiver, &'a RequestContext, usize, Option<Lease>) -> F,
+        _: impl Fn(
+            &'a Arc<Broker>,
+            &'a mut Receiver,
+            &'a mut Refusals,
+            &'a RequestContext,
+            usize,
+            Option<Lease>,
+        ) -> F,
     ) -> usize {
         size_of::<F>()
     }

@@ -8,6 +8,8 @@
 mod delayed;
 mod leader_hints;
 mod pipeline;
+mod refusals;
 
 pub(super) use delayed::{DELAYED_BYTES, DelayedProduce};
 pub(super) use pipeline::Pipeline;
+pub(super) use refusals::Refusals;

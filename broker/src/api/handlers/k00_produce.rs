@@ -17,7 +17,7 @@ use weir_protocol::wire::{
     EncodeError, Sink, Uuid, put_array_len, put_empty_tags, put_i32, put_string, put_uuid,
 };
 
-use crate::api::acks::DelayedProduce;
+use crate::api::acks::{DelayedProduce, Refusals};
 use crate::api::context::{FIXED_HEADER_BYTES, RequestContext};
 use crate::api::error::ConnectionError;
 use crate::api::response::{Growing, Reply};
@@ -43,7 +43,9 @@ pub(in crate::api) async fn stream(
     context: &RequestContext,
     mut frame: Frame<'_>,
     mut delayed: Option<&mut DelayedProduce>,
+    refusals: &mut Refusals,
 ) -> Result<Option<Reply>, ConnectionError> {
+    refusals.begin_request();
     let connection = &context.connection;
     let version = context.version;
     let mut sizes = ProduceSizes::new(broker, context, FIXED_HEADER_BYTES + frame.remaining());
@@ -114,6 +116,9 @@ pub(in crate::api) async fn stream(
                     response?
                 }
             };
+            if let (Some(_), Ok(topic)) = (&broker.member, &topic) {
+                refusals.review(topic.id, index, &mut response);
+            }
             if let Some(uncommitted) = response.uncommitted.take() {
                 match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
                     // The error code follows the partition's index.
