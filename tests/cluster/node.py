@@ -71,9 +71,11 @@ class Node(Weir):
             self.command = [*self.prefix, os.environ.get("WEIR_BIN", brokers.ROOT / "target" / "release" / "weir"), "server", self.file]
         else:
             self.command = [*self.prefix, *jvm.command(self.cluster.version, self.heap, self.java_options), "kafka.Kafka", self.file]
-        self.log_before, self.paused, self.stopped = self.log.stat().st_size if self.log.exists() else 0, False, False
+        self.log_before, self.paused = self.log.stat().st_size if self.log.exists() else 0, False
         self.sampling.close()
         super().launch()
+        # Only now, or the witness would blame a running broker for the connections of the killed process.
+        self.stopped = False
         if self.kind == WEIR:
             self.peaks.append(self.sampling.enter_context(measure.Peak(self.pid)))
 
