@@ -193,18 +193,19 @@ def election(cluster):
     equal(Fetcher(old, topic).one(2, "error", "leader"), (NOT_LEADER, {"id": 1, "epoch": 1}), "a follower at the old leader")
 
 
-def gaps_behind_a_refusal(cluster):
-    topic = cluster.create_topic([[3, 1], [1, 3]])
+def sequence_gaps(cluster):
+    topic = cluster.create_topic([[3, 1]])
     old, new = cluster[3].wire(), cluster[1].wire()
 
-    def produce(client, sequence, index=0):
-        return client.produce(topic, index, wire.batch([b"x"], producer=(7, 0, sequence)))[0]
-    equal([produce(old, 0), produce(new, 0, index=1), produce(new, 1)], [0, 0, NOT_LEADER], "Produce before the election")
+    def produce(client, sequence):
+        return client.produce(topic, 0, wire.batch([b"x"], producer=(7, 0, sequence)))[0]
+    equal([produce(old, 0), produce(new, 1)], [0, NOT_LEADER], "Produce before the election")
     cluster.move_leader(topic, 0, 1)
-    equal(produce(new, 2, index=1), OUT_OF_ORDER, "a gap in another partition")
-    equal(produce(cluster[1].wire(), 2), OUT_OF_ORDER, "the gap on another connection")
-    equal([produce(new, 2) for _ in range(4)], [NOT_LEADER] * 3 + [OUT_OF_ORDER], "the gap in the next four requests, and in the fifth")
-    equal([produce(new, 1), produce(new, 2)], [0, 0], "the retries")
+    five_retries = [NOT_LEADER] * 5 + [OUT_OF_ORDER] * 2
+    equal([produce(new, 2) for _ in range(7)], five_retries, "a gap behind a refusal")
+    equal([produce(new, 1), produce(new, 2)], [0, 0], "the retries in order")
+    other = cluster[1].wire()
+    equal([produce(other, 4) for _ in range(7)], five_retries, "a gap without a refusal")
 
 
 def racks(cluster):
@@ -270,7 +271,7 @@ def scripted_follower(test):
     with Cluster(test, properties=properties, overrides={n: {"broker.rack": rack} for n, rack in enumerate("abc", 1)},
                  controller_properties={"broker.session.timeout.ms": FOREVER_MS}) as cluster:
         cluster[2].kill()
-        parts = (high_watermark_and_acks, sessions, election, gaps_behind_a_refusal, racks, retention, quotas)
+        parts = (high_watermark_and_acks, sessions, election, sequence_gaps, racks, retention, quotas)
         for part in parts:
             part(cluster)
         test.prove(", ".join(part.__name__.replace("_", " ") for part in parts))

@@ -1,40 +1,55 @@
-//! Keeps a retriable refusal from turning into a sequence error for the batches that are pipelined behind it.
+//! Lets a producer retry before a sequence gap counts as an error.
 //!
-//! If a broker refuses one batch and then becomes the leader, the producer's next batch has a gap in its sequence. librdkafka
-//! responds to OUT_OF_ORDER_SEQUENCE_NUMBER with a new epoch, and so duplicates what its other partitions have stored but
-//! not acknowledged (librdkafka issue 4953). Such a batch is refused with NOT_LEADER_OR_FOLLOWER instead.
+//! During a leader change a batch can arrive without its predecessor, which this broker or the old leader has refused.
+//! librdkafka responds to OUT_OF_ORDER_SEQUENCE_NUMBER with a new epoch, and so duplicates what its other partitions have
+//! stored but not acknowledged (librdkafka issue 4953). NOT_LEADER_OR_FOLLOWER makes it resend both batches in order.
 
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
 
 use crate::replica::append::PartitionResponse;
+use crate::runtime::now_ms;
 
 /// The requests that an idempotent producer may have in flight on a connection.
 const IN_FLIGHT: usize = 5;
+/// How long a gap is remembered. It exceeds any usual retry backoff, so that a real gap gets its error.
+const GAP_MEMORY_SECONDS: u32 = 60;
 
-/// The partitions that a connection's latest produce requests could not append to, newest request first.
-///
-/// Partitions share 64 bits. A collision only postpones a sequence error while the other partition is refused.
+/// A connection's state. Partitions share the 32 bits of a set; a collision postpones or advances a sequence error.
 #[derive(Default)]
-pub(in crate::api) struct Refusals([u64; IN_FLIGHT]);
+pub(in crate::api) struct Refusals {
+    /// The partitions that each of the latest produce requests could not append to, newest first.
+    recent: [u32; IN_FLIGHT],
+    /// The partitions that had a gap since `gaps_since_seconds` of the wall clock.
+    gaps: u32,
+    gaps_since_seconds: u32,
+}
 
 impl Refusals {
     /// Forgets the oldest request.
     pub(in crate::api) fn begin_request(&mut self) {
-        self.0.copy_within(..IN_FLIGHT - 1, 1);
-        self.0[0] = 0;
+        self.recent.copy_within(..IN_FLIGHT - 1, 1);
+        self.recent[0] = 0;
     }
 
-    /// Remembers a refusal, or replaces the sequence error that follows one.
+    /// Replaces a sequence error if it is the first of its partition for a while, or can be in flight with a refused batch.
     pub(in crate::api) fn review(&mut self, topic: Uuid, index: i32, response: &mut PartitionResponse) {
-        let bit = 1 << (topic.0[15].wrapping_add(index as u8) % 64);
+        let bit = 1 << (topic.0[15].wrapping_add(index as u8) % 32);
         match response.error_code {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::NOT_ENOUGH_REPLICAS
-            | ErrorCode::KAFKA_STORAGE_ERROR => self.0[0] |= bit,
-            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.0.iter().any(|refused| refused & bit != 0) => {
-                let reason = "an earlier batch for this partition was refused; retry both";
-                *response = PartitionResponse::error(ErrorCode::NOT_LEADER_OR_FOLLOWER, reason);
+            | ErrorCode::KAFKA_STORAGE_ERROR => self.recent[0] |= bit,
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+                let now_seconds = (now_ms() / 1000) as u32;
+                if now_seconds.wrapping_sub(self.gaps_since_seconds) > GAP_MEMORY_SECONDS {
+                    (self.gaps, self.gaps_since_seconds) = (0, now_seconds);
+                }
+                self.recent[0] |= bit & !self.gaps;
+                self.gaps |= bit;
+                if self.recent.iter().any(|refused| refused & bit != 0) {
+                    let reason = "an earlier batch for this partition is missing; retry in order";
+                    *response = PartitionResponse::error(ErrorCode::NOT_LEADER_OR_FOLLOWER, reason);
+                }
             }
             _ => {}
         }
