@@ -131,6 +131,11 @@ def used(server, use):
     return int(server.metrics()[f'weir_memory_use_bytes{{use="{use}"}}'])
 
 
+def evictions(server):
+    """Also counts handshakes that reach their timeout of 30 s."""
+    return int(server.metrics()[f'weir_tls_handshakes_total{{listener="{LISTENER}",result="stalled"}}'])
+
+
 @workload("each load in turn", 15, batches=2, readers=200, idle=400, handshakes=1200)
 @workload("batches and connections (full)", 150, batches=80, readers=1000, idle=2000)
 @workload("stalled handshakes (full)", 30, handshakes=5000)
@@ -141,6 +146,7 @@ def loads(test, batches=0, readers=0, idle=0, handshakes=0):
         create(server.wire(), "small")
         bystanders = Bystanders(listeners.librdkafka(LISTENER))
         bystanders.make_progress()
+        halfway = stalled_handshakes(half)
         for what, load, count in (
                 ("batches of 79 MiB at once", large_batches, batches),
                 ("readers that stop reading", stopped_readers, readers),
@@ -148,20 +154,22 @@ def loads(test, batches=0, readers=0, idle=0, handshakes=0):
                 ("connections that stall within a record", partial_records, readers),
                 ("handshakes that send nothing", stalled_handshakes(b""), handshakes),
                 ("handshakes that stall after ClientHello", stalled_handshakes(client_hello(listeners.context())), handshakes),
-                ("handshakes that stall halfway through a 32 KiB message", stalled_handshakes(half), handshakes)):
+                ("handshakes that stall halfway through a 32 KiB message", halfway, handshakes)):
             if not count:
                 continue
+            evicted = evictions(server)
             with measure.Peak(server.pid) as peak:
                 sockets = load(server, listeners, count)
                 check("small" in listeners.connect(LISTENER).topics(), "a new client is not served")
                 bystanders.make_progress()
+                if load is halfway:
+                    # These do not all fit, and none can be evicted before it has stalled for a second.
+                    wait_until(lambda before=evicted: evictions(server) > before, "a stalled handshake is evicted", timeout=25)
             held = sum(used(server, use) for use in ("tls", "tls buffers", "tls handshakes"))
             test.prove(f"{count} {what}: peak RssAnon {peak.peak / MIB:.1f} MiB, {held / MIB:.1f} MiB leased for TLS")
             for it in sockets:
                 it.close()
             wait_until(lambda: used(server, "tls") < 200_000 and server.metric("weir_tls_pending_handshakes") == 0, "the connections are gone")
-        evicted = int(server.metrics()[f'weir_tls_handshakes_total{{listener="{LISTENER}",result="stalled"}}'])
-        check(evicted > 0 or not handshakes, "no handshake was evicted")
         bystanders.stop()
         wait_until(lambda: used(server, "tls buffers") + used(server, "tls handshakes") == 0, "no transient memory is held at rest")
 
