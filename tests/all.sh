@@ -2,7 +2,7 @@
 # The project's tests, all of them, with one command: the workspace's own, then unmodified foreign clients and their
 # own test suites against weir, then harm to processes and disks, the memory attacks, a Kafka that runs out of memory before
 # the doctor, and the kill -9 loops in their short variants. Installs what it needs, starts every server itself, leaves no
-# process behind. Ends with a non-zero exit code at the first step that fails. --full runs the long variants, then the fuzzer.
+# process behind. A suite that fails does not stop the others, but sets the exit code. --full runs the long variants, then the fuzzer.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
@@ -57,7 +57,7 @@ set_up() {
   step 'set-up: Prometheus' 900 tests/operate/setup.sh
 }
 first_lane() {
-  step 'workspace' 3600 python3 tests/with_kafka.py cargo test --profile checked --workspace
+  step 'workspace' 3600 python3 tests/with_kafka.py cargo test --profile checked --workspace --no-fail-fast
   step 'compatibility' 900 python3 tests/compat/run.py
   step 'tiered storage' 3600 python3 tests/tier/run.py "${full[@]}" --report "$dir/tier.json"
   step 'transactions' 3600 python3 tests/transactions/run.py "${full[@]}" --report "$dir/transactions.json"
@@ -80,6 +80,7 @@ second_lane() {
 }
 
 in_parallel build set_up
+keep_going=1
 # Set-up may need them to reach the network; the JVMs of the tests print a line for each, where none is expected.
 unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH
 if [ ${#short[@]} -gt 0 ]; then
@@ -90,4 +91,4 @@ else
   second_lane
 fi
 [ ${#short[@]} -gt 0 ] || step 'fuzzing' 7200 tests/fuzz/run.sh
-step_times
+summary

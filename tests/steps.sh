@@ -1,9 +1,9 @@
 # Sourced: runs the steps of a check one after the other, each under a limit of its own, and says what each took.
-steps=() running= without= lane=
+steps=() failures=() running= without= lane= keep_going=
 
 # step NAME LIMIT COMMAND...: runs a command for at most LIMIT seconds; the check ends with the step that fails.
 # The limits are several times what a step takes on two cores: they give a hang its name. The steps named by `without`,
-# with commas between them, are left out.
+# with commas between them, are left out. With `keep_going` set, a failure is only recorded, for `summary`.
 step() {
   local name=$1 limit=$2 began=$SECONDS code=0
   [[ ",$without," != *",$name,"* ]] || return 0
@@ -22,8 +22,8 @@ step() {
     124 | 137) printf '\n<== %s: no end within %d s\n' "$name" "$limit" >&2 ;;
     *) printf '\n<== %s: failed with %d\n' "$name" "$code" >&2 ;;
   esac
-  step_times >&2
-  exit 1
+  failures+=("$name")
+  [ -n "$keep_going" ] || summary >&2
 }
 
 # stop PID: ends a step or a lane, if there is one.
@@ -37,15 +37,23 @@ in_parallel() {
   local code=0
   lane_log=$(mktemp)
   trap 'stop "$lane"; rm -f "$lane_log"' EXIT
-  (steps=(); stop_on_signal; "$2"; step_times) >"$lane_log" 2>&1 &
+  (steps=() failures=(); stop_on_signal; "$2"; summary) >"$lane_log" 2>&1 &
   lane=$!
   "$1"
   wait "$lane" || code=$?
   lane=
   cat "$lane_log"
   rm "$lane_log"
-  [ "$code" = 0 ] || exit 1
+  [ "$code" = 0 ] && return
+  failures+=("a step of $2, named above")
+  summary
 }
 
-# What each step took.
-step_times() { printf '\n'; printf '%s\n' "${steps[@]}"; }
+# Prints what each step took, and ends the check if any has failed.
+summary() {
+  printf '\n'
+  printf '%s\n' "${steps[@]}"
+  [ ${#failures[@]} -gt 0 ] || return 0
+  printf 'FAILED: %s\n' "${failures[@]}"
+  exit 1
+}
