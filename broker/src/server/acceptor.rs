@@ -57,11 +57,16 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
                 rates.blocked_us.inc_by(arrived.elapsed().as_micros() as u64);
                 let mut registered = broker.registry.register(peer, index);
-                if let Err(refused @ (Refused::InAll(_) | Refused::Memory)) = &registered
+                while let Err(refused @ (Refused::InAll(_) | Refused::Memory)) = &registered
                     && is_protected
+                    && displace_client(&broker, index, refused).await
                 {
-                    displace_client(&broker, index, refused).await;
+                    // A lowered limit can be exceeded by many. Memory may be short for reasons other than connections.
+                    let was_memory = matches!(refused, Refused::Memory);
                     registered = broker.registry.register(peer, index);
+                    if was_memory {
+                        break;
+                    }
                 }
                 accept(&broker, stream, peer, registered);
             }
@@ -92,9 +97,9 @@ fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
     broker.telemetry.limit_reached(RATE.name, &what);
 }
 
-/// Closes the longest idle connection of another listener, and waits a moment for its place.
-async fn displace_client(broker: &Broker, index: usize, refused: &Refused) {
-    let Some((id, client)) = broker.registry.close_idlest_except(index) else { return };
+/// Closes the longest idle connection of another listener, and waits a moment for its place. Returns whether there was one.
+async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bool {
+    let Some((id, client)) = broker.registry.close_idlest_except(index) else { return false };
     broker.telemetry.state_refused(
         refused.property(),
         &format_args!("closed {client} to admit a connection of the inter-broker listener: {refused}"),
@@ -103,6 +108,7 @@ async fn displace_client(broker: &Broker, index: usize, refused: &Refused) {
     while broker.registry.peer(id).is_some() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+    true
 }
 
 fn accept(

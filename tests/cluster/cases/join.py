@@ -68,16 +68,17 @@ def serves_its_own_replicas(test, cluster):
 
 def admits_brokers_first(test, cluster):
     node = cluster[2]
-    cluster.alter(2, {"max.connections": 12}, kind=4)
     with contextlib.ExitStack() as held:
         def is_admitted(address):
             with contextlib.suppress(frames.Unanswered):
                 return held.enter_context(contextlib.closing(frames.Client(address))).call("Metadata", topics=[], create=False, authorized=False)
             return False
+        check(all(is_admitted(node.bootstrap) for _ in range(20)), "a client was refused without a limit")
+        cluster.alter(2, {"max.connections": 12}, kind=4)
         wait_until(lambda: not is_admitted(node.bootstrap), "clients are refused", pause=0.01)
         check(all(is_admitted(node.addresses["INTERNAL"]) for _ in range(3)), "a connection of the inter-broker listener was refused")
     cluster.alter(2, {"max.connections": None}, kind=4)
-    test.prove("at max.connections, a connection of the inter-broker listener displaces a client")
+    test.prove("at and above max.connections, a connection of the inter-broker listener displaces clients")
 
 
 def restarts(test, cluster, topic):
