@@ -77,10 +77,7 @@ fn retire(broker: &Broker, dir: &Arc<LogDir>) {
     if let Some(member) = &broker.member
         && Arc::ptr_eq(dir, metadata_dir(&broker.logs, &broker.config.load()))
     {
-        let (path, reason) = (dir.path().display(), dir.offline_reason().unwrap_or_default());
-        member.fail(format!(
-            "the log directory of the metadata log has failed, {path}: {reason}; repair or replace it"
-        ));
+        member.check_metadata_dir(dir);
     }
     let replicas = broker.stop_replicas_in(dir);
     if replicas > 0 {

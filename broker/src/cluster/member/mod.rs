@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Key, keys};
 use weir_protocol::wire::Uuid;
+use weir_storage::LogDir;
 
 pub(crate) use self::features::{check_features, supported_features};
 pub(crate) use self::fetch::fuzz as fuzz_fetch_response;
@@ -250,6 +251,16 @@ impl Member {
         self.status.send_modify(|status| {
             status.failure.get_or_insert(reason);
         });
+    }
+
+    /// Ends the server if `dir`, which holds the metadata log, is offline.
+    pub(crate) fn check_metadata_dir(&self, dir: &LogDir) {
+        if let Some(reason) = dir.offline_reason() {
+            let path = dir.path().display();
+            self.fail(format!(
+                "the log directory of the metadata log has failed, {path}: {reason}; repair or replace it"
+            ));
+        }
     }
 
     /// Asks the controller to move this broker's leaderships, and waits for that while the controller responds.

@@ -128,7 +128,11 @@ impl Observer {
                 }
                 Ok(false) => continue,
                 Err(Interruption::Retry(reason)) => format!("{target}: {reason}"),
-                Err(Interruption::Fatal(reason)) => return Err(reason),
+                Err(Interruption::Fatal(reason)) => {
+                    // A failed directory is the cause, and the refused write only its effect.
+                    member.check_metadata_dir(self.log().log_dir());
+                    return Err(reason);
+                }
                 Err(Interruption::Stopped) => return Ok(()),
             };
             self.failures = self.failures.saturating_add(1);
