@@ -470,9 +470,11 @@ pub(super) mod tests {
         peer.write_all(&[1; 100]).unwrap();
         wait_for_unread(&socket, 100);
         assert!(stalled_since(then), "a few bytes are no progress, read or not");
+        assert!(!state.is_ready_to_read());
         peer.write_all(&vec![1; CHUNK_BYTES - 100]).unwrap();
         wait_for_unread(&socket, CHUNK_BYTES as u64);
         assert!(!stalled_since(then), "a chunk lies in the socket");
+        assert!(state.is_ready_to_read());
         let then = moment(&state);
         read_what_came(&socket, reading.as_mut()).await;
         assert!(!stalled_since(then), "it was read");
@@ -491,6 +493,7 @@ pub(super) mod tests {
         reading.await.unwrap();
         assert_eq!(chain.len(), BODY);
         assert!(!stalled_since(moment(&state)), "all has come: what is done with it is not up to the peer");
+        assert!(!state.is_ready_to_read(), "it waits for no bytes");
     }
 
     #[tokio::test]

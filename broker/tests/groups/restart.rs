@@ -8,9 +8,6 @@ use crate::support::{Client, Running};
 /// Offsets as soon as they are loaded.
 fn loaded_offsets(client: &mut Client, group: &str) -> Vec<(String, i32, i64)> {
     client.find_coordinator(group);
-    wait_until("the group is loaded", || {
-        describe(client, group).error_code != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-    });
     all_offsets(client, group)
 }
 

@@ -34,6 +34,17 @@ impl Refusals {
 
     /// Replaces a sequence error if it is the first of its partition for a while, or can be in flight with a refused batch.
     pub(in crate::api) fn review(&mut self, topic: Uuid, index: i32, response: &mut PartitionResponse) {
+        self.review_at(topic, index, response, now_ms);
+    }
+
+    /// Reads the clock only for a sequence error.
+    fn review_at(
+        &mut self,
+        topic: Uuid,
+        index: i32,
+        response: &mut PartitionResponse,
+        now_ms: impl FnOnce() -> i64,
+    ) {
         let bit = 1 << (topic.0[15].wrapping_add(index as u8) % 32);
         match response.error_code {
             ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -52,6 +63,48 @@ impl Refusals {
                 }
             }
             _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GAP: ErrorCode = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+    const RETRY: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+
+    /// The response to a request with one batch, whose append had the result `code`.
+    fn respond(refusals: &mut Refusals, index: i32, code: ErrorCode, seconds: i64) -> ErrorCode {
+        let mut response = PartitionResponse::code(code);
+        refusals.begin_request();
+        refusals.review_at(Uuid([7; 16]), index, &mut response, || (1_000_000 + seconds) * 1000);
+        response.error_code
+    }
+
+    /// How often a batch with a gap is told to retry before it gets its error.
+    fn retries(refusals: &mut Refusals, index: i32, seconds: i64) -> usize {
+        (0..100).take_while(|_| respond(refusals, index, GAP, seconds) == RETRY).count()
+    }
+
+    #[test]
+    fn a_gap_is_retriable_once_a_minute_for_each_partition() {
+        let mut refusals = Refusals::default();
+        assert_eq!(retries(&mut refusals, 0, 0), IN_FLIGHT);
+        assert_eq!(retries(&mut refusals, 1, 30), IN_FLIGHT);
+        assert_eq!(retries(&mut refusals, 0, 60), 0);
+        assert_eq!(retries(&mut refusals, 0, 61), IN_FLIGHT);
+    }
+
+    #[test]
+    fn a_gap_in_flight_with_a_refused_batch_is_always_retriable() {
+        let mut refusals = Refusals::default();
+        retries(&mut refusals, 0, 0);
+        for refused in [RETRY, ErrorCode::NOT_ENOUGH_REPLICAS, ErrorCode::KAFKA_STORAGE_ERROR] {
+            assert_eq!(respond(&mut refusals, 1, refused, 1), refused);
+            assert_eq!(retries(&mut refusals, 0, 1), 0, "another partition was refused");
+            assert_eq!(respond(&mut refusals, 0, refused, 1), refused);
+            assert_eq!(retries(&mut refusals, 0, 1), IN_FLIGHT - 1);
         }
     }
 }
