@@ -54,7 +54,7 @@ const TIERING: [&str; 4] = [
 ];
 
 /// How many ports there are to choose from.
-const PORTS: u64 = 17_000;
+const PORTS: u64 = 2_500;
 
 /// A running broker; killed when dropped.
 pub(super) struct BrokerProcess {
@@ -98,7 +98,7 @@ fn is_abandoned(dir: &Path) -> bool {
 /// connection to itself of whoever waits for the broker.
 fn two_ports() -> Result<(u16, u16), String> {
     let first = RandomState::new().hash_one(0) % PORTS;
-    let mut numbers = (first..first + PORTS).map(|number| 15_000 + (number % PORTS) as u16);
+    let mut numbers = (first..first + PORTS).map(|number| 12_500 + (number % PORTS) as u16);
     let mut next = || {
         numbers
             .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
