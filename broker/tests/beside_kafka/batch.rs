@@ -1,6 +1,7 @@
 //! Batches to send, good ones and ones that are damaged in one place.
 
 use std::io::IoSlice;
+use std::sync::LazyLock;
 
 use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, crc_of};
 
@@ -35,9 +36,11 @@ pub(crate) fn sized(codec: Codec, count: usize, value_bytes: usize) -> Vec<u8> {
 
 /// One record of an idempotent producer for each sequence from `base_sequence` on.
 pub(crate) fn idempotent(producer: (i64, i16), base_sequence: i32, count: usize) -> Vec<u8> {
+    // Each server gets a batch of its own, and what they store is compared.
+    static TIMESTAMP_MS: LazyLock<i64> = LazyLock::new(now_ms);
     let mut builder = BatchBuilder::new(Codec::None).producer(producer.0, producer.1, base_sequence);
     for _ in 0..count {
-        builder.append(now_ms() / 1000 * 1000, Some(b"key"), Some(b"value"), &[]).unwrap();
+        builder.append(*TIMESTAMP_MS, Some(b"key"), Some(b"value"), &[]).unwrap();
     }
     builder.build().unwrap()
 }

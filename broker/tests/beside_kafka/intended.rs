@@ -328,12 +328,6 @@ pub(crate) static INTENDED: &[Intended] = &[
         ("", ""),
         "an unknown isolation level reads uncommitted; Kafka fails with UNKNOWN_SERVER_ERROR",
     ),
-    at_times(
-        (ApiKey::ListOffsets, "offsets-append-time at "),
-        "topics[].partitions[].timestamp",
-        ("17", "17"),
-        "two servers do not append in the same millisecond",
-    ),
     intended(
         (ApiKey::DeleteGroups, "what refused joins leave"),
         "results[]",
