@@ -201,6 +201,8 @@ class Replay:
         start = threading.Barrier(len(load.clients) + 1)
         for client in load.clients:
             client.connect()
+        for producer in load.producers:
+            producer.readers = load.readers
         self.report("load", f"{len(load.producers)} batches of {size_text(BATCH_BYTES)} ({'/'.join(map(str, self.form.producers))} by leader) "
                             f"with acks=all to 3 replicas, and {len(load.readers)} readers of {size_text(FETCH_BYTES)} on broker 1")
         with sampling([node.pid for node in nodes]) as samples, ThreadPoolExecutor(len(load.clients)) as pool:

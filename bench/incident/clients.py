@@ -79,12 +79,13 @@ class Client:
 
 
 class Producer(Client):
-    """Sends one batch of 79 MiB with acks=all."""
+    """Sends one batch of 79 MiB with acks=all. It does not finish before one of `readers`, if any, has begun to get records."""
 
     def __init__(self, address: str, partition: int, parts: tuple[bytes, memoryview, bytes]) -> None:
         super().__init__(address)
         self.partition, self.parts, self.value = partition, parts, parts[1]
         self.offset: int | None = None
+        self.readers: list[Reader] = []
 
     def work(self, connection: frames.Client) -> None:
         connection.count = 0  # the correlation id of produce_prefix
@@ -92,8 +93,11 @@ class Producer(Client):
         connection.socket.settimeout(None)
         for option in (socket.SO_SNDTIMEO, socket.SO_RCVTIMEO):
             connection.socket.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", TIMEOUT_S, 0))
-        for part in (batches.produce_prefix(LARGE, self.partition, BATCH_BYTES), *self.parts):
+        for part in (batches.produce_prefix(LARGE, self.partition, BATCH_BYTES), *self.parts[:-1]):
             connection.socket.sendall(part)
+        if self.readers:
+            wait_until(lambda: any(it.has_records or it.error for it in self.readers), "a reader gets records", TIMEOUT_S)
+        connection.socket.sendall(self.parts[-1])
         response = connection.receive("Produce")["topics"][0]["partitions"][0]
         equal(response["error"], 0, f"the error of Produce to partition {self.partition}")
         self.offset, self.longest_wait_s = response["base_offset"], time.monotonic() - self.began
@@ -107,7 +111,7 @@ class Reader(Client):
         self.partition, self.end, self.enough = number % len(history.logs), history.end, enough
         self.log = history.logs[self.partition]
         self.first_offset = (history.end - FETCH_BYTES // HISTORY_BATCH_BYTES) * number // readers
-        self.read_bytes, self.progressed = 0, 0.0
+        self.read_bytes, self.progressed, self.has_records = 0, 0.0, False
 
     def work(self, connection: frames.Client) -> None:
         connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
@@ -133,6 +137,7 @@ class Reader(Client):
             header += receive(FETCH_HEADER.size - len(header))
         *errors, size = FETCH_HEADER.unpack(header)
         equal(errors, [0, 0], f"the errors of Fetch at offset {offset} of partition {self.partition}")
+        self.has_records |= size > 0
         start, received = offset * HISTORY_BATCH_BYTES, 0
         while received < size:
             part = receive(size - received)

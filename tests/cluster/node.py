@@ -123,6 +123,8 @@ class Node(Weir):
     def pause(self):
         self.paused = True
         self.process.send_signal(signal.SIGSTOP)
+        # Its threads run on until one of them has received the signal.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)

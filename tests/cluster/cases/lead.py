@@ -315,7 +315,7 @@ def jvm_follower(test, version):
         follower.resume()
         cluster.wait_in_sync(topic)
         wait_until(lambda: client.offset_for(topic, 0, -1) == (0, len(written) + 1), "the high watermark after the ISR has grown")
-        check(all(leader.metric(ISR_METRIC.format(kind)) >= 1 for kind in ("shrinks", "expands")), "the ISR metrics")
+        wait_until(lambda: all(leader.metric(ISR_METRIC.format(kind)) >= 1 for kind in ("shrinks", "expands")), "the ISR metrics")
 
         # The JVM leads and takes a record that weir never gets. After weir's election it must truncate.
         cluster.move_leader(topic, 0, 2)

@@ -58,6 +58,7 @@ def exchange(test, kafka):
         server = hands.take(kind)
         equal(admin(server).list_topics(timeout=60).cluster_id, cluster, f"cluster id on {kind}")
         one = wire.Wire(server.bootstrap)
+        wait_until(lambda: one.offset_for(topic, 1, -1)[0] == 0, f"the leader on {kind}")
         equal(one.produce(topic, 1, batch(sent - 1)), (0, sent - 1), f"the last batch, sent again to {kind}")
         equal(one.produce(topic, 1, batch(sent)), (0, sent), f"the next batch on {kind}")
         sent += 1

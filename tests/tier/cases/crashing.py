@@ -109,6 +109,8 @@ def copying(test):
         write(client, topic, 0, 33)
 
     def verify(server, client, topic):
+        # Killed at the flush of the last roll, AlterConfigs may not have happened.
+        equal(client.alter(topic, {"remote.storage.enable": "true"})[0], 0, "AlterConfigs")
         check_history(client, topic, 0, 33)
         await_offset(client, topic, LATEST_TIERED, 29)
         await_objects(server.store, topic, [0])

@@ -21,7 +21,7 @@ import wire
 from batches import MIB, now_ms
 from budgeted import Server, await_coordinator, check_committed, commit, create, workload
 from kit import CODECS, check, equal, wait_until
-from weir import Weir
+from weir import SLOW_DISK, Weir, preloaded
 
 HOUR = 3_600_000
 EAGER = {"log.cleaner.backoff.ms": 50}
@@ -84,7 +84,9 @@ def read_continuously(server, topic, stop):
 def many_keys(test):
     count = int(os.environ.get("WEIR_COMPACTION_KEYS", "200000"))
     small_map = {"log.cleaner.dedupe.buffer.size": count * 3} if count < 5_000_000 else {}
-    with Server(test, 64, EAGER | small_map) as server, ThreadPoolExecutor(1) as pool:
+    hold = test.scratch / "hold"
+    prefix = preloaded(test, SLOW_DISK.replace('".log"', '".log.cleaned"'), HOLD=hold, HELD=test.scratch / "held")
+    with Server(test, 64, EAGER | small_map, prefix=prefix) as server, ThreadPoolExecutor(1) as pool:
         client, stop, kills = server.wire(), threading.Event(), 0
         # Paused until every key is written once, so that the dirty section holds all of them.
         equal(client.alter("1", {"log.cleaner.threads": 0}, kind=4)[0], 0, "pausing the cleaner")
@@ -97,11 +99,13 @@ def many_keys(test):
             # Strided, so that the old batches lose their records a few at a time.
             for first in range(count // 1000):
                 put(client, "t", range(first, count, count // 1000), b"new", CODECS[first % 5])
+            hold.touch()  # No rewrite ends before the first kill.
             end = seal(client, "t")
             while kills < 5 and keyed.cleaned_offset(server.data, "t") < end:
                 if any(name.endswith(".log.cleaned") for name in os.listdir(server.partition("t"))):
                     time.sleep(random.random() * 0.02)
                     client, kills = server.crash(), kills + 1
+                    hold.unlink(missing_ok=True)
                     # Each key was written with this value once.
                     equal(sum(value == b"new" for _, value in consume(server, "t")), count, "latest values after kill -9")
                 time.sleep(0.001)

@@ -1,5 +1,6 @@
 """Batches larger than the budget: every path that writes or reads one, and every way in which one fails to arrive."""
 
+import contextlib
 import json
 import os
 import subprocess
@@ -141,7 +142,10 @@ def scrubber(test):
 
 def check_nothing_left(server):
     wait_until(lambda: not server.spool_bytes(), "the spool files are closed")
-    sizes = {file: file.stat().st_size for file in server.data.rglob("*") if file.is_file()}
+    sizes = {}
+    for file in filter(os.path.isfile, server.data.rglob("*")):
+        with contextlib.suppress(FileNotFoundError):  # The temporary file of a checkpoint.
+            sizes[file] = file.stat().st_size
     equal([file for file, size in sizes.items() if size > MIB or "spool" in file.name], [], "files left")
     equal(sum(sizes[file] for file in server.segments("t")), 0, "bytes in the log")
     small = build([b"next"])
