@@ -60,7 +60,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a member may commit offsets of `partitions` with `epoch`. An older epoch is accepted for partitions that the
-    /// member has owned ever since (KIP-1251).
+    /// member has owned ever since (KIP-1251), whichever its protocol.
     ///
     /// # Errors
     /// A wrong epoch is [`GroupError::IllegalGeneration`] for members of both protocols.
@@ -83,9 +83,7 @@ impl ConsumerGroup {
                 current.assigned.epoch_of(&partition).or_else(|| current.revoking.epoch_of(&partition));
             since.is_some_and(|since| since <= epoch)
         };
-        if epoch == current.epoch
-            || (epoch < current.epoch && !member.is_classic() && partitions.all(is_owned_since))
-        {
+        if epoch == current.epoch || (epoch < current.epoch && partitions.all(is_owned_since)) {
             return Ok(());
         }
         Err(GroupError::IllegalGeneration { given: epoch, current: current.epoch })

@@ -141,6 +141,9 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_consumes() {
     assert_eq!(rejoin(&mut world, join(&old, None, &[0, 1])), (old.clone(), 2, vec![0, 1]));
     assert_eq!(step(&mut world, beat("new", 2, &[])), (2, vec![(topic, 2), (topic, 3)]));
     assert_eq!(world.shard.list_groups(&[], &[]), Ok(vec![]));
+    assert_eq!(commit(&mut world, &old, 1, 0), None, "a commit that was retried across the rejoin");
+    assert_eq!(commit(&mut world, &old, 1, 2), Some(GroupError::IllegalGeneration { given: 1, current: 2 }));
+    assert_eq!(commit(&mut world, &old, 3, 0), Some(GroupError::IllegalGeneration { given: 3, current: 2 }));
 
     world.heartbeat(beat("new", -1, &[])).unwrap();
     assert_eq!(world.shard.list_groups(&[], &[]).unwrap().len(), 1);
