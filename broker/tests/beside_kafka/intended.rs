@@ -9,18 +9,20 @@ use super::value::Difference;
 #[derive(Debug)]
 pub(crate) struct Place {
     api: ApiKey,
+    /// Start of the scene's name; empty for every scene.
+    scene: &'static str,
     /// Field names from the root, `[]` for each element of a list.
     pub(crate) path: &'static str,
 }
 
 impl Place {
-    pub(crate) fn applies(&self, api: ApiKey) -> bool {
-        self.api == api
+    pub(crate) fn applies(&self, api: ApiKey, scene: &str) -> bool {
+        self.api == api && scene.starts_with(self.scene)
     }
 }
 
 const fn place(api: ApiKey, path: &'static str) -> Place {
-    Place { api, path }
+    Place { api, scene: "", path }
 }
 
 /// A difference that is meant.
@@ -87,6 +89,12 @@ pub(crate) static MASKED: &[Place] = &[
     place(ApiKey::DescribeQuorum, "topics[].partitions[].current_voters[].last_fetch_timestamp"),
     place(ApiKey::DescribeQuorum, "topics[].partitions[].current_voters[].last_caught_up_timestamp"),
     place(ApiKey::DescribeQuorum, "topics[].partitions[].leader_epoch"),
+    // Two servers do not append in the same millisecond.
+    Place {
+        api: ApiKey::ListOffsets,
+        scene: "offsets-append-time at ",
+        path: "topics[].partitions[].timestamp",
+    },
 ];
 
 /// Lists whose order means nothing: Kafka's comes from its hash tables.

@@ -390,13 +390,7 @@ impl Pair {
             kafka: tree(&answers.kafka, &self.aliases.kafka),
             weir: tree(&answers.weir, &self.aliases.weir),
         };
-        // Two servers do not append in the same millisecond.
-        if C::API == ApiKey::ListOffsets && self.scene.starts_with("offsets-append-time at ") {
-            for tree in [&mut trees.kafka, &mut trees.weir] {
-                tree.at("topics[].partitions[].timestamp", &mut Value::mask);
-            }
-        }
-        for place in MASKED.iter().filter(|place| place.applies(C::API)) {
+        for place in MASKED.iter().filter(|place| place.applies(C::API, &self.scene)) {
             for tree in [&mut trees.kafka, &mut trees.weir] {
                 tree.at(place.path, &mut |value| {
                     self.masks_used.insert(place);
@@ -404,7 +398,7 @@ impl Pair {
                 });
             }
         }
-        for place in UNORDERED.iter().filter(|place| place.applies(C::API)) {
+        for place in UNORDERED.iter().filter(|place| place.applies(C::API, &self.scene)) {
             for tree in [&mut trees.kafka, &mut trees.weir] {
                 tree.at(place.path, &mut |value| {
                     if let Value::List(values) = value {
