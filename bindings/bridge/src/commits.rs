@@ -161,7 +161,10 @@ impl Commits {
             }
             Reply::Caller(sender, _) => {
                 self.release(&offsets);
+                // A callback that has committed must find the queue flushed.
+                self.progress.send_modify(|progress| progress.ended += 1);
                 let _ = sender.send(result);
+                return;
             }
             Reply::Nobody => {
                 self.release(&offsets);

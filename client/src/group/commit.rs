@@ -60,12 +60,7 @@ pub(super) async fn automatic(shared: &Arc<Shared>) -> Result<()> {
 }
 
 pub(super) async fn before_revocation(shared: &Arc<Shared>) {
-    let result = match shared.settings.hosting {
-        // A binding has its own rules and its own timeout for the commit of a departure.
-        Some(_) => shared.unless_departing(automatic(shared)).await.unwrap_or(Ok(())),
-        None => automatic(shared).await,
-    };
-    if let Err(error) = result {
+    if let Err(error) = in_background(shared, Kind::Final).await {
         tracing::warn!(%error, "auto commit before a rebalance failed; records may be delivered again");
         report(shared, error);
     }
@@ -75,10 +70,18 @@ pub(super) async fn periodically(shared: &Arc<Shared>) -> Infallible {
     let Some(interval) = shared.settings.auto_commit_interval else { return std::future::pending().await };
     loop {
         sleep(interval.max(MIN_INTERVAL)).await;
-        if let Err(error) = commit_processed(shared, Kind::Periodic).await {
+        if let Err(error) = in_background(shared, Kind::Periodic).await {
             tracing::debug!(%error, "auto commit failed");
             report(shared, error);
         }
+    }
+}
+
+/// A binding has its own rules and its own timeout for the commit of a departure.
+async fn in_background(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
+    match shared.settings.hosting {
+        Some(_) => shared.unless_departing(commit_processed(shared, kind)).await.unwrap_or(Ok(())),
+        None => commit_processed(shared, kind).await,
     }
 }
 

@@ -1,0 +1,111 @@
+//! The order, the merging and the limit of commits.
+
+use weir_bridge::*;
+use weir_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetCommitResponse};
+
+use crate::broker::{Action, Cluster, Gate, TIMEOUT};
+use crate::support::*;
+
+/// A consumer whose first commit waits for the gate.
+fn behind_a_commit(cluster: &Cluster) -> (Consumer, Gate) {
+    let (consumer, gate) = (Consumer::new(options(cluster, Dialect::Java, &[])).unwrap(), Gate::default());
+    let held = gate.clone();
+    cluster.intercept_once(ApiKey::OffsetCommit, move |_| Action::Hold(held.clone()));
+    consumer.commit_async(offsets(0, 0), None).unwrap();
+    until(|| (cluster.count(ApiKey::OffsetCommit) == 1).then_some(()));
+    (consumer, gate)
+}
+
+#[test]
+fn waiting_commits_are_merged_and_end_in_order_before_a_synchronous_one() {
+    let cluster = cluster();
+    let (consumer, gate) = behind_a_commit(&cluster);
+    (1..=50).for_each(|id| consumer.commit_async(offsets(id as i32 % 2, 100 - id as i64), Some(id)).unwrap());
+    let mut request = consumer.commit(offsets(0, 7), TIMEOUT);
+    consumer.wakeup();
+    assert_eq!(consumer.wait(&mut request, SLICE).unwrap_err().kind, Kind::Wakeup);
+    assert_eq!(consumer.wait(&mut request, SLICE), Ok(Step::Pending));
+    gate.open();
+    let mut ended = Vec::new();
+    finish_with(&consumer, request, |event| match event {
+        Event::Committed { id: Some(id), error: None, .. } => ended.push(id),
+        event => panic!("unexpected {event:?}"),
+    })
+    .unwrap();
+    assert_eq!(ended, Vec::from_iter(1..=50));
+    assert_eq!((committed(&cluster, 0), committed(&cluster, 1)), (Some(7), Some(51)));
+    assert_eq!(cluster.count(ApiKey::OffsetCommit), 2);
+}
+
+#[test]
+fn one_refused_commit_does_not_fail_those_merged_with_it() {
+    let cluster = cluster();
+    let (consumer, gate) = behind_a_commit(&cluster);
+    cluster.intercept(ApiKey::OffsetCommit, |request| {
+        if request.decode::<OffsetCommitRequest>().topics[0]
+            .partitions
+            .iter()
+            .all(|entry| entry.partition_index == 0)
+        {
+            return Action::Pass;
+        }
+        request.edit(|response: &mut OffsetCommitResponse| {
+            response.topics[0].partitions.last_mut().unwrap().error_code =
+                ErrorCode::OFFSET_METADATA_TOO_LARGE;
+        })
+    });
+    consumer.commit_async(offsets(1, 1), Some(1)).unwrap();
+    let request = consumer.commit(offsets(0, 2), TIMEOUT);
+    gate.open();
+    let mut codes = Vec::new();
+    finish_with(&consumer, request, |event| {
+        let Event::Committed { error, .. } = event else { panic!("unexpected {event:?}") };
+        codes.push(error.and_then(|error| error.code));
+    })
+    .unwrap();
+    assert_eq!(codes, [Some(ErrorCode::OFFSET_METADATA_TOO_LARGE)]);
+}
+
+#[test]
+fn the_queue_is_limited_until_its_results_are_taken() {
+    let cluster = cluster();
+    let (consumer, gate) = behind_a_commit(&cluster);
+    let many: Offsets = (0..1000).map(|index| (t(index), OffsetAndMetadata::new(1))).collect();
+    (0..100).for_each(|id| consumer.commit_async(many.clone(), Some(id)).unwrap());
+    assert_eq!(consumer.commit_async(offsets(0, 1), Some(100)).unwrap_err().kind, Kind::QueueFull);
+    gate.open();
+    until(|| consumer.next_commit());
+    consumer.commit_async(offsets(0, 1), Some(100)).unwrap();
+}
+
+#[test]
+fn a_commit_outlives_its_request_and_a_lookup_waits_for_it() {
+    let cluster = cluster();
+    let (consumer, gate) = behind_a_commit(&cluster);
+    assert_eq!(finish(&consumer, consumer.commit(offsets(0, 5), SLICE)).unwrap_err().kind, Kind::Timeout);
+    let mut lookup = consumer.committed(&[t(0)], TIMEOUT);
+    assert_eq!(consumer.wait(&mut lookup, SLICE), Ok(Step::Pending));
+    gate.open();
+    assert_eq!(finish(&consumer, lookup), Ok(offsets(0, 5)));
+}
+
+#[test]
+fn closing_commits_automatically_and_unsubscribing_does_not() {
+    for closes in [false, true] {
+        let cluster = cluster();
+        let automatic = ["enable.auto.commit=true", "auto.commit.interval.ms=3600000"];
+        let consumer =
+            joined(Options { reports_auto_commits: true, ..options(&cluster, Dialect::Java, &automatic) });
+        read(&consumer, 4);
+        let request = if closes { consumer.close(Leave::Default, TIMEOUT) } else { consumer.unsubscribe() };
+        let mut reported = 0;
+        finish_with(&consumer, request, |event| match event {
+            Event::Committed { id: None, error: None, offsets } => reported += offsets.len(),
+            Event::Revoked { id, .. } => consumer.answer(id, Answer::Done).unwrap(),
+            event => panic!("unexpected {event:?}"),
+        })
+        .unwrap();
+        assert_eq!((committed(&cluster, 0), reported), if closes { (Some(2), 2) } else { (None, 0) });
+        assert_eq!(consumer.assignment(), []);
+    }
+}

@@ -1,0 +1,9 @@
+//! The bridge, and the client's hooks for it, against the client's scripted cluster.
+
+#[path = "../../../../client/tests/scripted/broker/mod.rs"]
+#[allow(unused_imports, reason = "these tests are not async")]
+mod broker;
+mod commits;
+mod groups;
+mod reading;
+mod support;
