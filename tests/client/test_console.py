@@ -156,6 +156,31 @@ def test_a_slow_group_reader_fetches_nothing_twice(t):
     t.prove(f"the broker sent {sent / MIB:.1f} MiB for {delivered // MIB} MiB read, with a buffer of {buffer // MIB} MiB")
 
 
+@on(WEIR, KAFKA_4)
+@pytest.mark.seconds(4)
+def test_a_topic_that_is_created_again_is_read_from_its_beginning(t):
+    from confluent_kafka.admin import NewTopic
+    for protocol in ("classic", "consumer"):
+        topic, output = t.topic(), t.scratch / protocol
+        produce(t, topic, numbered(10))
+        with open(output, "wb") as out:
+            reader = start(t, "consume", "-t", topic, "-G", t.name("g"), "--from-beginning", "-X", f"group.protocol={protocol}", stdout=out)
+
+        def has(lines, output=output):
+            return set(lines.split()) <= set(output.read_bytes().split())
+        wait_until(lambda: has(numbered(10)), "the old records")
+        reader.send_signal(signal.SIGSTOP)
+        time.sleep(0.7)  # a fetch that is still waiting would reveal the deletion
+        t.admin.delete_topics([topic])[topic].result(WAIT)
+        t.admin.create_topics([NewTopic(topic, 1)])[topic].result(WAIT)
+        produce(t, topic, numbered(25, 100))
+        reader.send_signal(signal.SIGCONT)
+        wait_until(lambda: has(numbered(25, 100)), f"all new records with the {protocol} protocol")
+        reader.terminate()
+        reader.communicate(timeout=WAIT)
+    t.prove("a member that was suspended meanwhile skips none of the new records")
+
+
 @on(WEIR)
 @pytest.mark.seconds(6)
 def test_a_wrong_advertised_address_is_named(t):
