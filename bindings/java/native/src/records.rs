@@ -1,0 +1,134 @@
+//! Copies the records of a poll into one Java array, for Java's `RecordReader`: a table of runs, then each run's records.
+
+use jni::JNIEnv;
+use jni::objects::JByteArray;
+use weir_bridge::{Consumer, Error, Kind, Record, Result, Start, Step, TimestampType};
+
+use crate::responses;
+use crate::wire::Writer;
+
+/// Small fields are collected up to this size, because each copy into the array is a call into the JVM.
+const STAGE_BYTES: usize = 32 << 10;
+/// A field of this size is worth a call of its own.
+const DIRECT_BYTES: usize = 2 << 10;
+/// The leader epoch and the timestamp type.
+const RUN_BYTES: usize = 5;
+/// The offset, the timestamp, two lengths and the number of headers.
+const RECORD_BYTES: usize = 28;
+/// The largest array that every JVM allows.
+const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
+
+/// Returns `buffer` or a larger array. If the heap has no room, it returns null with a pending `OutOfMemoryError`. Records that
+/// are not copied are read again by a later poll.
+pub(crate) fn copy<'a>(
+    env: &JNIEnv<'a>,
+    buffer: JByteArray<'a>,
+    consumer: &Consumer,
+    records: &[Record],
+) -> Result<JByteArray<'a>> {
+    let runs: Vec<_> = records.chunk_by(|left, right| run_of(left) == run_of(right)).collect();
+    let mut stage = responses::step(&consumer.drain_logs(), Ok(Step::Done(Writer::default())));
+    stage.i32(runs.len() as i32);
+    let mut size_bytes = 0;
+    for run in &runs {
+        let run_bytes = RUN_BYTES + run.iter().map(encoded_bytes).sum::<usize>();
+        responses::partition_state(&mut stage, &consumer.partition_state(run[0].topic_partition())?);
+        stage.i64(run[0].offset()).i32(run.len() as i32).i32(run_bytes as i32);
+        size_bytes += run_bytes;
+    }
+    size_bytes += stage.as_bytes().len();
+    if size_bytes > MAX_ARRAY_BYTES {
+        rewind(consumer, &runs)?;
+        let message =
+            format!("a poll of {size_bytes} bytes does not fit in a Java array; lower max.poll.bytes");
+        return Err(Error::new(Kind::OutOfMemory, message));
+    }
+    match fill(env, buffer, size_bytes, stage, &runs) {
+        Ok(array) => Ok(array),
+        Err(_) => rewind(consumer, &runs).map(|()| JByteArray::default()),
+    }
+}
+
+/// The records of one partition share the allocation of its name. If they did not, there would only be more runs.
+fn run_of(record: &Record) -> impl PartialEq {
+    (record.partition(), record.leader_epoch(), record.timestamp_type(), record.topic().as_ptr())
+}
+
+fn encoded_bytes(record: &Record) -> usize {
+    let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers: usize = record.headers().map(|header| 8 + header.key.len() + len(header.value)).sum();
+    RECORD_BYTES + len(record.key()) + len(record.value()) + headers
+}
+
+/// In reverse, so that a partition ends at its first run.
+fn rewind(consumer: &Consumer, runs: &[&[Record]]) -> Result<()> {
+    runs.iter().rev().try_for_each(|run| {
+        consumer.seek(run[0].topic_partition(), Start::Offset { offset: run[0].offset(), leader_epoch: None })
+    })
+}
+
+fn fill<'a>(
+    env: &JNIEnv<'a>,
+    mut array: JByteArray<'a>,
+    size_bytes: usize,
+    stage: Writer,
+    runs: &[&[Record]],
+) -> jni::errors::Result<JByteArray<'a>> {
+    if (env.get_array_length(&array)? as usize) < size_bytes {
+        array =
+            env.new_byte_array((size_bytes + (size_bytes / 4).min(1 << 20)).min(MAX_ARRAY_BYTES) as i32)?;
+    }
+    let mut out = ArrayWriter { env, array: &array, at: 0, stage };
+    for run in runs {
+        out.stage.i32(run[0].leader_epoch().unwrap_or(-1));
+        out.stage.flag(run[0].timestamp_type() == TimestampType::LogAppendTime);
+        for record in *run {
+            out.stage.i64(record.offset()).i64(record.timestamp_ms());
+            out.field(record.key())?;
+            out.field(record.value())?;
+            out.stage.i32(record.headers().len() as i32);
+            for header in record.headers() {
+                out.field(Some(header.key))?;
+                out.field(header.value)?;
+            }
+        }
+    }
+    out.flush()?;
+    Ok(array)
+}
+
+struct ArrayWriter<'a, 'local> {
+    env: &'a JNIEnv<'local>,
+    array: &'a JByteArray<'local>,
+    at: usize,
+    stage: Writer,
+}
+
+impl ArrayWriter<'_, '_> {
+    #[inline]
+    fn field(&mut self, field: Option<&[u8]>) -> jni::errors::Result<()> {
+        self.stage.length(field);
+        let bytes = field.unwrap_or_default();
+        if bytes.len() >= DIRECT_BYTES {
+            self.flush()?;
+            self.env.set_byte_array_region(self.array, self.at as i32, signed(bytes))?;
+            self.at += bytes.len();
+        } else if self.stage.raw(bytes).as_bytes().len() >= STAGE_BYTES {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> jni::errors::Result<()> {
+        self.env.set_byte_array_region(self.array, self.at as i32, signed(self.stage.as_bytes()))?;
+        self.at += self.stage.as_bytes().len();
+        self.stage.clear();
+        Ok(())
+    }
+}
+
+#[expect(unsafe_code, reason = "Java's bytes are signed")]
+fn signed(bytes: &[u8]) -> &[i8] {
+    // SAFETY: u8 and i8 have the same size and alignment, and every value of one is valid for the other.
+    unsafe { std::slice::from_raw_parts(bytes.as_ptr().cast(), bytes.len()) }
+}

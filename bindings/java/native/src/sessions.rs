@@ -1,0 +1,57 @@
+//! The open consumers and their running requests, by the numbers that Java holds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use weir_bridge::{Consumer, Error, Kind, Request, Result, Step};
+
+use crate::wire::Writer;
+
+static SESSIONS: RwLock<BTreeMap<i64, Arc<Session>>> = RwLock::new(BTreeMap::new());
+static NEXT_NUMBER: AtomicI64 = AtomicI64::new(1);
+
+pub(crate) struct Session {
+    pub(crate) consumer: Consumer,
+    requests: Mutex<BTreeMap<i64, Request<Writer>>>,
+}
+
+pub(crate) fn open(consumer: Consumer) -> i64 {
+    let handle = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+    SESSIONS.write().insert(handle, Arc::new(Session { consumer, requests: Mutex::default() }));
+    handle
+}
+
+pub(crate) fn get(handle: i64) -> Result<Arc<Session>> {
+    SESSIONS.read().get(&handle).cloned().ok_or_else(|| Error::new(Kind::Closed, "the consumer is closed"))
+}
+
+/// The consumer stops when the calls of other threads have returned.
+pub(crate) fn free(handle: i64) {
+    let session = SESSIONS.write().remove(&handle);
+    drop(session);
+}
+
+impl Session {
+    /// Keeps `request` until it is forgotten, and returns its encoded number.
+    pub(crate) fn start<T: Send + 'static>(
+        &self,
+        request: Request<T>,
+        write: impl FnOnce(&mut Writer, T) -> &mut Writer + Send + 'static,
+    ) -> Writer {
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        self.requests.lock().insert(number, request.map(|result| Writer::of(|out| write(out, result))));
+        Writer::of(|out| out.i64(number))
+    }
+
+    /// Only the thread that has entered the Java consumer uses the requests, so the lock delays no other.
+    pub(crate) fn wait(&self, number: i64, timeout: Duration) -> Result<Step<Writer>> {
+        self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
+    }
+
+    pub(crate) fn forget(&self, number: i64) {
+        self.requests.lock().remove(&number);
+    }
+}

@@ -1,0 +1,135 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>weir</groupId>
+  <artifactId>weir-consumer</artifactId>
+  <version>0.2.0</version>
+  <description>Makes every KafkaConsumer obey buffer.memory.</description>
+  <licenses>
+    <license><name>Apache-2.0</name></license>
+  </licenses>
+
+  <properties>
+    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <maven.compiler.release>11</maven.compiler.release>
+    <weir.output>${project.basedir}/target</weir.output>
+    <weir.cargo.output>${project.basedir}/../../target</weir.cargo.output>
+    <!-- -Dweir.library=FILE packages that library, and Cargo does not run. -->
+    <weir.library>${weir.cargo.output}/release/libweir_java.so</weir.library>
+    <weir.prebuilt>true</weir.prebuilt>
+  </properties>
+
+  <!-- The application brings both. Releases.java has what differs in older releases of Kafka. -->
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-clients</artifactId>
+      <version>4.4.0</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>1.7.36</version>
+      <scope>provided</scope>
+    </dependency>
+  </dependencies>
+
+  <build>
+    <directory>${weir.output}</directory>
+    <finalName>weir-consumer</finalName>
+    <plugins>
+      <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <version>3.13.0</version>
+        <configuration>
+          <proc>none</proc>
+          <compilerArgs>
+            <arg>-Xlint:all</arg>
+            <!-- Code that is compiled to plain calls starts faster. -->
+            <arg>-XDstringConcat=inline</arg>
+          </compilerArgs>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-antrun-plugin</artifactId>
+        <version>3.1.0</version>
+        <executions>
+          <execution>
+            <id>cargo</id>
+            <phase>prepare-package</phase>
+            <goals><goal>run</goal></goals>
+            <configuration>
+              <skip>${weir.prebuilt}</skip>
+              <target>
+                <exec executable="cargo" dir="${project.basedir}/native" failonerror="true">
+                  <arg line="build --release --locked --package weir-java --target-dir"/>
+                  <arg file="${weir.cargo.output}"/>
+                </exec>
+              </target>
+            </configuration>
+          </execution>
+          <execution>
+            <id>library</id>
+            <phase>prepare-package</phase>
+            <goals><goal>run</goal></goals>
+            <configuration>
+              <target>
+                <copy file="${weir.library}" overwrite="true"
+                      tofile="${project.build.outputDirectory}/weir/jni/${os.name}-${os.arch}/libweir_java.so"/>
+              </target>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <version>3.4.2</version>
+        <configuration>
+          <archive>
+            <manifestEntries>
+              <Premain-Class>weir.hook.Agent</Premain-Class>
+              <Implementation-Version>${project.version}</Implementation-Version>
+            </manifestEntries>
+          </archive>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
+
+  <profiles>
+    <profile>
+      <id>cargo</id>
+      <activation><property><name>!weir.library</name></property></activation>
+      <properties><weir.prebuilt>false</weir.prebuilt></properties>
+    </profile>
+    <profile>
+      <id>cargo-target-dir</id>
+      <activation><property><name>env.CARGO_TARGET_DIR</name></property></activation>
+      <properties><weir.cargo.output>${env.CARGO_TARGET_DIR}</weir.cargo.output></properties>
+    </profile>
+    <!-- Not the default, because a newer JDK may have new warnings. -->
+    <profile>
+      <id>lint</id>
+      <properties><maven.compiler.failOnWarning>true</maven.compiler.failOnWarning></properties>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-checkstyle-plugin</artifactId>
+            <version>3.6.0</version>
+            <configuration>
+              <configLocation>checkstyle.xml</configLocation>
+              <consoleOutput>true</consoleOutput>
+            </configuration>
+            <executions>
+              <execution>
+                <phase>process-classes</phase>
+                <goals><goal>check</goal></goals>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+  </profiles>
+</project>

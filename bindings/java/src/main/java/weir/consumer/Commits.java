@@ -1,0 +1,63 @@
+package weir.consumer;
+
+import java.util.HashMap;
+import java.util.Map;
+import java.util.function.Consumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.OffsetCommitCallback;
+import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
+import org.apache.kafka.common.TopicPartition;
+
+/** Asynchronous and automatic commits: runs their callbacks and the interceptors, in the order of the commits. */
+final class Commits {
+    private final Session session;
+    private final ConsumerInterceptors<?, ?> interceptors;
+    private final String groupId;
+    private final Log log;
+    private final Map<Long, Consumer<Exception>> waiting = new HashMap<>();
+    private long nextId;
+
+    Commits(Session session, ConsumerInterceptors<?, ?> interceptors, String groupId, Log log) {
+        this.session = session;
+        this.interceptors = interceptors;
+        this.groupId = groupId;
+        this.log = log;
+    }
+
+    void start(Map<TopicPartition, OffsetAndMetadata> offsets, OffsetCommitCallback callback) {
+        for (Input event = session.call("next_commit"); event.flag(); event = session.call("next_commit")) {
+            event.string();
+            handle(event);
+        }
+        long id = nextId++;
+        session.call(new Output("commit_async").int64(id).offsets(offsets));
+        waiting.put(id, failure -> complete(offsets, callback, failure));
+    }
+
+    boolean isIdle() {
+        return waiting.isEmpty();
+    }
+
+    /** Handles the event "committed". */
+    void handle(Input event) {
+        Consumer<Exception> callback = waiting.remove(event.int64());
+        Map<TopicPartition, OffsetAndMetadata> offsets = event.offsets();
+        Exception failure = event.flag() ? new Failure(event).commitException(groupId) : null;
+        if (callback != null) {
+            callback.accept(failure);
+        } else if (failure == null) {
+            complete(offsets, null, null);
+        }
+    }
+
+    void complete(Map<TopicPartition, OffsetAndMetadata> offsets, OffsetCommitCallback callback, Exception failure) {
+        if (failure == null && !offsets.isEmpty()) {
+            interceptors.onCommit(offsets);
+        }
+        if (callback != null) {
+            callback.onComplete(offsets, failure);
+        } else if (failure != null) {
+            log.error("Offset commit with offsets " + offsets + " failed", failure);
+        }
+    }
+}

@@ -1,0 +1,259 @@
+package weir.consumer;
+
+import java.security.GeneralSecurityException;
+import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicReference;
+import org.apache.kafka.clients.CommonClientConfigs;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.clients.consumer.ConsumerInterceptor;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
+import org.apache.kafka.clients.consumer.internals.ConsumerUtils;
+import org.apache.kafka.clients.consumer.internals.Deserializers;
+import org.apache.kafka.common.ClusterResourceListener;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.config.ConfigException;
+import org.apache.kafka.common.errors.InterruptException;
+import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.errors.WakeupException;
+import org.apache.kafka.common.metrics.Metrics;
+import org.apache.kafka.common.metrics.MetricsReporter;
+import org.apache.kafka.common.serialization.Deserializer;
+import org.apache.kafka.common.utils.Time;
+import org.apache.kafka.common.utils.Utils;
+
+/** Owns the native consumer and the application's plug-ins, and runs the loops in which the calling thread waits and handles events. */
+final class Engine<K, V> {
+    private static final String JMX_PREFIX = "kafka.consumer";
+
+    final Settings settings;
+    final Log log;
+    final Session session;
+    final Metrics registry;
+    final ConsumerMetrics metrics;
+    final Membership membership;
+    final Commits commits;
+
+    private final Security security;
+    private final ConsumerInterceptors<K, V> interceptors;
+    private final RecordReader<K, V> reader;
+    /** The last one is closed first. */
+    private final Deque<AutoCloseable> resources = new ArrayDeque<>();
+    /** Those that have not been told the cluster's id. */
+    private final List<ClusterResourceListener> clusterListeners = new ArrayList<>();
+    private long clusterRequest;
+    private boolean hadEvent;
+    private boolean isClosing;
+
+    /** An UnsupportedException comes before any deserializer, interceptor or reporter is configured. */
+    Engine(ConsumerConfig config, Deserializer<K> givenKeys, Deserializer<V> givenValues) throws UnsupportedException {
+        try {
+            log = new Log(config);
+            settings = new Settings(config);
+            security = own(new Security(config, settings));
+            Assignors assignors = new Assignors(config, settings);
+            session = open(assignors, !config.getList("interceptor.classes").isEmpty());
+            resources.push(session::free);
+            if (security.usesTokens()) {
+                security.logIn();
+                session.call(security.token());
+            }
+            List<MetricsReporter> reporters = CommonClientConfigs.metricsReporters(settings.clientId, config);
+            registry = own(ConsumerUtils.createMetrics(config, Time.SYSTEM, reporters));
+            metrics = new ConsumerMetrics(registry, session);
+            List<ConsumerInterceptor<K, V>> interceptorList = ConsumerUtils.configuredConsumerInterceptors(config);
+            interceptors = own(Releases.interceptors(interceptorList, registry));
+            Deserializers<K, V> deserializers = own(Releases.deserializers(config, givenKeys, givenValues, registry));
+            Deserializer<K> keys = Releases.deserializer(deserializers, "keyDeserializer");
+            Deserializer<V> values = Releases.deserializer(deserializers, "valueDeserializer");
+            reader = new RecordReader<>(session, keys, values, metrics);
+            membership = new Membership(session, settings, assignors, metrics, log);
+            commits = new Commits(session, interceptors, settings.groupId, log);
+            for (List<?> plugins : List.of(reporters, interceptorList, List.of(keys, values))) {
+                plugins.stream().filter(ClusterResourceListener.class::isInstance)
+                    .forEach(plugin -> clusterListeners.add((ClusterResourceListener) plugin));
+            }
+            config.logUnused();
+            Releases.appInfo("registerAppInfo", JMX_PREFIX, settings.clientId, registry, System.currentTimeMillis());
+            resources.push(() -> Releases.appInfo("unregisterAppInfo", JMX_PREFIX, settings.clientId, registry));
+            log.info("Using weir's consumer with buffer.memory=" + session.call("pool").int64()
+                + " and max.poll.bytes=" + settings.maxPollBytes);
+        } catch (UnsupportedException e) {
+            release(null);
+            throw e;
+        } catch (GeneralSecurityException | RuntimeException | Error e) {
+            release(null);
+            throw new KafkaException(Settings.CONSTRUCTION_FAILED, e);
+        }
+    }
+
+    private <T extends AutoCloseable> T own(T resource) {
+        resources.push(resource);
+        return resource;
+    }
+
+    private Session open(Assignors assignors, boolean hasInterceptors) throws UnsupportedException {
+        Output request = new Output("open");
+        request.list(settings.properties.entrySet(), property -> request.string(property.getKey()).string(property.getValue()));
+        request.strings(assignors.names()).flag(assignors.isCooperative()).flag(hasInterceptors).flag(security.usesTokens());
+        try {
+            return new Session(request.string(log.level()), log, settings.groupId);
+        } catch (ConfigException e) {
+            throw new UnsupportedException(e.getMessage());
+        }
+    }
+
+    /** With {@code awaitsJoin}, the timeout begins when the consumer has joined its group. */
+    ConsumerRecords<K, V> poll(Duration timeout, boolean awaitsJoin) {
+        Deadline deadline = new Deadline(timeout);
+        reader.throwFailure();
+        while (true) {
+            Session.checkInterrupt();
+            boolean isJoining = awaitsJoin && !membership.hasJoined();
+            long waitNs = isJoining ? Long.MAX_VALUE : Math.max(deadline.remainingNs(), membership.assigningNs());
+            hadEvent = false;
+            if (clusterListeners.isEmpty()) {
+                Input records = session.poll(settings.maxPollRecords, settings.maxPollBytes, waitNs, this::handle);
+                if (records != null) {
+                    return interceptors.onConsume(reader.read(records));
+                }
+            } else {
+                awaitClusterId(waitNs);
+            }
+            if (isJoining) {
+                deadline = new Deadline(timeout);
+            } else if (!hadEvent && deadline.remainingNs() == 0 && membership.assigningNs() == 0) {
+                return ConsumerRecords.empty();
+            }
+        }
+    }
+
+    /** Runs an operation that has its own timeout. */
+    Input request(Output operation) {
+        long request = session.start(operation);
+        try {
+            while (true) {
+                Session.checkInterrupt();
+                try {
+                    Input result = session.await(request, Long.MAX_VALUE, this::handle);
+                    if (result != null) {
+                        return result;
+                    }
+                } catch (WakeupException e) {
+                    // As in Kafka, the listener can still commit while the consumer closes.
+                    if (!isClosing) {
+                        throw e;
+                    }
+                }
+            }
+        } finally {
+            session.forget(request);
+        }
+    }
+
+    /** Unsubscribes or closes. Like Kafka, it only logs a failure to commit or to leave, and throws that of a callback. */
+    void leave(Output operation) {
+        long request = session.start(operation);
+        List<RuntimeException> failures = new ArrayList<>();
+        try {
+            Input result = null;
+            while (result == null) {
+                result = session.await(request, Long.MAX_VALUE, event -> {
+                    try {
+                        handle(event);
+                    } catch (RuntimeException e) {
+                        failures.add(e);
+                    }
+                });
+                if (isClosing && settings.groupId != null && result == null) {
+                    Session.checkInterrupt();
+                }
+            }
+        } catch (InterruptException e) {
+            throw e;
+        } catch (KafkaException e) {
+            log.warn("Failed to commit or to leave the group: " + e.getMessage(), null);
+        } finally {
+            session.forget(request);
+            membership.unsubscribed();
+        }
+        if (!failures.isEmpty()) {
+            throw failures.get(0);
+        }
+    }
+
+    /** {@code membershipOperation} is the name of a CloseOptions.GroupMembershipOperation. */
+    void close(Duration timeout, String membershipOperation) {
+        isClosing = true;
+        Throwable failure = null;
+        try {
+            String operation = membershipOperation.equals("DEFAULT") && !settings.leavesOnClose ? "REMAIN_IN_GROUP" : membershipOperation;
+            Duration limit = timeout.compareTo(settings.requestTimeout) < 0 ? timeout : settings.requestTimeout;
+            leave(new Output("close").string(operation).timeout(limit));
+        } catch (RuntimeException | Error e) {
+            failure = e;
+        }
+        failure = release(failure);
+        if (failure != null) {
+            throw failure instanceof InterruptException ? (InterruptException) failure
+                : new KafkaException("Failed to close kafka consumer", failure);
+        }
+    }
+
+    ClusterMetadata readCluster(Input in) {
+        ClusterMetadata metadata = new ClusterMetadata(in);
+        List<ClusterResourceListener> listeners = new ArrayList<>(clusterListeners);
+        clusterListeners.clear();
+        listeners.forEach(listener -> listener.onUpdate(metadata.cluster.clusterResource()));
+        return metadata;
+    }
+
+    /** A ClusterResourceListener learns the id before it sees a record. The request outlives a short poll. */
+    private void awaitClusterId(long waitNs) {
+        if (clusterRequest == 0) {
+            clusterRequest = session.start(new Output("cluster").flag(true).strings(List.of()).timeout(settings.apiTimeout));
+        }
+        long request = clusterRequest;
+        clusterRequest = 0;
+        try {
+            Input result = session.await(request, waitNs, this::handle);
+            if (result == null) {
+                clusterRequest = request;
+            } else {
+                hadEvent = true;
+                readCluster(result);
+            }
+        } catch (TimeoutException e) {
+            log.warn(e.getMessage(), null);
+        } finally {
+            if (clusterRequest == 0) {
+                session.forget(request);
+            }
+        }
+    }
+
+    private void handle(Input event) {
+        String name = event.string();
+        if (name.equals("committed")) {
+            commits.handle(event);
+        } else if (name.equals("token")) {
+            session.call(security.token());
+        } else {
+            membership.handle(name, event);
+        }
+        hadEvent = true;
+    }
+
+    /** Closes everything, and returns the first failure. */
+    private Throwable release(Throwable earlier) {
+        AtomicReference<Throwable> first = new AtomicReference<>(earlier);
+        while (!resources.isEmpty()) {
+            Utils.closeQuietly(resources.pop(), "a part of the consumer", first);
+        }
+        return first.get();
+    }
+}

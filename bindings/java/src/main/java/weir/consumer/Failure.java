@@ -1,0 +1,113 @@
+package weir.consumer;
+
+import java.util.Collections;
+import java.util.Map;
+import java.util.Set;
+import org.apache.kafka.clients.consumer.CommitFailedException;
+import org.apache.kafka.clients.consumer.LogTruncationException;
+import org.apache.kafka.clients.consumer.NoOffsetForPartitionException;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
+import org.apache.kafka.clients.consumer.RetriableCommitFailedException;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigException;
+import org.apache.kafka.common.errors.CorruptRecordException;
+import org.apache.kafka.common.errors.DisconnectException;
+import org.apache.kafka.common.errors.GroupAuthorizationException;
+import org.apache.kafka.common.errors.InvalidGroupIdException;
+import org.apache.kafka.common.errors.InvalidTopicException;
+import org.apache.kafka.common.errors.RecordTooLargeException;
+import org.apache.kafka.common.errors.SaslAuthenticationException;
+import org.apache.kafka.common.errors.SslAuthenticationException;
+import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
+import org.apache.kafka.common.errors.UnsupportedVersionException;
+import org.apache.kafka.common.errors.WakeupException;
+import org.apache.kafka.common.protocol.Errors;
+
+/** An error of the native library, and the exception that Kafka throws for it. */
+final class Failure {
+    private final String kind;
+    private final String message;
+    private final Errors code;
+    private final boolean isRetriable;
+    private final TopicPartition partition;
+    private final long offset;
+    private final long endOffset;
+
+    Failure(Input in) {
+        kind = in.string();
+        message = in.string();
+        code = Errors.forCode((short) in.int32());
+        isRetriable = in.flag();
+        partition = in.partition();
+        offset = in.int64();
+        endOffset = in.int64();
+    }
+
+    RuntimeException exception(String groupId) {
+        switch (kind) {
+            case "Wakeup":
+                return new WakeupException();
+            case "Timeout":
+                return new TimeoutException(message);
+            case "Config":
+            case "UnknownProperty":
+                return new ConfigException(message);
+            case "InvalidArgument":
+                return new IllegalArgumentException(message);
+            case "Closed":
+            case "IllegalState":
+                return new IllegalStateException(message);
+            case "NotAssigned":
+                return new IllegalStateException("No current assignment for partition " + partition);
+            case "NoGroup":
+                return new InvalidGroupIdException(message);
+            case "Connection":
+                return new DisconnectException(message);
+            case "Tls":
+                return new SslAuthenticationException(message);
+            case "Authentication":
+                return new SaslAuthenticationException(message);
+            case "Unsupported":
+                return new UnsupportedVersionException(message);
+            case "Broker":
+                return code == Errors.GROUP_AUTHORIZATION_FAILED
+                    ? GroupAuthorizationException.forGroupId(groupId) : ofBroker(code, partition.topic(), message);
+            case "CommitFailed":
+                return new CommitFailedException(message);
+            case "NoOffset":
+                return new NoOffsetForPartitionException(partition);
+            case "OffsetOutOfRange":
+                return new OffsetOutOfRangeException(message, Map.of(partition, offset));
+            case "LogTruncated":
+                return new LogTruncationException(message, Map.of(partition, offset), Map.of(partition, new OffsetAndMetadata(endOffset)));
+            case "RecordTooLarge":
+                return new RecordTooLargeException(message, Map.of(partition, offset));
+            case "CorruptRecord":
+                return new KafkaException(message, new CorruptRecordException(message));
+            default:
+                return new KafkaException(message);
+        }
+    }
+
+    /** What an OffsetCommitCallback gets. */
+    RuntimeException commitException(String groupId) {
+        return isRetriable ? new RetriableCommitFailedException(exception(groupId)) : exception(groupId);
+    }
+
+    static RuntimeException ofBroker(Errors code, String topic, String message) {
+        Set<String> topics = topic == null ? Collections.emptySet() : Collections.singleton(topic);
+        switch (code) {
+            case NONE:
+                return new KafkaException(message);
+            case TOPIC_AUTHORIZATION_FAILED:
+                return new TopicAuthorizationException(topics);
+            case INVALID_TOPIC_EXCEPTION:
+                return new InvalidTopicException(topics);
+            default:
+                return code.exception(message);
+        }
+    }
+}

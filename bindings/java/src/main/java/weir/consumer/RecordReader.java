@@ -1,0 +1,179 @@
+package weir.consumer;
+
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RecordDeserializationException;
+import org.apache.kafka.common.errors.RecordDeserializationException.DeserializationExceptionOrigin;
+import org.apache.kafka.common.header.Headers;
+import org.apache.kafka.common.header.internals.RecordHeader;
+import org.apache.kafka.common.header.internals.RecordHeaders;
+import org.apache.kafka.common.record.TimestampType;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.Deserializer;
+import org.apache.kafka.common.serialization.StringDeserializer;
+
+/** Deserializes the records of a poll. A partition's position never stays past a record that the application did not get. */
+final class RecordReader<K, V> {
+    private final Session session;
+    private final Deserializer<K> keys;
+    private final Deserializer<V> values;
+    private final ConsumerMetrics metrics;
+    /** Follows the records that were returned before it. */
+    private RecordDeserializationException failure;
+
+    RecordReader(Session session, Deserializer<K> keys, Deserializer<V> values, ConsumerMetrics metrics) {
+        this.session = session;
+        this.keys = keys;
+        this.values = values;
+        this.metrics = metrics;
+    }
+
+    /** Consecutive records of one partition. */
+    private static final class Run {
+        final PartitionState state;
+        final long firstOffset;
+        final int count;
+        final int sizeBytes;
+
+        Run(Input in) {
+            state = new PartitionState(in);
+            firstOffset = in.int64();
+            count = in.int32();
+            sizeBytes = in.int32();
+        }
+    }
+
+    /** Throws the last poll's failure, unless the application has since moved, paused or lost its partition. */
+    void throwFailure() {
+        RecordDeserializationException thrown = failure;
+        failure = null;
+        if (thrown != null && session.call("assignment").partitions().contains(thrown.topicPartition())) {
+            PartitionState state = new PartitionState(session.call(new Output("partition").partition(thrown.topicPartition())));
+            if (state.position == thrown.offset() && !state.isPaused) {
+                throw thrown;
+            }
+        }
+    }
+
+    ConsumerRecords<K, V> read(Input in) {
+        List<Run> runs = in.list(() -> new Run(in));
+        ConsumerRecords<K, V> records = null;
+        try {
+            records = read(in, runs);
+        } finally {
+            // For example after an OutOfMemoryError. In reverse, so that a partition ends at its first run.
+            for (int i = runs.size() - 1; records == null && i >= 0; i--) {
+                rewind(runs.get(i).state.partition, runs.get(i).firstOffset);
+            }
+        }
+        if (records.isEmpty()) {
+            throwFailure();
+        }
+        return records;
+    }
+
+    @SuppressWarnings("removal")
+    private ConsumerRecords<K, V> read(Input in, List<Run> runs) {
+        Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
+        Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
+        Set<TopicPartition> failed = new HashSet<>();
+        for (Run run : runs) {
+            TopicPartition partition = run.state.partition;
+            int end = in.skip(0) + run.sizeBytes;
+            if (!failed.contains(partition)) {
+                List<ConsumerRecord<K, V>> list = records.computeIfAbsent(partition, unused -> new ArrayList<>(run.count));
+                long next = run.state.position;
+                try {
+                    metrics.recordRecords(run.state, run.count, readRun(in, run, list));
+                } catch (RecordDeserializationException e) {
+                    failed.add(partition);
+                    failure = failure == null ? e : failure;
+                    next = e.offset();
+                    rewind(partition, next);
+                }
+                if (list.isEmpty()) {
+                    records.remove(partition);
+                } else {
+                    ConsumerRecord<K, V> last = list.get(list.size() - 1);
+                    nextOffsets.put(partition, new OffsetAndMetadata(Math.max(next, last.offset() + 1), last.leaderEpoch(), ""));
+                }
+            }
+            in.moveTo(end);
+        }
+        return Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
+    }
+
+    /** Returns the bytes of the keys and values. */
+    private long readRun(Input in, Run run, List<ConsumerRecord<K, V>> records) {
+        TopicPartition partition = run.state.partition;
+        String topic = partition.topic();
+        Optional<Integer> epoch = in.epoch();
+        TimestampType type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
+        long bytes = 0;
+        for (int left = run.count; left > 0; left--) {
+            long offset = in.int64();
+            long timestamp = in.int64();
+            int keySize = in.int32();
+            int keyAt = in.skip(keySize);
+            int valueSize = in.int32();
+            int valueAt = in.skip(valueSize);
+            Headers headers = new RecordHeaders();
+            for (int headersLeft = in.int32(); headersLeft > 0; headersLeft--) {
+                headers.add(new RecordHeader(in.string(), in.bytes()));
+            }
+            boolean isKey = true;
+            try {
+                K key = deserialize(keys, topic, headers, in, keyAt, keySize);
+                isKey = false;
+                V value = deserialize(values, topic, headers, in, valueAt, valueSize);
+                records.add(new ConsumerRecord<>(
+                    topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
+            } catch (RuntimeException e) {
+                throw failure(isKey, partition, offset, timestamp, type, in.copy(keyAt, keySize), in.copy(valueAt, valueSize), headers, e);
+            }
+            bytes += Math.max(keySize, 0) + Math.max(valueSize, 0);
+        }
+        return bytes;
+    }
+
+    @SuppressWarnings("unchecked")
+    private static <T> T deserialize(Deserializer<T> deserializer, String topic, Headers headers, Input in, int at, int size) {
+        if (size < 0) {
+            return null;
+        }
+        Class<?> type = deserializer.getClass();
+        if (type == ByteArrayDeserializer.class) {
+            return (T) in.copy(at, size);
+        }
+        // Any other class might keep the buffer.
+        ByteBuffer bytes = type == StringDeserializer.class ? in.view(at, size).slice() : ByteBuffer.wrap(in.copy(at, size));
+        return deserializer.deserialize(topic, headers, bytes);
+    }
+
+    @SuppressWarnings("deprecation")
+    private static RecordDeserializationException failure(boolean isKey, TopicPartition partition, long offset, long timestamp,
+            TimestampType type, byte[] key, byte[] value, Headers headers, RuntimeException cause) {
+        String where = " for partition " + partition + " at offset " + offset
+            + ". If needed, please seek past the record to continue consumption.";
+        if (!Releases.isAtLeast(3, 8)) {
+            return new RecordDeserializationException(partition, offset, "Error deserializing key/value" + where, cause);
+        }
+        DeserializationExceptionOrigin origin = isKey ? DeserializationExceptionOrigin.KEY : DeserializationExceptionOrigin.VALUE;
+        return new RecordDeserializationException(origin, partition, offset, timestamp, type, key == null ? null : ByteBuffer.wrap(key),
+            value == null ? null : ByteBuffer.wrap(value), headers, "Error deserializing " + origin + where, cause);
+    }
+
+    private void rewind(TopicPartition partition, long offset) {
+        session.call(new Output("seek").partition(partition).int64(offset).int32(-1));
+    }
+}

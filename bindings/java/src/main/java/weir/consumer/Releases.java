@@ -1,0 +1,120 @@
+package weir.consumer;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.util.List;
+import java.util.Properties;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.clients.consumer.ConsumerInterceptor;
+import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
+import org.apache.kafka.clients.consumer.internals.Deserializers;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.metrics.Metrics;
+import org.apache.kafka.common.serialization.Deserializer;
+
+/** The release of kafka-clients, and the internal classes that differ between the supported ones. */
+final class Releases {
+    static final String VERSION = version();
+
+    /** 100 times the major version plus the minor version. */
+    private static final int NUMBER = number();
+
+    private Releases() {
+    }
+
+    static boolean isAtLeast(int major, int minor) {
+        return NUMBER >= 100 * major + minor;
+    }
+
+    static void check() throws UnsupportedException {
+        if (!isAtLeast(3, 7) || isAtLeast(4, 5)) {
+            throw new UnsupportedException(unsupported());
+        }
+    }
+
+    static String unsupported() {
+        return "kafka-clients " + VERSION + " is not supported; use 3.7 to 4.4";
+    }
+
+    @SuppressWarnings("unchecked")
+    static <K, V> Deserializers<K, V> deserializers(ConsumerConfig config, Deserializer<K> keys, Deserializer<V> values, Metrics metrics) {
+        if (isAtLeast(4, 1)) {
+            return new Deserializers<>(config, keys, values, metrics);
+        }
+        return reflect(() -> Deserializers.class.getConstructor(ConsumerConfig.class, Deserializer.class, Deserializer.class)
+            .newInstance(config, keys, values));
+    }
+
+    /** {@code name} is a field before 4.1, and then a method. */
+    @SuppressWarnings("unchecked")
+    static <T> Deserializer<T> deserializer(Deserializers<?, ?> pair, String name) {
+        return (Deserializer<T>) reflect(
+            () -> isAtLeast(4, 1) ? Deserializers.class.getMethod(name).invoke(pair) : Deserializers.class.getField(name).get(pair));
+    }
+
+    @SuppressWarnings("unchecked")
+    static <K, V> ConsumerInterceptors<K, V> interceptors(List<ConsumerInterceptor<K, V>> list, Metrics metrics) {
+        if (isAtLeast(4, 1)) {
+            return new ConsumerInterceptors<>(list, metrics);
+        }
+        return reflect(() -> ConsumerInterceptors.class.getConstructor(List.class).newInstance(list));
+    }
+
+    /** Calls a static method of AppInfoParser, which has moved to another package. */
+    static void appInfo(String name, Object... arguments) {
+        reflect(() -> {
+            Class<?> parser;
+            try {
+                parser = Class.forName("org.apache.kafka.common.utils.internals.AppInfoParser");
+            } catch (ClassNotFoundException e) {
+                parser = Class.forName("org.apache.kafka.common.utils.AppInfoParser");
+            }
+            for (Method method : parser.getMethods()) {
+                if (method.getName().equals(name) && method.getParameterCount() == arguments.length) {
+                    return method.invoke(null, arguments);
+                }
+            }
+            throw new NoSuchMethodException(name);
+        });
+    }
+
+    private interface Reflection<T> {
+        T run() throws ReflectiveOperationException;
+    }
+
+    private static <T> T reflect(Reflection<T> call) {
+        try {
+            return call.run();
+        } catch (InvocationTargetException e) {
+            throw e.getCause() instanceof RuntimeException ? (RuntimeException) e.getCause() : new KafkaException(e.getCause());
+        } catch (ReflectiveOperationException e) {
+            throw new KafkaException("kafka-clients " + VERSION + " differs from Apache Kafka's release", e);
+        }
+    }
+
+    private static String version() {
+        Properties properties = new Properties();
+        try (InputStream in = ConsumerConfig.class.getResourceAsStream("/kafka/kafka-version.properties")) {
+            if (in != null) {
+                properties.load(in);
+            }
+        } catch (IOException e) {
+            return "of an unreadable version (" + e + ")";
+        }
+        return properties.getProperty("version", "without kafka/kafka-version.properties").trim();
+    }
+
+    private static int number() {
+        Matcher parts = Pattern.compile("(\\d{1,2})\\.(\\d{1,2})\\.").matcher(VERSION);
+        if (!parts.lookingAt()) {
+            return 0;
+        }
+        // Confluent's build of 3.7 is 7.7.
+        int offset = VERSION.endsWith("-ccs") ? 4 : 0;
+        return 100 * (Integer.parseInt(parts.group(1)) - offset) + Integer.parseInt(parts.group(2));
+    }
+}

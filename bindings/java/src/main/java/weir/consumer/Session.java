@@ -1,0 +1,87 @@
+package weir.consumer;
+
+import java.util.function.Consumer;
+import org.apache.kafka.common.errors.InterruptException;
+import weir.jni.Native;
+
+/** One consumer in the native library. Any thread may call it; after {@link #free}, calls fail with IllegalStateException. */
+final class Session {
+    /** The longest native wait, after which a thread notices an interrupt. */
+    private static final long SLICE_NS = 100_000_000;
+    private static final int DONE = 0;
+    private static final int EVENT = 1;
+    private static final int PENDING = 2;
+
+    private final Log log;
+    private final String groupId;
+    private final long handle;
+    private byte[] pollBuffer = new byte[1024];
+
+    Session(Output open, Log log, String groupId) {
+        this.log = log;
+        this.groupId = groupId;
+        handle = step(Native.call(0, open.toArray()), null).int64();
+    }
+
+    static void checkInterrupt() {
+        if (Thread.interrupted()) {
+            throw new InterruptException(new InterruptedException());
+        }
+    }
+
+    /** Runs an operation that does not block. */
+    Input call(Output request) {
+        return step(Native.call(handle, request.toArray()), null);
+    }
+
+    Input call(String operation) {
+        return call(new Output(operation));
+    }
+
+    /** Starts an operation in the background, for {@link #await} and {@link #forget}. */
+    long start(Output request) {
+        return call(request).int64();
+    }
+
+    /** The result of a started operation, or null after an event or a part of the timeout. */
+    Input await(long request, long timeoutNs, Consumer<Input> events) {
+        return step(Native.call(handle, new Output("wait").int64(request).int64(Math.min(timeoutNs, SLICE_NS)).toArray()), events);
+    }
+
+    void forget(long request) {
+        call(new Output("forget").int64(request));
+    }
+
+    /** Records, valid until the next poll, or null after an event or a part of the timeout. */
+    Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
+        byte[] response = Native.poll(handle, pollBuffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
+        // One huge record does not enlarge the buffer for good.
+        if (response.length / 2 <= maxBytes) {
+            pollBuffer = response;
+        }
+        return step(response, events);
+    }
+
+    void free() {
+        call("free");
+        pollBuffer = new byte[0];
+    }
+
+    private Input step(byte[] response, Consumer<Input> events) {
+        Input in = new Input(response);
+        for (int lines = in.int32(); lines > 0; lines--) {
+            log.write(in.string(), in.string());
+        }
+        switch (in.int8()) {
+            case DONE:
+                return in;
+            case EVENT:
+                events.accept(in);
+                return null;
+            case PENDING:
+                return null;
+            default:
+                throw new Failure(in).exception(groupId);
+        }
+    }
+}

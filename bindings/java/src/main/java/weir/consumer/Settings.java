@@ -1,0 +1,121 @@
+package weir.consumer;
+
+import java.net.InetSocketAddress;
+import java.time.Duration;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.stream.Collectors;
+import org.apache.kafka.clients.ClientUtils;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.common.config.ConfigException;
+import org.apache.kafka.common.config.types.Password;
+import org.apache.kafka.common.errors.InvalidGroupIdException;
+
+/** Translates a ConsumerConfig, with the defaults of the application's release of Kafka. */
+final class Settings {
+    static final String BUFFER_MEMORY = "buffer.memory";
+    static final String CONSTRUCTION_FAILED = "Failed to construct kafka consumer";
+
+    private static final String MAX_POLL_BYTES = "max.poll.bytes";
+    private static final int DEFAULT_POLL_BYTES = 4 << 20;
+    private static final int MOST_POLL_BYTES = 1 << 30;
+    /** Properties that mean the same in weir-client. */
+    private static final List<String> SHARED = List.of(
+        "allow.auto.create.topics", "auto.commit.interval.ms", "auto.offset.reset", "check.crcs", "client.id", "connections.max.idle.ms",
+        "default.api.timeout.ms", "enable.auto.commit", "fetch.max.wait.ms", "fetch.min.bytes", "group.id", "group.instance.id",
+        "heartbeat.interval.ms", "isolation.level", "max.poll.interval.ms", "max.poll.records", "metadata.max.age.ms",
+        "receive.buffer.bytes", "request.timeout.ms", "retry.backoff.max.ms", "retry.backoff.ms", "send.buffer.bytes",
+        "session.timeout.ms", "socket.connection.setup.timeout.ms");
+
+    final String clientId;
+    final String groupId;
+    final boolean isClassic;
+    final boolean leavesOnClose;
+    final boolean excludesInternalTopics;
+    final int maxPollRecords;
+    final int maxPollBytes;
+    final Duration apiTimeout;
+    final Duration requestTimeout;
+    final long retryBackoffMs;
+    /** For weir-client. */
+    final Map<String, String> properties = new TreeMap<>();
+
+    Settings(ConsumerConfig config) {
+        Map<String, ?> values = config.values();
+        clientId = config.getString("client.id");
+        groupId = config.getString("group.id");
+        isClassic = config.getString("group.protocol").equalsIgnoreCase("classic");
+        leavesOnClose = !Boolean.FALSE.equals(values.get("internal.leave.group.on.close"));
+        excludesInternalTopics = config.getBoolean("exclude.internal.topics");
+        maxPollRecords = config.getInt("max.poll.records");
+        maxPollBytes = pollBytes(own(config, MAX_POLL_BYTES));
+        apiTimeout = Duration.ofMillis(config.getInt("default.api.timeout.ms"));
+        requestTimeout = Duration.ofMillis(config.getInt("request.timeout.ms"));
+        retryBackoffMs = config.getLong("retry.backoff.ms");
+        if (groupId != null && groupId.isEmpty() && Releases.isAtLeast(4, 0)) {
+            throw new InvalidGroupIdException("The configured group.id should not be an empty string or whitespace.");
+        }
+
+        SHARED.forEach(name -> put(name, values.get(name)));
+        put("bootstrap.servers", bootstrapServers(config));
+        put("group.protocol", config.getString("group.protocol").toLowerCase(Locale.ROOT));
+        put("group.remote.assignor", isClassic ? null : values.get("group.remote.assignor"));
+        put("client.rack", "".equals(values.get("client.rack")) ? null : values.get("client.rack"));
+        // Java allows 0, which like 1 asks for one batch.
+        put("fetch.max.bytes", Math.max(1, config.getInt("fetch.max.bytes")));
+        put("max.partition.fetch.bytes", Math.max(1, config.getInt("max.partition.fetch.bytes")));
+        put(BUFFER_MEMORY, own(config, BUFFER_MEMORY));
+        put("control.memory", own(config, "control.memory"));
+    }
+
+    /** A property that Kafka's consumer lacks. The system property with the prefix "weir." is its default. */
+    static String own(ConsumerConfig config, String name) {
+        Object value = config.originals().get(name);
+        return value == null ? System.getProperty("weir." + name) : value.toString();
+    }
+
+    void put(String name, Object value) {
+        if (value != null) {
+            properties.put(name, text(value));
+        }
+    }
+
+    private static String text(Object value) {
+        if (value instanceof List) {
+            return ((List<?>) value).stream().map(Settings::text).collect(Collectors.joining(","));
+        }
+        if (value instanceof Password) {
+            return ((Password) value).value();
+        }
+        return value instanceof Class ? ((Class<?>) value).getName() : value.toString();
+    }
+
+    private static int pollBytes(String text) {
+        if (text == null) {
+            return DEFAULT_POLL_BYTES;
+        }
+        long bytes = text.trim().matches("\\d{1,10}") ? Long.parseLong(text.trim()) : 0;
+        if (bytes < 1 || bytes > MOST_POLL_BYTES) {
+            throw new ConfigException(MAX_POLL_BYTES, text, "it must be a number of bytes from 1 to " + MOST_POLL_BYTES);
+        }
+        return (int) bytes;
+    }
+
+    /** Like Kafka, fails if no name resolves, unless the configuration allows time for that (KIP-909). */
+    private static List<String> bootstrapServers(ConsumerConfig config) {
+        List<String> servers = config.getList("bootstrap.servers");
+        Number resolveTimeoutMs = (Number) config.values().get("bootstrap.resolve.timeout.ms");
+        if (resolveTimeoutMs != null && resolveTimeoutMs.longValue() > 0) {
+            return servers;
+        }
+        List<InetSocketAddress> addresses = ClientUtils.parseAndValidateAddresses(servers, config.getString("client.dns.lookup"));
+        return addresses.stream().map(Settings::hostAndPort).distinct().collect(Collectors.toList());
+    }
+
+    private static String hostAndPort(InetSocketAddress address) {
+        String host = address.getHostString();
+        return (host.contains(":") ? "[" + host + "]" : host) + ":" + address.getPort();
+    }
+}

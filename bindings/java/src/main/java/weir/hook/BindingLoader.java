@@ -1,0 +1,40 @@
+package weir.hook;
+
+import java.io.IOException;
+import java.io.InputStream;
+
+/** Links a copy of the package weir.consumer with the Kafka of another class loader. All copies share the native library. */
+final class BindingLoader extends ClassLoader {
+    static final String PACKAGE = "weir.consumer.";
+
+    BindingLoader(ClassLoader kafka) {
+        super("weir", kafka);
+    }
+
+    @Override
+    protected Class<?> loadClass(String name, boolean resolve) throws ClassNotFoundException {
+        if (name.startsWith("weir.jni.")) {
+            return Class.forName(name);
+        }
+        if (!name.startsWith(PACKAGE)) {
+            return super.loadClass(name, resolve);
+        }
+        synchronized (getClassLoadingLock(name)) {
+            Class<?> loaded = findLoadedClass(name);
+            return loaded == null ? findClass(name) : loaded;
+        }
+    }
+
+    @Override
+    protected Class<?> findClass(String name) throws ClassNotFoundException {
+        try (InputStream in = name.startsWith(PACKAGE) ? Hook.class.getResourceAsStream("/" + name.replace('.', '/') + ".class") : null) {
+            if (in == null) {
+                throw new ClassNotFoundException(name);
+            }
+            byte[] bytes = in.readAllBytes();
+            return defineClass(name, bytes, 0, bytes.length, Hook.class.getProtectionDomain());
+        } catch (IOException e) {
+            throw new ClassNotFoundException(name, e);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+package weir.hook;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.io.InputStream;
+import java.lang.invoke.MethodHandle;
+import java.lang.invoke.MethodHandles;
+import java.lang.invoke.MethodType;
+import java.net.URL;
+import java.util.Collections;
+
+/** The two classes that are named ConsumerDelegateCreator: this jar's, and Kafka's, which it hides. */
+final class Creators {
+    static final String NAME = "org/apache/kafka/clients/consumer/internals/ConsumerDelegateCreator";
+
+    private static final String STOCK_NAME = "org/apache/kafka/clients/consumer/internals/StockKafkaDelegateMaker";
+
+    private Creators() {
+    }
+
+    static byte[] ownClassFile() throws IOException {
+        return find(Creators.class.getClassLoader(), true);
+    }
+
+    /** Calls Kafka's creator. */
+    static Object createStock(Object config, Object keys, Object values) {
+        try {
+            Class<?> configClass = Hook.configClass(config);
+            ClassLoader kafka = configClass.getClassLoader();
+            Class<?> delegate = Class.forName("org.apache.kafka.clients.consumer.internals.ConsumerDelegate", false, kafka);
+            Class<?> deserializer = Class.forName("org.apache.kafka.common.serialization.Deserializer", false, kafka);
+            MethodHandles.Lookup inKafka = MethodHandles.privateLookupIn(delegate, MethodHandles.lookup());
+            Class<?> stock = defineStock(inKafka);
+            MethodType type = MethodType.methodType(delegate, configClass, deserializer, deserializer);
+            MethodHandle create = inKafka.findVirtual(stock, "create", type);
+            return create.invokeWithArguments(stock.getConstructor().newInstance(), config, keys, values);
+        } catch (RuntimeException | Error e) {
+            throw e;
+        } catch (Throwable e) {
+            throw new IllegalStateException("cannot create Kafka's own consumer; run without weir-consumer.jar", e);
+        }
+    }
+
+    /** Defines Kafka's creator under another name, in its own package, where it may call the consumers' constructors. */
+    private static synchronized Class<?> defineStock(MethodHandles.Lookup inKafka) throws IOException, IllegalAccessException {
+        ClassLoader kafka = inKafka.lookupClass().getClassLoader();
+        try {
+            Class<?> defined = Class.forName(STOCK_NAME.replace('/', '.'), false, kafka);
+            if (defined.getClassLoader() == kafka) {
+                return defined;
+            }
+        } catch (ClassNotFoundException expected) {
+            // This is the loader's first stock consumer.
+        }
+        return inKafka.defineClass(new ClassFile(find(kafka, false)).rename(NAME, STOCK_NAME));
+    }
+
+    private static byte[] find(ClassLoader loader, boolean isOwn) throws IOException {
+        // The stock class must be that of the loader's own release, and a parent loader may have another.
+        String sibling = String.valueOf(loader.getResource(NAME.replace("Creator", ".class")));
+        byte[] found = null;
+        for (URL url : Collections.list(loader.getResources(NAME + ".class"))) {
+            try (InputStream in = url.openStream()) {
+                byte[] bytes = in.readAllBytes();
+                boolean isBetter = found == null || url.toString().equals(sibling.replace("Delegate.class", "DelegateCreator.class"));
+                if (isBetter && new ClassFile(bytes).hasText(Hook.class.getName()) == isOwn) {
+                    found = bytes;
+                }
+            }
+        }
+        if (found == null) {
+            throw new FileNotFoundException(NAME + ".class");
+        }
+        return found;
+    }
+}

@@ -1,0 +1,56 @@
+package weir.hook;
+
+import java.lang.reflect.InvocationTargetException;
+import java.util.function.Supplier;
+
+/**
+ * What the constructor of KafkaConsumer calls. A JVM may have several copies of Kafka, none of them in this class's loader, so this
+ * package names no class of Kafka.
+ */
+public final class Hook {
+    /** The class weir.consumer.Consumers that is linked with a ConsumerConfig class. */
+    private static final ClassValue<Class<?>> CONSUMERS = new ClassValue<>() {
+        @Override
+        protected Class<?> computeValue(Class<?> config) {
+            ClassLoader kafka = config.getClassLoader();
+            try {
+                ClassLoader loader = kafka == Hook.class.getClassLoader() ? kafka : new BindingLoader(kafka);
+                return loader.loadClass(BindingLoader.PACKAGE + "Consumers");
+            } catch (ClassNotFoundException e) {
+                throw new IllegalStateException("weir-consumer.jar is incomplete", e);
+            }
+        }
+    };
+
+    private Hook() {
+    }
+
+    /** Stands for {@code creator.create(config, keys, values)}. */
+    public static Object create(Object creator, Object config, Object keys, Object values) throws Throwable {
+        Supplier<Object> stock = () -> Creators.createStock(config, keys, values);
+        Class<?>[] types = {Object.class, Object.class, Object.class, Supplier.class};
+        return call(config, "create", types, config, keys, values, stock);
+    }
+
+    /** Stands for {@code config.logUnused()} in a release that has no creator. */
+    public static void checkOldRelease(Object config) throws Throwable {
+        call(config, "checkOldRelease", new Class<?>[] {Object.class}, config);
+    }
+
+    private static Object call(Object config, String method, Class<?>[] types, Object... arguments) throws Throwable {
+        try {
+            return CONSUMERS.get(configClass(config)).getMethod(method, types).invoke(null, arguments);
+        } catch (InvocationTargetException e) {
+            throw e.getCause();
+        }
+    }
+
+    /** ConsumerConfig, also for an instance of a subclass. */
+    static Class<?> configClass(Object config) {
+        Class<?> type = config.getClass();
+        while (!type.getName().equals("org.apache.kafka.clients.consumer.ConsumerConfig")) {
+            type = type.getSuperclass();
+        }
+        return type;
+    }
+}

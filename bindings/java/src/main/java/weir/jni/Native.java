@@ -1,0 +1,50 @@
+package weir.jni;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+
+/** The native library. It names no class of Kafka, so one copy serves all class loaders. native/src/wire.rs has the encoding. */
+public final class Native {
+    private static final String FILE = "libweir_java.so";
+
+    private static boolean isLoaded;
+
+    private Native() {
+    }
+
+    /** Loads the library from a private temporary file. */
+    public static synchronized void load() throws IOException {
+        if (isLoaded) {
+            return;
+        }
+        String platform = System.getProperty("os.name") + "-" + System.getProperty("os.arch");
+        try (InputStream in = Native.class.getResourceAsStream(platform + "/" + FILE)) {
+            if (in == null) {
+                throw new FileNotFoundException("the jar was not built on " + platform);
+            }
+            Path parent = Path.of(System.getProperty("weir.tmpdir", System.getProperty("java.io.tmpdir")));
+            Path directory = Files.createTempDirectory(parent, "weir").toAbsolutePath();
+            Path file = directory.resolve(FILE);
+            try {
+                Files.copy(in, file, StandardCopyOption.REPLACE_EXISTING);
+                System.load(file.toString());
+            } catch (UnsatisfiedLinkError e) {
+                throw new IOException(e.getMessage() + "; -Dweir.tmpdir must name a directory that allows execution", e);
+            } finally {
+                Files.deleteIfExists(file);
+                Files.delete(directory);
+            }
+        }
+        isLoaded = true;
+    }
+
+    /** Runs the operation that {@code request} names, and returns its response. */
+    public static native byte[] call(long consumer, byte[] request);
+
+    /** Waits for records or an event. The response is in {@code buffer}, or in a new array if it does not fit. */
+    public static native byte[] poll(long consumer, byte[] buffer, int maxRecords, int maxBytes, long timeoutNs);
+}

@@ -1,0 +1,123 @@
+"""The Java consumer on each release of kafka-clients: how it is activated, what it does, and when it gives way to Kafka's own."""
+
+import fcntl
+import hashlib
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from weirtest.brokers import INTEROP, QUICK
+from weirtest.kit import check, equal
+from weirtest.weir import Weir
+
+pytestmark = pytest.mark.jvm
+
+SOURCES = Path(__file__).parent / "clients"
+JARS = Path(INTEROP) / "java/clients"
+AS_IN_KAFKA = "produce,records,deserializers,callbacks,listenerFailure,threads,metrics"
+ALL = AS_IN_KAFKA + ",limits,panic"
+NO_BROKER = "bootstrap.servers=127.0.0.1:1"
+REFUSAL = "org.apache.kafka.common.config.ConfigException: buffer.memory is set, but weir's consumer cannot be used: "
+
+
+@pytest.fixture(scope="session")
+def classes(weir_jar):
+    """The directories of Checks and of InChildLoader, compiled against the oldest supported release."""
+    sources = sorted(SOURCES.glob("*.java"))
+    home = JARS.with_name("checks-" + hashlib.sha256(b"".join(it.read_bytes() for it in sources)).hexdigest()[:12])
+    with open(home.with_suffix(".lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (home / "launcher").exists():
+            options = [f"-J{option}" for option in QUICK]
+            subprocess.run(["javac", *options, "-encoding", "UTF-8", "-d", home / "checks", "-cp", JARS / "kafka-clients-3.7.0.jar", *sources], check=True)
+            (home / "launcher").mkdir()
+            (home / "checks/InChildLoader.class").rename(home / "launcher/InChildLoader.class")
+    return home
+
+
+def class_path(classes, version, *first):
+    jars = [JARS / f"{name}.jar" for name in (f"kafka-clients-{version}", "slf4j-api-1.7.36", "slf4j-simple-1.7.36")]
+    return ":".join(str(it) for it in (*first, classes / "checks", *jars))
+
+
+def java(*arguments, level="warn"):
+    # With verification, which loads classes that a release may lack.
+    return ["java", *QUICK, "-XX:+BytecodeVerificationRemote", "-Xmx64m",
+            "-Dorg.slf4j.simpleLogger.logFile=System.out", f"-Dorg.slf4j.simpleLogger.defaultLogLevel={level}", *arguments]
+
+
+def activated(way, jar, classes, *versions):
+    """The arguments of `java` that run Checks."""
+    if way == "class-path":
+        return ["-cp", class_path(classes, *versions, jar), "Checks"]
+    if way == "agent":
+        return [f"-javaagent:{jar}", "-cp", class_path(classes, *versions), "Checks"]
+    paths = ",".join(class_path(classes, version) for version in versions)
+    return [f"-javaagent:{jar}", "-cp", classes / "launcher", "InChildLoader", way, paths]
+
+
+def broker(test):
+    server = Weir(test, overrides={"num.partitions": 2, "auto.create.topics.enable": "true", "group.initial.rebalance.delay.ms": 0})
+    return f"bootstrap.servers={server.bootstrap}"
+
+
+def choices(test, *arguments):
+    """For each class loader, the consumer without buffer.memory and with it; and the whole output."""
+    out = test.run(*arguments)
+    return [line.removeprefix("proved: ") for line in out.splitlines() if line.startswith("proved: ")], out
+
+
+@pytest.mark.parametrize(("version", "way"), [
+    ("3.7.0", "agent"), ("3.8.1", "class-path"), ("3.9.2", "system"), ("4.4.0", "class-path"),
+    *(pytest.param(version, "agent", marks=pytest.mark.full) for version in ("4.0.0", "4.1.0", "4.2.0", "4.3.1", "4.4.0"))])
+def test_behaves_as_kafkas_consumer(test, weir_jar, classes, version, way):
+    test.driver(*java("-Xcheck:jni", *activated(way, weir_jar, classes, version)), ALL, broker(test), timeout=500)
+    equal(len(test.proved), len(ALL.split(",")), "the checks")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("version", ["3.7.0", "4.4.0"])
+def test_the_checks_hold_for_kafkas_consumer(test, classes, version):
+    test.driver(*java("-cp", class_path(classes, version), "Checks"), AS_IN_KAFKA, broker(test), timeout=500)
+
+
+def test_the_consumer_group_protocol(test, weir_jar, classes):
+    test.driver(*java(*activated("agent", weir_jar, classes, "4.4.0")), "produce,listenerFailure,limits", broker(test), "group.protocol=consumer", timeout=500)
+
+
+@pytest.mark.parametrize("parent", ["system", "platform"])
+def test_two_releases_in_child_loaders(test, weir_jar, classes, parent):
+    seen, out = choices(test, *java(*activated(parent, weir_jar, classes, "3.8.1", "4.4.0"), level="info"), "choice", NO_BROKER, "security.protocol=SSL")
+    equal(seen, ["weir, then weir"] * 2, "the consumers")
+    check("Using weir's consumer with buffer.memory=16777216" in out, out)
+    test.prove(f"the agent reaches two releases in loaders below the {parent} class loader, with the JVM's trust store")
+
+
+@pytest.mark.parametrize(("way", "version"), [("class-path", "3.7.0"), ("system", "4.4.0")])
+def test_a_plug_in_that_needs_kafkas_consumer(test, weir_jar, classes, way, version):
+    plug_in = ["security.protocol=SSL", "ssl.engine.factory.class=Checks$Engines"]
+    falls_back(test, "ssl.engine.factory.class", *java(*activated(way, weir_jar, classes, version)), "choice", NO_BROKER, *plug_in)
+
+
+def test_a_release_that_is_too_old(test, weir_jar, classes):
+    falls_back(test, "kafka-clients 3.6.2 is not supported", *java(*activated("agent", weir_jar, classes, "3.6.2")), "choice", NO_BROKER)
+
+
+def test_a_release_that_is_too_new(test, weir_jar, classes):
+    (test.scratch / "kafka").mkdir()
+    (test.scratch / "kafka/kafka-version.properties").write_text("version=4.5.0\n")
+    path = class_path(classes, "4.4.0", weir_jar, test.scratch)
+    falls_back(test, "kafka-clients 4.5.0 is not supported", *java("-cp", path, "Checks"), "choice", NO_BROKER)
+
+
+def test_a_library_that_cannot_be_loaded(test, weir_jar, classes):
+    arguments = java(f"-Dweir.tmpdir={test.scratch / 'missing'}", *activated("agent", weir_jar, classes, "3.9.2"))
+    falls_back(test, "cannot load the native library", *arguments, "choice", NO_BROKER)
+
+
+def falls_back(test, reason, *arguments):
+    (seen,), out = choices(test, *arguments)
+    check(seen.startswith("stock, then " + REFUSAL) and reason in seen, seen)
+    check(any("WARN" in line and "Using Kafka's own consumer" in line and reason in line for line in out.splitlines()), out)
+    test.prove(f"{reason}: a warning and Kafka's consumer, or an error if buffer.memory is set")
