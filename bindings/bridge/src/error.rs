@@ -136,6 +136,10 @@ impl From<weir_client::Error> for Error {
             Client::Protocol { .. } => of(Kind::Protocol),
             Client::Unsupported(_) => of(Kind::Unsupported),
             Client::ResponseTooLarge { .. } | Client::BudgetHeld { .. } => of(Kind::OutOfMemory),
+            // Applications match the broker's text, which lists the assignors.
+            Client::Broker { code: ErrorCode::UNSUPPORTED_ASSIGNOR, message: Some(message), .. } => {
+                Self { message: message.clone(), ..of(Kind::Broker) }
+            }
             Client::Broker { topic, .. } => Self { topic: topic.clone(), ..of(Kind::Broker) },
             Client::Timeout { .. } => of(Kind::Timeout),
             Client::Closed => Self::closed(),

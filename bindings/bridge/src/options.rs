@@ -55,6 +55,10 @@ impl Options {
         let mut config = ConsumerConfig::default();
         for (name, value) in &self.properties {
             config.set(name, value)?;
+            // An empty value unsets a property, but Java's clients before 4.0 commit with an empty group id.
+            if self.dialect == Dialect::Java && name == "group.id" && value.is_empty() {
+                config = config.group_id("");
+            }
         }
         Ok(config)
     }
