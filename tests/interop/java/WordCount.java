@@ -1,7 +1,7 @@
 // A Kafka Streams word count with a state store. args: bootstrap, application id, input topic, output topic,
 // state directory, words that must have been counted before the program ends (as word=count, ...).
 // The count runs until the store holds them, then closes; a second run with an empty state directory
-// restores the store from its changelog topic first.
+// restores the store from its changelog topic first. -Dstreams.config=FILE adds properties.
 
 import java.time.Duration;
 import java.util.*;
@@ -24,6 +24,7 @@ public final class WordCount {
         config.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 10000);
         config.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 1000);
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, System.getProperty("processing.guarantee", StreamsConfig.AT_LEAST_ONCE));
+        if (System.getProperty("streams.config") != null) config.load(new java.io.FileReader(System.getProperty("streams.config")));
         Map<String, Long> wanted = new HashMap<>();
         for (String pair : args[5].split(",")) wanted.put(pair.split("=")[0], Long.parseLong(pair.split("=")[1]));
 

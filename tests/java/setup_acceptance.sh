@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Installs Kafka's own consumer tests and compiles their adapters. With --full, also Spring Kafka.
+#
+# Idempotent. Everything lands in target/interop/java-acceptance (WEIR_INTEROP_DIR chooses another parent). Run tests/setup.sh first.
+set -euo pipefail
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+source "$root/tests/install.sh"
+home=$dir/java-acceptance
+sources=$root/tests/java/acceptance
+[ -d "$dir/kafka-3.9.2/libs" ] || die "Apache Kafka is missing: run tests/setup.sh first"
+
+# fetch NAME MAVEN_OPTION GROUP:ARTIFACT:VERSION[:CLASSIFIER]...: puts the jars into NAME/libs.
+fetch() {
+  local name=$1 option=$2 group artifact version classifier
+  shift 2
+  mkdir -p "$home/$name"
+  {
+    printf '<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>\n'
+    printf '<groupId>weir</groupId><artifactId>acceptance</artifactId><version>1</version><dependencies>\n'
+    printf '%s\n' "$@" | while IFS=: read -r group artifact version classifier; do
+      printf '<dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version>%s</dependency>\n' \
+        "$group" "$artifact" "$version" "${classifier:+<classifier>$classifier</classifier>}"
+    done
+    printf '</dependencies></project>\n'
+  } > "$home/$name/pom.xml"
+  if done_with "java-$name" "$home/$name/pom.xml" && [ -d "$home/$name/libs" ]; then return; fi
+  say "fetching $name"
+  rm -rf "$home/$name/libs"
+  again mvn -q -B -f "$home/$name/pom.xml" dependency:copy-dependencies -DoutputDirectory=libs "$option" >"$home/$name/mvn.log" 2>&1 \
+    || { tail -30 "$home/$name/mvn.log" >&2; die "cannot fetch $name"; }
+  mark_done "java-$name" "$home/$name/pom.xml"
+}
+
+fetch kafka-tests -DexcludeTransitive org.apache.kafka:{kafka_2.13,kafka-clients,kafka-server-common}:3.9.2:test \
+  org.junit.jupiter:junit-jupiter-{api,params}:5.10.2 org.junit.platform:junit-platform-commons:1.10.2 org.opentest4j:opentest4j:1.3.0
+
+inputs=("$sources/KafkaTests.java" "$sources/Adapter.java.in" "$home/kafka-tests/pom.xml")
+classes=$home/kafka-tests/classes
+if ! done_with java-adapters "${inputs[@]}" || [ ! -d "$classes" ]; then
+  say "compiling the adapters of Kafka's tests"
+  rm -rf "$classes"
+  mkdir "$classes"
+  for class in kafka.api.PlaintextConsumer{,Assign,Assignors,Commit,Fetch,Poll,Subscription}Test integration.kafka.api.PlaintextConsumerCallbackTest; do
+    sed "s/@NAME@/${class##*.}/; s/@BASE@/$class/" "$sources/Adapter.java.in" > "$classes/${class##*.}.java"
+  done
+  javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -nowarn -proc:none -d "$classes" -cp "$home/kafka-tests/libs/*:$dir/kafka-3.9.2/libs/*" \
+    "$sources/KafkaTests.java" "$classes"/*.java
+  mark_done java-adapters "${inputs[@]}"
+fi
+
+if [ "${1-}" = --full ]; then
+  for version in 3.3.16 4.1.3; do
+    fetch "spring-$version" -DexcludeGroupIds=org.apache.kafka,org.slf4j "org.springframework.kafka:spring-kafka:$version"
+  done
+fi
+
+say "the acceptance tests of the Java consumer are ready in $home"
