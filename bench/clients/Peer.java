@@ -1,4 +1,4 @@
-// The Java client's peer for bench/client.py, which describes the commands.
+// The Java client's peer for bench/client.py, which describes the commands, and for bench/bindings.py.
 
 import java.io.BufferedOutputStream;
 import java.io.BufferedReader;
@@ -74,6 +74,7 @@ public class Peer {
         Map<String, Object> settings = new HashMap<>(more);
         // The default receive buffer is fixed at 64 KiB; the other clients leave it to the kernel.
         settings.putAll(Map.of("bootstrap.servers", bootstrap, "receive.buffer.bytes", -1));
+        if (System.getenv("BUFFER_MEMORY") != null) settings.put("buffer.memory", System.getenv("BUFFER_MEMORY"));
         var consumer = new KafkaConsumer<>(settings, new ByteBufferDeserializer(), new ByteBufferDeserializer());
         consumer.partitionsFor(topic);
         consumer.assign(IntStream.range(0, partitions).mapToObj(partition -> new TopicPartition(topic, partition)).toList());

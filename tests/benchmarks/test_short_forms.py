@@ -28,6 +28,13 @@ def test_memory_of_weir_consume():
 
 
 @pytest.mark.jvm
+@pytest.mark.seconds(25)
+@pytest.mark.timeout(900)
+def test_memory_of_the_java_and_python_consumers():
+    run("bindings.py", "--short", "--check")
+
+
+@pytest.mark.jvm
 @pytest.mark.seconds(90)
 @pytest.mark.timeout(3600)
 def test_incident_replay(pytestconfig):
