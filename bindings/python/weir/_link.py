@@ -1,0 +1,77 @@
+"""The native consumer, with the waits for its requests and the events that have yet to be handled."""
+
+import ctypes
+import os
+import weakref
+from collections import deque
+from collections.abc import Callable
+from typing import TypeVar, cast
+
+from weir import _native
+from weir._config import Config
+from weir._types import Cluster, Event
+
+# Python handles a signal between native calls, so none of them blocks for longer.
+SLICE_SECONDS = 0.1
+
+_T = TypeVar("_T")
+_LINKS: "weakref.WeakSet[Link]" = weakref.WeakSet()
+
+
+def _nothing() -> None:
+    return None
+
+
+class Link:
+    def __init__(self, config: Config) -> None:
+        values = config.values
+        native = _native.Consumer(list(config.properties.items()), values["enable.partition.eof"], "oauth_cb" in config.callbacks,
+                                  bool(values["debug"]))
+        self._native: _native.Consumer | None = native
+        self._why_unusable = "Consumer closed"
+        self.take: Callable[[], _native.Message | Event | None] = native.take
+        self.events: deque[Event] = deque()
+        self.probe: _native.Request[Cluster] | None = None
+        self.topic_lookup: _native.Request[Cluster] | None = None
+        _LINKS.add(self)
+
+    @property
+    def is_open(self) -> bool:
+        return self._native is not None
+
+    @property
+    def native(self) -> _native.Consumer:
+        if (native := self._native) is None:
+            raise RuntimeError(self._why_unusable)
+        return native
+
+    def queue(self, event: Event) -> None:
+        """Makes the next poll handle `event` before it returns a record."""
+        self.events.append(event)
+        self.native.allow_take(0)
+
+    def wait(self, request: _native.Request[_T]) -> _T:
+        while True:
+            is_done, value = self.native.wait(request, SLICE_SECONDS)
+            if is_done:
+                return cast(_T, value)
+            if value is not None:
+                self.queue(value)
+
+    def release(self) -> None:
+        self._native, self.take, self.probe, self.topic_lookup = None, _nothing, None, None
+
+    def abandon(self) -> None:
+        """A forked child lacks the consumer's thread, which may have held locks. Its objects must be neither used nor freed."""
+        if self._native is not None:
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object((self._native, self.probe, self.topic_lookup)))
+            self._why_unusable = "Consumer was created before fork(): create another one in this process"
+            self.release()
+
+
+def _abandon_all() -> None:
+    for link in _LINKS:
+        link.abandon()
+
+
+os.register_at_fork(after_in_child=_abandon_all)

@@ -1,0 +1,282 @@
+"""The poll loop: collects messages, and runs rebalances, automatic commits and callbacks between them."""
+
+import math
+import re
+import time
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from confluent_kafka import KafkaError, KafkaException
+
+from weir import _native, _oauth
+from weir._config import Config
+from weir._link import SLICE_SECONDS, Link
+from weir._native import Message
+from weir._partitions import NO_POSITION, Partitions, Positions, absolute, topic_partition
+from weir._reports import WARNING, Reports
+from weir._types import Committed, End, Event, Failure, Key, Rebalance, exception
+
+# The most records that are copied in one native call.
+_CHUNK_RECORDS = 1000
+# librdkafka gives these to `error_cb`, not to the caller of `poll`.
+_CONNECTION_FAILURES = ("Authentication", "Connection", "Timeout", "Tls")
+
+
+class Session:
+    """Methods that may run a rebalance callback take `owner`, its first argument. Keeping it would delay freeing the consumer."""
+
+    def __init__(self, config: Config, link: Link) -> None:
+        values = config.values
+        self._config, self._link = config, link
+        # librdkafka waits this long for the coordinator.
+        self.coordinator_seconds: float = values["session.timeout.ms"] / 1000
+        self.partitions = Partitions(link, values["enable.auto.offset.store"], values["socket.timeout.ms"] / 1000)
+        self._reports = Reports(config, link, self.partitions)
+        self._max_copied_bytes = link.native.counters()["limit_bytes"] // 4
+        self._commit_seconds = (values["enable.auto.commit"] and values["auto.commit.interval.ms"] / 1000) or math.inf
+        self._served = time.monotonic()
+        self._commit_due = self._served + self._commit_seconds
+        self._callbacks: dict[str, Callable[..., Any] | None] = {}
+        self._is_subscribed = self._has_joined = self._has_overrun = False
+        self._rebalance: Rebalance | None = None
+        self._has_reassigned = self._is_closing = False
+        self._deferred: list[Callable[[], None]] = []
+        callback = config.callbacks.get("oauth_cb")
+        self._stop_oauth = callback and _oauth.start(link, callback, values["sasl.oauthbearer.config"], self._reports.errors)
+
+    def collect(self, owner: object, count: int, timeout: float | None) -> list[Message]:
+        """Nothing is committed or revoked, and no callback runs, once the first message has been collected."""
+        link, messages = self._link, list[Message]()
+        deadline = math.inf if timeout is None or timeout < 0 else time.monotonic() + timeout
+        free_bytes = self._max_copied_bytes
+        try:
+            while len(messages) < count and free_bytes > 0:
+                if not messages and (message := self._serve(owner)) is not None:
+                    messages.append(message)
+                    continue
+                left = max(deadline - time.monotonic(), 0)
+                wanted = min(count - len(messages), _CHUNK_RECORDS)
+                size_bytes, event = link.native.poll(messages, wanted, free_bytes, min(left, SLICE_SECONDS))
+                free_bytes -= size_bytes
+                if isinstance(event, End):
+                    messages.append(_end_message(event))
+                elif event is not None:
+                    link.queue(event)
+                    if messages and not isinstance(event, Committed):
+                        break
+                elif not left and not size_bytes:
+                    break
+        except BaseException:
+            self._take_back(messages)
+            raise
+        if messages:
+            self._served = time.monotonic()
+        return messages
+
+    def _take_back(self, messages: list[Message]) -> None:
+        first = {(it.topic(), it.partition()): it.offset() for it in reversed(messages) if it.error() is None}
+        for (topic, partition), offset in first.items():
+            if self._link.is_open and topic is not None and partition is not None and offset is not None:
+                self.partitions.take_back((topic, partition), offset)
+
+    def _serve(self, owner: object) -> Message | None:
+        """Handles the events up to one that the program gets as a message, and then the timers."""
+        now, events = time.monotonic(), self._link.events
+        self._has_overrun |= now - self._served > self._config.values["max.poll.interval.ms"] / 1000
+        self._served = now
+        self._report_missing_topics()
+        while events:
+            if (message := self._handle(owner, events.popleft())) is not None:
+                return message
+        if now >= self._commit_due and not self._rebalance:
+            self._commit_due = now + self._commit_seconds
+            if absolute(positions := self.partitions.uncommitted(self.partitions.assigned)):
+                self.partitions.commit_async(positions)
+        self._reports.serve(now)
+        self._link.native.allow_take(0 if events else min(SLICE_SECONDS, self._commit_seconds))
+        return None
+
+    def _report_missing_topics(self) -> None:
+        """librdkafka tells the program once that a subscribed topic does not exist, whereas weir-client only waits for it."""
+        link = self._link
+        if link.topic_lookup is None:
+            return
+        try:
+            is_done, value = link.native.wait(link.topic_lookup, 0)
+        except KafkaException:
+            # The connection's failure reaches error_cb.
+            link.topic_lookup = None
+            return
+        if is_done:
+            link.topic_lookup = None
+            for topic, code, _ in value.topics:
+                if code == KafkaError.UNKNOWN_TOPIC_OR_PART:
+                    link.queue(Failure("Broker", code, f"Subscribed topic not available: {topic}", False, (topic, None, None)))
+        elif value is not None:
+            link.queue(value)
+
+    def _handle(self, owner: object, event: Event) -> Message | None:
+        if isinstance(event, End):
+            return _end_message(event)
+        if isinstance(event, Committed):
+            self._on_commit(*self.partitions.finish_commit(event))
+        elif isinstance(event, Failure):
+            return self._failure_message(event)
+        elif event.kind == "lost" and self._has_overrun:
+            self._has_overrun = False
+            self._link.events.appendleft(event)
+            reason = f"Application maximum poll interval ({self._config.values['max.poll.interval.ms']}ms) exceeded"
+            return Message(value=reason.encode(), error=KafkaError(KafkaError._MAX_POLL_EXCEEDED, reason))
+        else:
+            self._run_rebalance(owner, event)
+        return None
+
+    def _failure_message(self, failure: Failure) -> Message | None:
+        error = failure.error()
+        if failure.kind == "Closed":
+            raise RuntimeError("Consumer closed")
+        if failure.kind == "Internal":
+            raise KafkaException(error)
+        if failure.kind in _CONNECTION_FAILURES:
+            self._reports.errors.append(error)
+            return None
+        if error.code() == KafkaError.FENCED_INSTANCE_ID:
+            error = KafkaError(KafkaError._FATAL, f"Fatal error: {error.str()}", fatal=True)
+        return Message(*failure.place, value=error.str().encode(), error=error)
+
+    def _on_commit(self, error: KafkaError | None, positions: Positions) -> None:
+        if callback := self._config.callbacks.get("on_commit"):
+            callback(error, [topic_partition(*it) for it in positions])
+        elif error is not None and error.code() != KafkaError._NO_OFFSET:
+            self._reports.log(WARNING, "COMMITFAIL", f"Offset commit failed: {error.str()}")
+
+    def _run_rebalance(self, owner: object, event: Rebalance) -> None:
+        """The group's decision applies unless the callback changes the assignment itself, also if the callback raises."""
+        self._rebalance, self._has_reassigned, self._has_joined, self._has_overrun = event, False, True, False
+        try:
+            if callback := self._callbacks[event.kind]:
+                callback(owner, [topic_partition(key) for key in event.keys])
+        finally:
+            if self._link.is_open:
+                self._finish_rebalance(event)
+
+    def _finish_rebalance(self, event: Rebalance) -> None:
+        try:
+            if not self._has_reassigned:
+                removed = event.keys if self._config.is_cooperative else list(self.partitions.assigned)
+                self._change(removed, [(key, NO_POSITION) for key in event.keys if event.kind == "assign"])
+        finally:
+            self._rebalance = None
+            self._link.native.answer(event.id)
+        while self._deferred:
+            self._deferred.pop(0)()
+
+    def _change(self, removed: list[Key], added: Positions) -> None:
+        try:
+            self._commit_automatically(removed)
+        finally:
+            self.partitions.change(removed, added)
+
+    def _commit_automatically(self, keys: Iterable[Key]) -> None:
+        """Waits for the result, because whoever reads these partitions next starts from it."""
+        if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := self.partitions.uncommitted(keys)):
+            error = None
+            try:
+                self.partitions.commit(positions, self.coordinator_seconds)
+            except KafkaException as failed:
+                error = failed.args[0]
+            self._on_commit(error, positions)
+
+    @property
+    def is_lost(self) -> bool:
+        return self._rebalance is not None and self._rebalance.kind == "lost"
+
+    def reassign(self, removed: list[Key], added: Positions, is_incremental: bool) -> None:
+        """A change that the program asks for."""
+        action = "Failed to set assignment"
+        if self._has_joined and not self._is_closing and is_incremental != self._config.is_cooperative:
+            methods = "assign() when rebalance protocol type is EAGER" if is_incremental else "incremental_assign() or incremental_unassign()"
+            raise exception(KafkaError._STATE, action, f"changes to the current assignment must be made using {methods}")
+        assigned, keys = self.partitions.assigned, [key for key, _ in added]
+        if len(set(keys)) < len(keys):
+            raise exception(KafkaError._INVALID_ARG, action, "a partition is named twice")
+        if is_incremental and any(key in assigned for key in keys):
+            raise exception(KafkaError._CONFLICT, action, "a partition is already part of the current assignment")
+        if any(key not in assigned for key in removed):
+            raise exception(KafkaError._INVALID_ARG, action, "a partition is not in the current assignment")
+        self._change(removed, added)
+        self._has_reassigned = True
+
+    def subscribe(self, topics: list[str], callbacks: dict[str, Callable[..., Any] | None]) -> None:
+        if not topics or "" in topics or len(set(topics)) < len(topics):
+            raise exception(KafkaError._INVALID_ARG, "Failed to set subscription", "it needs at least one topic, and each only once")
+        if self._deferred:
+            self._deferred.append(lambda: self.subscribe(topics, callbacks))
+            return
+        if not self._is_subscribed:
+            self._change(list(self.partitions.assigned), [])
+        if any(topic.startswith("^") for topic in topics):
+            # librdkafka searches a name for the pattern, whereas weir-client matches the whole name.
+            self._link.native.subscribe_pattern("|".join(f".*(?:{it}).*" if it.startswith("^") else re.escape(it) for it in topics))
+        else:
+            self._link.native.subscribe(topics)
+        self._is_subscribed, self._callbacks = True, callbacks
+        self._link.topic_lookup = self._link.native.cluster([it for it in topics if not it.startswith("^")], -1)
+
+    def unsubscribe(self, owner: object) -> None:
+        if self._rebalance:
+            self._deferred.append(lambda: self.unsubscribe(owner))
+        elif self._is_subscribed:
+            self._leave(owner, self._link.native.unsubscribe)
+
+    def close(self, owner: object) -> None:
+        if self._is_closing or not self._link.is_open:
+            return
+        if self._rebalance:
+            self._deferred.append(lambda: self.close(owner))
+            return
+        self._is_closing = True
+        try:
+            if not self._is_subscribed:
+                self._commit_automatically(self.partitions.assigned)
+            self._leave(owner, lambda: self._link.native.close(self.coordinator_seconds))
+            self._reports.flush_log()
+        finally:
+            if self._stop_oauth:
+                self._stop_oauth()
+            self._link.release()
+
+    def _leave(self, owner: object, start: Callable[[], _native.Request[None]]) -> None:
+        """Runs the callbacks that leaving the group causes. The first exception of one is raised once the consumer has left."""
+        link, raised = self._link, list[Exception]()
+
+        def handle_events() -> None:
+            while link.events:
+                try:
+                    if isinstance(event := link.events.popleft(), Rebalance):
+                        self._run_rebalance(owner, event)
+                    elif isinstance(event, Committed):
+                        self._handle(owner, event)
+                except Exception as error:  # noqa: BLE001
+                    raised.append(error)
+
+        link.topic_lookup = None
+        handle_events()
+        self._is_subscribed, request, is_done = False, start(), False
+        while not is_done:
+            try:
+                is_done, event = link.native.wait(request, SLICE_SECONDS)
+            except KafkaException as failed:
+                self._reports.log(WARNING, "LEAVE", f"Leaving the group failed: {failed.args[0].str()}")
+                is_done, event = True, None
+            if event is not None:
+                link.queue(event)
+            handle_events()
+        self._has_joined, self.partitions.assigned = False, {}
+        if raised:
+            raise raised[0]
+
+
+def _end_message(end: End) -> Message:
+    reason = f"Fetch reached end of partition at offset {end.offset}"
+    return Message(*end.key, end.offset, value=reason.encode(), error=KafkaError(KafkaError._PARTITION_EOF, reason))

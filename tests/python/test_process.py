@@ -1,0 +1,149 @@
+"""The launcher, signals, threads, fork and exit."""
+
+import contextlib
+import signal
+import threading
+import time
+from pathlib import Path
+
+import pytest
+from confluent_kafka import TopicPartition
+
+from python.support import MARK, PROGRAMS, outcome, read
+from weirtest.kit import WAIT, check, equal, wait_until
+
+pytestmark = MARK
+
+
+@pytest.mark.parametrize("launch", [["-m", "weir", "--buffer-memory", "3MiB", PROGRAMS / "unchanged.py"],
+                                    ["-m", "weir", "--buffer-memory=3MiB", "-m", "unchanged"]], ids=["script", "module"])
+def test_the_launcher_replaces_every_kind_of_consumer(t, launch):
+    if "unchanged" in launch:
+        t.script((PROGRAMS / "unchanged.py").read_text(), "unchanged.py")
+    lines = t.python(*launch, t.bootstrap, t.filled(1), "--buffer-memory", "-m", "--", "x").splitlines()
+    kinds = ("plain", "subclass", "deserializing", "asyncio", "spawned")
+    equal(lines, ["--buffer-memory -m -- x", *(f"{kind} 0 {3 << 20}" for kind in kinds), "producer cimpl"], "the output")
+    t.prove(f"{', '.join(kinds)} consumers are weir's, and the producer is the stock one")
+
+
+def test_the_launcher_passes_on_failures(t):
+    for arguments, code, text in (([], 2, "name a script"), (["missing.py"], 2, "missing.py"), ([t.script("raise SystemExit(7)")], 7, "")):
+        process, lines = t.start("-m", "weir", *arguments)
+        equal(process.wait(WAIT), code, f"the exit code of {arguments}")
+        wait_until(lambda text=text, lines=lines: text in "".join(lines), f"{text!r} in the output")
+    t.prove("usage errors and the program's exit code reach the shell")
+
+
+def test_install_after_the_imports(t):
+    program = t.script("""
+import warnings
+from confluent_kafka import Consumer, DeserializingConsumer
+class Early(Consumer): pass
+import weir
+with warnings.catch_warnings(record=True) as caught:
+    weir.install()
+    weir.install()
+print(Consumer is weir.Consumer, issubclass(DeserializingConsumer, weir.Consumer), *(it.message for it in caught))
+""")
+    equal(t.python(program), "True True __main__.Early was defined before weir.install() and keeps the stock consumer\n", "the output")
+    t.prove("install replaces names that are already imported, and warns about an existing subclass")
+
+
+def test_ctrl_c_interrupts_every_wait_and_loses_nothing(t):
+    program = t.script("""
+import socket, sys, weir
+from confluent_kafka import TopicPartition
+consumer = weir.Consumer({"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2]})
+silent = socket.create_server(("127.0.0.1", 0))
+stuck = weir.Consumer({"bootstrap.servers": "127.0.0.1:%d" % silent.getsockname()[1], "group.id": "g"})
+partition = TopicPartition(sys.argv[2], 0, 0)
+
+def interrupted(name, call):
+    try:
+        print(name)
+        call()
+    except KeyboardInterrupt:
+        pass
+
+interrupted("poll", consumer.poll)
+interrupted("committed", lambda: stuck.committed([partition]))
+consumer.assign([partition])
+print(consumer.poll().offset())
+interrupted("consume", lambda: consumer.consume(100))
+print(*(it.offset() for it in consumer.consume(2)))
+""")
+    process, lines = t.start(program, t.bootstrap, t.filled(3))
+    for name in ("poll", "committed", "consume"):
+        wait_until(lambda name=name: name in lines, lambda: f"the next wait: {lines}")
+        time.sleep(0.3)
+        process.send_signal(signal.SIGINT)
+    equal(process.wait(WAIT), 0, f"the exit code after {lines}")
+    wait_until(lambda: "1 2" in lines, lambda: f"the records of the interrupted batch: {lines}")
+    t.prove("SIGINT interrupts poll, committed and consume, and the interrupted batch is delivered again")
+
+
+def test_other_threads_run_during_a_poll(t):
+    topic, consumer, results = t.topic(), t.consumer(), []
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    native, found = consumer._Consumer__link.native, []
+    # One native wait without a limit: if it kept the GIL, this thread would never produce the record that ends it.
+    waiting = threading.Thread(target=native.poll, args=(found, 1, 1 << 20, -1))
+    waiting.start()
+    t.produce(topic, [b"first"])
+    waiting.join()
+    equal([it.value() for it in found], [b"first"], "the records")
+    waiting = threading.Thread(target=lambda: results.append(outcome(consumer.poll)))
+    waiting.start()
+    equal(outcome(consumer.commit, asynchronous=False), [(topic, 0, 1, None, None)], "a commit beside the poll")
+    consumer.close()
+    waiting.join()
+    equal(results, [("raises", "RuntimeError")], "the poll that close ended")
+    t.prove("a poll releases the GIL, and another thread can commit and close")
+
+
+def test_fork_and_exit_without_close(t):
+    topic = t.filled(2)
+    program = t.script("""
+import os, sys, threading, weir
+
+def subscribed(group):
+    consumer = weir.Consumer({"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2] + group, "auto.offset.reset": "earliest"})
+    consumer.subscribe([sys.argv[2]])
+    print(group, consumer.poll().offset(), flush=True)
+    return consumer
+
+consumer = subscribed("parent")
+if os.fork() == 0:
+    try:
+        consumer.poll()
+    except RuntimeError as error:
+        print(error, flush=True)
+    consumer.close()
+    consumer = subscribed("child")
+    sys.exit(3)
+print(os.waitstatus_to_exitcode(os.wait()[1]), consumer.poll().offset())
+threading.Thread(target=consumer.poll, daemon=True).start()
+idle = subscribed("idle")
+""")
+    equal(t.python(program, t.bootstrap, topic).splitlines(),
+          ["parent 0", "Consumer was created before fork(): create another one in this process", "child 0", "3 1", "idle 0"], "the output")
+    t.prove("a child gets an error for the parent's consumer and can create its own; both exit with open consumers and a polling thread")
+
+
+def test_a_dropped_consumer_ends_its_thread(t):
+    def threads():
+        names = []
+        for task in Path("/proc/self/task").iterdir():
+            with contextlib.suppress(OSError):
+                names.append((task / "comm").read_text())
+        return sum(name.startswith("weir") for name in names)
+
+    topic, consumers = t.filled(1), [t.consumer(), t.consumer()]
+    for consumer in consumers:
+        consumer.subscribe([topic], on_assign=print)
+        read(consumer, 1)
+    check(threads() >= 2, "the consumers have no threads")
+    consumer.close()
+    del consumers
+    wait_until(lambda: not threads(), "the end of the threads")
+    t.prove("the thread ends with close, and with the last reference")
