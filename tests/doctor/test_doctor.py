@@ -220,11 +220,15 @@ def refused_captures(base, check, broker, version):
     def reason(done):
         return done.returncode, done.stderr.strip().splitlines()[-1:]
 
+    def entries():
+        """Without the broker's own checkpoints in progress."""
+        return sorted(path.name for path in broker.data.iterdir() if path.suffix != ".tmp")
+
     for place in (broker.data / "capture", broker.data, broker.data / "__cluster_metadata-0" / "a" / "b"):
-        before = sorted(path.name for path in broker.data.iterdir())
+        before = entries()
         done = capture(broker.pid, place)
         refused = done.returncode == 1 and ("a log directory of process" in done.stderr or "is a Kafka log directory" in done.stderr)
-        untouched = sorted(path.name for path in broker.data.iterdir()) == before
+        untouched = entries() == before
         check(f"JDK {version}: nothing is written to {place.name} of the broker's logs", refused and untouched, reason(done))
     full = base / f"full-{version}"
     full.mkdir()

@@ -12,7 +12,6 @@ from weirtest.kit import check, equal, wait_until
 from weirtest.weir import Weir, admin, topic_of
 
 LONG_SESSIONS = {"group.consumer.max.session.timeout.ms": "600000", "group.consumer.session.timeout.ms": "600000"}
-QUICK = {"group.consumer.min.heartbeat.interval.ms": "200", "group.consumer.heartbeat.interval.ms": "200", **LONG_SESSIONS}
 CONSUMER = {"group.protocol": "consumer"}
 CLASSIC = {"partition.assignment.strategy": "cooperative-sticky", "heartbeat.interval.ms": 200,
            "session.timeout.ms": 600000, "max.poll.interval.ms": 600000}
@@ -101,7 +100,7 @@ def test_kill_9_and_a_swap_with_kafka_4_4_0_under_a_live_group(test):
 def test_an_existing_directory_keeps_its_feature_levels(test):
     data = test.scratch / "data"
     equal(Weir(test, "old", data=data, overrides={"log.dirs.format.release": "3.9"}).stop(), 0, "exit code")
-    server = Weir(test, data=data, overrides=QUICK)
+    server = Weir(test, data=data, overrides=LONG_SESSIONS)
     equal(features(server, "--describe")["group.version"], 0, "group.version")
     topic = topic_of(test, server, partitions=6)
     refused = Member(server, topic, CONSUMER)
@@ -118,7 +117,7 @@ def test_an_existing_directory_keeps_its_feature_levels(test):
 @pytest.mark.seconds(30)
 @pytest.mark.jvm
 def test_back_to_kafka_3_9_2(test):
-    hands = Hands(test, "weir", properties=QUICK)
+    hands = Hands(test, "weir", properties=LONG_SESSIONS)
     server = hands.broker
     topic = topic_of(test, server, partitions=6)
     member = Member(server, topic, CONSUMER)

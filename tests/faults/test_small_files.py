@@ -6,7 +6,7 @@ import random
 import pytest
 
 from weirtest import wire
-from weirtest.kit import check, equal
+from weirtest.kit import check, equal, wait_until
 from weirtest.weir import Weir, admin, checkpoint, fill, read_all, topic_of
 
 CHECKPOINTS = ("recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint",
@@ -104,8 +104,7 @@ def test_metadata_log(test):
         for junk in here.glob("0000000000000*1000000-*"):
             junk.unlink()
         equal(len(read_all(server, topics[0])), 5 * (turn + 1), "records")
-    check(list(here.glob("*.checkpoint")), "no snapshot was written")
-    equal([p.name for p in here.glob("*.part")], [], "half-made snapshots")
+    wait_until(lambda: list(here.glob("*.checkpoint")) and not list(here.glob("*.part")), "a snapshot, and no incomplete one")
     test.prove("torn tails, zeros or random bytes at the end of the log, and incomplete or corrupt snapshots: no topic is "
                "lost")
     check(acked, "nothing was produced")

@@ -60,6 +60,7 @@ def test_connect_file_source_and_sink(t, release):
         f"bootstrap.servers={t.bootstrap}\nkey.converter=org.apache.kafka.connect.storage.StringConverter\n"
         "value.converter=org.apache.kafka.connect.storage.StringConverter\n"
         f"offset.storage.file.filename={t.scratch}/offsets\noffset.flush.interval.ms=1000\n"
+        "offset.flush.timeout.ms=30000\ntask.shutdown.graceful.timeout.ms=30000\n"
         f"listeners=http://127.0.0.1:{free_port()}\nplugin.discovery=service_load\n")
     (t.scratch / "source.properties").write_text(
         f"name=source\nconnector.class=FileStreamSource\ntasks.max=1\nfile={source}\ntopic={topic}\n")

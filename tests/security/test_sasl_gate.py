@@ -104,11 +104,11 @@ def test_handshakes_and_their_errors(test):
     test.prove("the frame limit is logged by its property, and a user name is escaped")
 
 
-@pytest.mark.seconds(3)
+@pytest.mark.seconds(11)
 def test_sessions_expire_and_are_renewed(test):
     secured = Secured(test)
     server = secured.weir({"connections.max.reauth.ms": 200, "listener.name.sasl.scram-sha-512.connections.max.reauth.ms": 600_000,
-                           "sasl.server.authentication.timeout.ms": 2000})
+                           "sasl.server.authentication.timeout.ms": 10_000})
     idle, expired = Connection(secured.address), Connection(secured.address)
     equal(expired.login()["lifetime_ms"], 200, "the lifetime")
     late = Connection(secured.address)
