@@ -11,6 +11,8 @@ use crate::pattern::pattern;
 const SMALL_FETCH_BYTES: u64 = 4 << 20;
 const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
 const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;
+/// The `buffer.memory` to recommend for weir's Java consumer.
+const BOUNDED_BYTES: u64 = 32 << 20;
 /// The cluster size that is assumed when the evidence gives none.
 const ASSUMED_BROKERS: u64 = 3;
 
@@ -102,9 +104,10 @@ impl Fetches {
         let in_direct = model.sizes.direct.map(|limit| limit / 4);
         let fitting = in_heap.into_iter().chain(in_direct).min().unwrap_or(SMALL_FETCH_BYTES);
         let smaller = fitting.min(self.fetch / 4).clamp(DEFAULT_PARTITION_BYTES, DEFAULT_FETCH_BYTES);
-        // A response above the setting is one batch, which the broker returns whole.
-        let is_one_batch = self.is_given && failed.is_some_and(|size| size / 2 > self.fetch);
-        if smaller >= self.fetch || is_one_batch || in_direct.is_some_and(|room| room < smaller / 2) {
+        if smaller >= self.fetch
+            || self.is_one_batch(failed)
+            || in_direct.is_some_and(|room| room < smaller / 2)
+        {
             return None;
         }
         let action = text!(
@@ -116,6 +119,26 @@ impl Fetches {
             "max.poll.records does not limit what is fetched, and a larger batch is still returned whole",
             "max.poll.records 不限制拉取的数据量，更大的批次仍会整批返回"
         )))
+    }
+
+    /// weir's Java consumer, unless it saves little or the `failed` response would not fit in its buffer.
+    pub(super) fn bound(&self, failed: Option<u64>) -> Option<Remedy> {
+        let fits = !self.is_one_batch(failed) || failed < Some(BOUNDED_BYTES / 2);
+        (fits && self.worst > 2 * BOUNDED_BYTES).then(|| {
+            let action = text!(
+                "start the application with -javaagent:weir-consumer.jar and set buffer.memory={BOUNDED_BYTES} in the consumer",
+                "用 -javaagent:weir-consumer.jar 启动应用，并在消费者中设置 buffer.memory={BOUNDED_BYTES}"
+            );
+            Remedy::new(action, true).caution(text!(
+                "it needs kafka-clients 3.7 to 4.4; the buffer is outside the heap, and every record must fit in it",
+                "需要 kafka-clients 3.7 至 4.4；该缓冲区位于堆外，且每条记录都必须放得下"
+            ))
+        })
+    }
+
+    /// A response above the setting is one batch, which the broker returns whole.
+    fn is_one_batch(&self, failed: Option<u64>) -> bool {
+        self.is_given && failed.is_some_and(|size| size / 2 > self.fetch)
     }
 }
 
@@ -141,7 +164,8 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
         && model.sizes.heap.is_some()
         && fetches.fill_the_heap(model)
         && (fetches.is_raised || blame.is_none());
-    let remedies = fetches.lower(model, requested).filter(|_| !is_excluded).into_iter().collect();
+    let remedies = [fetches.lower(model, requested), fetches.bound(requested)];
+    let remedies = remedies.into_iter().flatten().filter(|_| !is_excluded).collect();
     let Fetches { worst, formula, evidence, .. } = fetches;
     let evidence: Vec<_> =
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(evidence).collect();

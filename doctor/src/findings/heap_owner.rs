@@ -63,7 +63,7 @@ fn fetched(model: &Model<'_>) -> Explanation {
     let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
     model.weigh(
         MemoryKind::Heap,
-        Explanation::new(cause, lower.into_iter().collect()),
+        Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect()),
         Share::About(fetches.worst),
     )
 }

@@ -28,8 +28,18 @@ fn report(input: &str) -> String {
     for remedy in diagnosis.findings.iter().flat_map(|finding| &finding.remedies) {
         let words =
             remedy.action.en.split(' ').map(|word| word.trim_start_matches("-D").trim_end_matches(','));
-        let of_others =
-            ["io.netty", "vm.", "-XX:", "MALLOC", "rsm.", "s3.", "max.queue.", "useCursor", "selectMethod"];
+        let of_others = [
+            "io.netty",
+            "vm.",
+            "-XX:",
+            "MALLOC",
+            "rsm.",
+            "s3.",
+            "buffer.memory",
+            "max.queue.",
+            "useCursor",
+            "selectMethod",
+        ];
         for setting in
             words.filter(|word| word.contains('=') && !of_others.iter().any(|start| word.starts_with(start)))
         {
@@ -125,4 +135,18 @@ fn long_inputs_reach_their_limits_without_hiding_a_later_error() {
     );
     assert_eq!(bundle.remarks_on_settings().len(), 32);
     assert_eq!(Diagnosis::of(&bundle, &[]).findings[0].id, "metaspace-exhausted");
+}
+
+#[test]
+fn the_java_agent_is_a_fix_only_if_it_saves_memory() {
+    let offers_agent = |fetch_bytes: u64| {
+        let text = report(&format!(
+            "java.lang.OutOfMemoryError: Java heap space\n\
+             \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
+             group.id=a\nfetch.max.bytes={fetch_bytes}\n"
+        ));
+        text.contains("-javaagent:weir-consumer.jar and set buffer.memory=33554432")
+    };
+    assert!(offers_agent(200 << 20));
+    assert!(!offers_agent(8 << 20));
 }
