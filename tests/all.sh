@@ -42,6 +42,9 @@ set_up() {
   step 'set-up: remote stores' 900 tests/tier/setup.sh
   step 'set-up: SASL' 900 tests/security/setup.sh
   step 'set-up: TLS' 900 tests/security/setup_tls.sh
+  step 'set-up: Java consumer' 900 tests/java/setup.sh
+  step "set-up: Kafka's consumer tests" 900 tests/java/setup_acceptance.sh "${full[@]}"
+  step 'set-up: Python frameworks' 900 tests/python/setup.sh
   step 'set-up: packaging' 1800 tests/install/setup.sh
   step 'set-up: Prometheus' 900 tests/operate/setup.sh
 }
