@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use weir_client::embed::Control;
 
 use crate::events::Events;
-use crate::{Error, Event, Kind, Offsets, Result};
+use crate::{Dialect, Error, ErrorCode, Event, Kind, Offsets, Result};
 
 /// The most offsets in commits that wait to be sent, or whose results wait for the application.
 const MAX_WAITING_OFFSETS: usize = 100_000;
+/// The pause before a commit for a missing topic is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Who learns the result of a commit.
 pub(crate) enum Reply {
@@ -28,6 +31,7 @@ struct Entry {
 }
 
 pub(crate) struct Commits {
+    dialect: Dialect,
     events: Arc<Events>,
     reports_automatic: bool,
     queue: Mutex<Vec<Entry>>,
@@ -50,9 +54,14 @@ fn weight(offsets: &Offsets) -> usize {
     offsets.len().max(1)
 }
 
+fn have_same_partitions(entries: &[Entry]) -> bool {
+    entries.windows(2).all(|pair| pair[0].offsets.keys().eq(pair[1].offsets.keys()))
+}
+
 impl Commits {
-    pub(crate) fn new(events: Arc<Events>, reports_automatic: bool) -> Self {
+    pub(crate) fn new(dialect: Dialect, events: Arc<Events>, reports_automatic: bool) -> Self {
         Self {
+            dialect,
             events,
             reports_automatic,
             queue: Mutex::default(),
@@ -126,7 +135,10 @@ impl Commits {
             let entries = std::mem::take(&mut *self.queue.lock());
             let merged = self.send(&control, &entries).await;
             // One commit's invalid topic or metadata must not fail the others.
-            let is_specific = |error: &Error| error.topic.is_some() && !error.is_retriable;
+            let is_specific = |error: &Error| match error.code {
+                Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => !have_same_partitions(&entries),
+                _ => error.kind == Kind::InvalidArgument || error.topic.is_some() && !error.is_retriable,
+            };
             let must_split = entries.len() > 1 && merged.as_ref().is_err_and(is_specific);
             for entry in entries {
                 let result = match must_split {
@@ -143,12 +155,18 @@ impl Commits {
         entries.iter().for_each(|entry| offsets.extend(entry.offsets.clone()));
         let is_awaited =
             |entry: &Entry| matches!(entry.reply, Reply::Caller(_, until) if Instant::now() < until);
-        loop {
-            match control.commit_offsets(&offsets).await {
-                Ok(()) => break,
-                Err(weir_client::Error::Timeout { .. }) if entries.iter().any(is_awaited) => {}
-                Err(error) => return Err(error.into()),
+        while let Err(error) = control.commit_offsets(&offsets).await.map_err(Error::from) {
+            let may_retry = match error.code {
+                _ if error.kind == Kind::Timeout => true,
+                Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                    self.dialect == Dialect::Java && have_same_partitions(entries)
+                }
+                _ => false,
+            };
+            if !may_retry || !entries.iter().any(is_awaited) {
+                return Err(error);
             }
+            sleep(RETRY_PAUSE).await;
         }
         self.succeeded.fetch_add(u64::from(!offsets.is_empty()), Ordering::Relaxed);
         Ok(())

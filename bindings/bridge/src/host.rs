@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use weir_client::embed::Host;
+use weir_client::embed::{Assignments, Host};
 use weir_client::{ConsumerHandle, RebalanceListener};
 
 use crate::commits::Commits;
@@ -31,7 +31,7 @@ pub(crate) struct Relay {
 impl Relay {
     pub(crate) fn new(dialect: Dialect, reports_auto_commits: bool) -> Self {
         let events = Arc::new(Events::default());
-        let commits = Arc::new(Commits::new(events.clone(), reports_auto_commits));
+        let commits = Arc::new(Commits::new(dialect, events.clone(), reports_auto_commits));
         Self { dialect, events, commits, rebalances: Arc::default(), verdicts: Arc::default() }
     }
 
@@ -118,7 +118,7 @@ impl Host for Relay {
         assignor: String,
         members: Vec<GroupMember>,
         cluster: ClusterInfo,
-    ) -> Boxed<Option<Vec<(String, Vec<u8>)>>> {
+    ) -> Boxed<Option<Assignments>> {
         self.ask(
             move |id| Event::Assign { id, assignor, members, cluster },
             |answer| if let Answer::Assignments(assignments) = answer { Some(assignments) } else { None },

@@ -8,7 +8,8 @@ use crate::{LogLevel, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// Topics, a pattern and a manual assignment exclude each other. A revocation ends a pause. The error of a partition that
-    /// waits for a seek is repeated by each poll that has no records.
+    /// waits for a seek is repeated by each poll that has no records. Only `poll` and `position` look up positions. A
+    /// synchronous commit waits for a missing topic.
     Java,
     /// The application may assign any partitions while it is subscribed, and a first subscription drops a manual assignment.
     /// A pause survives a rebalance, and a partition's error is returned once.

@@ -7,6 +7,7 @@ use crate::Result;
 
 /// One Metadata response.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ClusterInfo {
     /// The cluster's id.
     pub cluster_id: Option<String>,
@@ -20,6 +21,7 @@ pub struct ClusterInfo {
 
 /// A live broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct BrokerInfo {
     /// `node.id`.
     pub id: i32,
@@ -33,6 +35,7 @@ pub struct BrokerInfo {
 
 /// A topic, or why it cannot be described.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TopicInfo {
     /// The topic's name.
     pub name: String,
@@ -46,6 +49,7 @@ pub struct TopicInfo {
 
 /// A partition's replicas, by broker id.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PartitionInfo {
     /// The partition's index.
     pub partition: i32,

@@ -17,6 +17,16 @@ use crate::{Error, OffsetSpec, Result, TopicPartition};
 /// Errors beyond this many are only logged, if the application does not poll.
 const MAX_PENDING_ERRORS: usize = 64;
 
+/// When a partition without a position gets one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookups {
+    AtOnce,
+    /// Not before the application polls or asks for a position, as in Java. It may still commit the offset to start at.
+    Deferred,
+    /// It has done so since it last assigned or sought a partition.
+    Requested,
+}
+
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub(super) partitions: BTreeMap<TopicPartition, Partition>,
@@ -31,6 +41,9 @@ pub(super) struct Assignment {
     pub(super) has_paused_data: bool,
     /// Revoked in a rebalance that has not ended. They are paused again if it gives them back.
     pub(super) paused_when_revoked: BTreeSet<TopicPartition>,
+    /// The application has moved these since its last poll began. It may still be processing that poll's records.
+    pub(super) sought: BTreeSet<TopicPartition>,
+    pub(super) lookups: Lookups,
     pub(super) is_metadata_stale: bool,
     /// Why the last refresh failed.
     pub(super) metadata_failure: Option<Error>,
@@ -52,6 +65,8 @@ impl Assignment {
             errors: VecDeque::new(),
             has_paused_data: false,
             paused_when_revoked: BTreeSet::new(),
+            sought: BTreeSet::new(),
+            lookups: Lookups::AtOnce,
             is_metadata_stale: false,
             metadata_failure: None,
             may_have_end: false,
@@ -80,13 +95,38 @@ impl Assignment {
             let partition = Partition::new(self.next_version(), self.backoff.clone());
             self.partitions.entry(id.clone()).or_insert(partition);
         }
-        self.is_metadata_stale |= !ids.is_empty();
+        if !ids.is_empty() {
+            self.is_metadata_stale = true;
+            self.defer_lookups();
+        }
+    }
+
+    /// The application has changed the partition's position.
+    pub(super) fn mark_sought(&mut self, id: &TopicPartition) {
+        self.sought.insert(id.clone());
+        self.defer_lookups();
+    }
+
+    fn defer_lookups(&mut self) {
+        if self.lookups == Lookups::Requested {
+            self.lookups = Lookups::Deferred;
+        }
+    }
+
+    /// Returns whether lookups were deferred.
+    pub(super) fn request_lookups(&mut self) -> bool {
+        let was_deferred = self.lookups == Lookups::Deferred;
+        if was_deferred {
+            self.lookups = Lookups::Requested;
+        }
+        was_deferred
     }
 
     pub(super) fn remove(&mut self, ids: &[TopicPartition]) {
         for id in ids {
             self.stop_decoding(id);
             self.partitions.remove(id);
+            self.sought.remove(id);
         }
         self.ready.retain(|id| self.partitions.contains_key(id));
         self.decoder.release_unused();

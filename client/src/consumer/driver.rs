@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
+use super::assignment::Lookups;
 use super::fetch;
 use super::lookups::{self, Target};
 use super::partition::Phase;
@@ -153,7 +154,7 @@ impl Driver {
     fn needs(&self, now: Instant, wake_at: &mut Instant) -> Needs {
         let mut needs = Needs::default();
         let mut state = self.shared.state.lock();
-        let mut expired = Vec::new();
+        let (mut expired, is_deferred) = (Vec::new(), state.assignment.lookups == Lookups::Deferred);
         for (id, partition) in &mut state.assignment.partitions {
             if partition.preferred_replica.is_some_and(|(_, until)| now >= until) {
                 expired.push(id.clone());
@@ -166,6 +167,7 @@ impl Driver {
             let leader = partition.leadership.leader;
             let targets = match partition.phase {
                 _ if partition.lookup == Some(partition.version) => continue,
+                Phase::Committed | Phase::Resetting(_) if is_deferred => continue,
                 Phase::Committed => &mut needs.committed,
                 Phase::Resetting(_) if leader >= 0 => needs.resets.entry(leader).or_default(),
                 Phase::Validating if leader >= 0 => needs.validations.entry(leader).or_default(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use super::assignment::Assignment;
+use super::assignment::{Assignment, Lookups};
 use super::decode::Position;
 use super::partition::{Partition, Phase};
 use super::poll::{Limits, Polling};
@@ -20,11 +20,12 @@ use super::{
 pub use crate::cluster::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 use crate::cluster::{Cluster, retry};
 use crate::group::Subscription;
-pub use crate::group::{GroupMember, Host, Hosting, Leave};
+pub use crate::group::{Assignments, GroupMember, Host, Hosting, Leave};
 use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
 
 /// Where a partition continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Start {
     /// At its position; a new partition at the committed offset.
     Keep,
@@ -45,6 +46,7 @@ pub enum Start {
 
 /// Which topics a consumer subscribes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Selection {
     /// These. An invalid name is an error of a later poll.
     Topics(Vec<String>),
@@ -56,6 +58,7 @@ pub enum Selection {
 
 /// An assigned partition at one instant.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PartitionState {
     /// The partition.
     pub partition: TopicPartition,
@@ -112,6 +115,7 @@ impl PartitionState {
 
 /// Counts since the consumer was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Totals {
     /// Delivered records.
     pub records: u64,
@@ -157,6 +161,11 @@ impl Reader {
         consumer.shared.state.lock().is_hosted = true;
         consumer.set_rebalance_listener(listener);
         Ok(Self { consumer, announces_ends })
+    }
+
+    /// Looks up positions only once the application polls or asks for one, as Java's consumer does.
+    pub fn defer_lookups(&self) {
+        self.consumer.shared.state.lock().assignment.lookups = Lookups::Deferred;
     }
 
     /// The other half.
@@ -220,9 +229,13 @@ impl Control {
         self.group.is_some()
     }
 
-    /// Whether there is a `group.id`, and `enable.auto.commit` is set.
-    pub fn commits_automatically(&self) -> bool {
-        self.has_group() && self.shared.config.enable_auto_commit
+    /// What closing commits: nothing without a `group.id` and `enable.auto.commit`.
+    pub fn final_offsets(&self) -> Offsets {
+        if !self.has_group() || !self.shared.config.enable_auto_commit {
+            return Offsets::new();
+        }
+        let offsets = self.committable();
+        self.shared.state.lock().without_missing_topics(offsets)
     }
 
     /// Replaces the subscription. The consumer joins at its next poll.
@@ -258,7 +271,10 @@ impl Control {
         self.update(|assignment| {
             assignment.remove(removed);
             assignment.add(&Vec::from_iter(added.iter().map(|(id, _)| id.clone())));
-            added.iter().for_each(|(id, start)| move_to(assignment, id, *start));
+            for (id, start) in added.iter().filter(|(_, start)| *start != Start::Keep) {
+                move_to(assignment, id, *start);
+                assignment.mark_sought(id);
+            }
             Ok(())
         })
     }
@@ -266,7 +282,7 @@ impl Control {
     /// Seeks.
     pub fn move_to(&self, partition: &TopicPartition, start: Start) -> Result<()> {
         check_start(partition, start)?;
-        self.for_each(std::slice::from_ref(partition), |assignment, id| move_to(assignment, id, start))
+        self.seek_each(std::slice::from_ref(partition), |assignment, id| move_to(assignment, id, start))
     }
 
     /// Has the next polls deliver `records` again. They must be the last that the latest poll delivered from their partitions,
@@ -279,6 +295,7 @@ impl Control {
     /// Like [`ConsumerHandle::position`], but it has no timeout and fails with a lookup that a retry is unlikely to fix.
     pub async fn wait_for_position(&self, id: &TopicPartition) -> Result<i64> {
         loop {
+            self.shared.request_lookups();
             let changed = self.shared.changed.notified();
             let failure = {
                 let state = self.shared.state.lock();

@@ -37,19 +37,19 @@ impl ConsumerHandle {
         if offset < 0 {
             return Err(Error::Usage(format!("cannot seek {partition} to the negative offset {offset}")));
         }
-        self.for_each(std::slice::from_ref(partition), |assignment, id| {
+        self.seek_each(std::slice::from_ref(partition), |assignment, id| {
             assignment.seek(id, Position { offset, epoch: -1 })
         })
     }
 
     /// Seeks to the log start offsets, which are looked up in the background.
     pub fn seek_to_beginning(&self, partitions: &[TopicPartition]) -> Result<()> {
-        self.for_each(partitions, |assignment, id| assignment.seek_to(id, OffsetSpec::Earliest))
+        self.seek_each(partitions, |assignment, id| assignment.seek_to(id, OffsetSpec::Earliest))
     }
 
     /// Seeks to the end offsets, which are looked up in the background. [`position`](Self::position) waits for that.
     pub fn seek_to_end(&self, partitions: &[TopicPartition]) -> Result<()> {
-        self.for_each(partitions, |assignment, id| assignment.seek_to(id, OffsetSpec::Latest))
+        self.seek_each(partitions, |assignment, id| assignment.seek_to(id, OffsetSpec::Latest))
     }
 
     /// Stops fetching and delivering `partitions` until they are resumed or go to another consumer; a rebalance that
@@ -203,7 +203,18 @@ impl ConsumerHandle {
         self.shared.update(change)
     }
 
-    pub(super) fn for_each(
+    pub(super) fn seek_each(
+        &self,
+        partitions: &[TopicPartition],
+        seek: impl Fn(&mut Assignment, &TopicPartition),
+    ) -> Result<()> {
+        self.for_each(partitions, |assignment, id| {
+            seek(assignment, id);
+            assignment.mark_sought(id);
+        })
+    }
+
+    fn for_each(
         &self,
         partitions: &[TopicPartition],
         change: impl Fn(&mut Assignment, &TopicPartition),

@@ -42,6 +42,8 @@ impl Member for GroupMember {
 
     fn resume(&self) {
         self.shared.state.lock().is_suspended = false;
+        // The poll that ran the rebalance also asks for the positions, even if it returns first.
+        self.shared.request_lookups();
         self.shared.deliverable.notify_waiters();
     }
 

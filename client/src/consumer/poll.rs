@@ -47,6 +47,7 @@ impl<'a> Polling<'a> {
         let mut state = shared.state.lock();
         state.polls += 1;
         state.idle_since = None;
+        state.assignment.sought.clear();
         if std::mem::take(&mut state.is_dormant) {
             shared.account.set_active(true);
         }
@@ -249,6 +250,9 @@ impl Poller {
         let shared = polling.shared;
         let mut state = shared.state.lock();
         let State { assignment, polls, is_suspended, .. } = &mut *state;
+        if assignment.request_lookups() {
+            shared.changed.notify_waiters();
+        }
         if *is_suspended && records.is_empty() && shared.step.is_filled() {
             return Attempt::Rebalancing;
         }

@@ -138,9 +138,15 @@ impl Shared {
         let stored = self.stored();
         let state = self.state.lock();
         let mut offsets = stored.unwrap_or_else(|| state.positions(state.idle_since.is_none()));
-        // A commit names the topic, so it would apply to a new topic of that name.
-        offsets.retain(|id, _| state.assignment.partitions.get(id).is_some_and(|it| !it.is_topic_missing()));
-        offsets
+        offsets.retain(|id, _| state.idle_since.is_none() || !state.assignment.sought.contains(id));
+        state.without_missing_topics(offsets)
+    }
+
+    /// Starts the lookups that were deferred.
+    pub(super) fn request_lookups(&self) {
+        if self.state.lock().assignment.request_lookups() {
+            self.changed.notify_waiters();
+        }
     }
 
     /// The stored offsets, if commits use them in place of the positions.
@@ -174,6 +180,12 @@ impl Shared {
 }
 
 impl State {
+    /// A commit names the topic, so it would apply to a new topic of that name.
+    pub(super) fn without_missing_topics(&self, mut offsets: Offsets) -> Offsets {
+        offsets.retain(|id, _| self.assignment.partitions.get(id).is_some_and(|it| !it.is_topic_missing()));
+        offsets
+    }
+
     /// The positions, without the records of the last poll unless `includes_last_poll`.
     fn positions(&self, includes_last_poll: bool) -> Offsets {
         offsets(self.assignment.partitions.iter().map(|(id, partition)| match partition.before_poll {

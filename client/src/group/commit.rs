@@ -77,12 +77,8 @@ pub(super) async fn periodically(shared: &Arc<Shared>) -> Infallible {
     }
 }
 
-/// A binding has its own rules and its own timeout for the commit of a departure.
 async fn in_background(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
-    match shared.settings.hosting {
-        Some(_) => shared.unless_departing(commit_processed(shared, kind)).await.unwrap_or(Ok(())),
-        None => commit_processed(shared, kind).await,
-    }
+    shared.unless_host_departs(commit_processed(shared, kind)).await.unwrap_or(Ok(()))
 }
 
 /// Reports what neither a retry nor a rebalance will fix.
@@ -188,6 +184,10 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
         match (kind, code) {
             // The topic was deleted. The other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
+            // A binding's later commits wait for this one, so it decides about a retry.
+            (_, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if shared.settings.hosting.is_some() => {
+                return Err(error);
+            }
             (Kind::Manual | Kind::Final, _) if error.is_retriable() => *last = Some(error),
             _ => return Err(error),
         }

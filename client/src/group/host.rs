@@ -8,6 +8,9 @@ use futures_util::future::BoxFuture;
 use crate::cluster::ClusterInfo;
 use crate::{Error, Offsets, TopicPartition};
 
+/// Encoded assignments by member id.
+pub type Assignments = Vec<(String, Vec<u8>)>;
+
 /// The binding's side. The group's task calls it, and may drop a future before it completes. Subscriptions and assignments are
 /// whole structures of the consumer protocol.
 pub trait Host: Send + Sync + 'static {
@@ -20,13 +23,13 @@ pub trait Host: Send + Sync + 'static {
         owned: Vec<TopicPartition>,
         generation: i32,
     ) -> BoxFuture<'static, Option<Vec<Vec<u8>>>>;
-    /// The leader's assignments by member id, or `None` to join again.
+    /// The leader's assignments, or `None` to join again.
     fn assign(
         &self,
         assignor: String,
         members: Vec<GroupMember>,
         cluster: ClusterInfo,
-    ) -> BoxFuture<'static, Option<Vec<(String, Vec<u8>)>>>;
+    ) -> BoxFuture<'static, Option<Assignments>>;
     /// This member's assignment, after the revocation and before the new partitions are added.
     fn on_assignment(&self, assignor: String, assignment: Vec<u8>) -> BoxFuture<'static, ()>;
     /// An automatic commit has ended.
@@ -35,6 +38,7 @@ pub trait Host: Send + Sync + 'static {
 
 /// A [`Host`] and the assignors that it runs.
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct Hosting {
     /// The binding.
     pub host: Arc<dyn Host>,
@@ -42,6 +46,13 @@ pub struct Hosting {
     pub assignors: Vec<String>,
     /// Whether all of `assignors` are cooperative.
     pub is_cooperative: bool,
+}
+
+impl Hosting {
+    /// See the fields.
+    pub fn new(host: impl Host, assignors: Vec<String>, is_cooperative: bool) -> Self {
+        Self { host: Arc::new(host), assignors, is_cooperative }
+    }
 }
 
 impl fmt::Debug for Hosting {
@@ -52,6 +63,7 @@ impl fmt::Debug for Hosting {
 
 /// A member as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GroupMember {
     /// The id that the coordinator gave it.
     pub member_id: String,
@@ -63,6 +75,7 @@ pub struct GroupMember {
 
 /// Whether a consumer that closes tells the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Leave {
     /// A dynamic member leaves, and a static one remains.
     #[default]

@@ -17,10 +17,10 @@ use weir_protocol::messages::{
 use weir_protocol::wire::Uuid;
 
 use super::heartbeats::Heartbeats;
-use super::rebalance;
 use super::shared::{End, Partitions, Shared};
 use super::subscription::Topics;
 use super::topics::TopicWatch;
+use super::{commit, rebalance};
 use crate::cluster::{Backoff, deadline};
 use crate::config::millis;
 use crate::{Error, ErrorCode, Result, TopicPartition};
@@ -87,7 +87,11 @@ pub(super) async fn participate(
             .map(|(_, partition)| partition.clone())
             .collect();
         status.send_modify(|status| status.owned.extend(wanted.keys()));
-        suspended.retain(|partition| kept.contains(partition)).await;
+        let has_revoked = suspended.retain(|partition| kept.contains(partition)).await;
+        // Java also commits before a change that only adds partitions.
+        if !has_revoked && !former.is_empty() && shared.settings.hosting.is_some() {
+            commit::before_revocation(shared).await;
+        }
         status.send_modify(|status| status.owned = wanted.keys().copied().collect());
         suspended.extend(&wanted.values().cloned().collect()).await;
         held = Some(wanted);

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::assignor::Assignor;
 pub(crate) use self::classic::wire::{decode_assignment, fuzz};
-pub use self::host::{GroupMember, Host, Hosting, Leave};
+pub use self::host::{Assignments, GroupMember, Host, Hosting, Leave};
 pub use self::settings::GroupProtocol;
 pub(crate) use self::settings::GroupSettings;
 use self::shared::{Intent, Membership, Shared};

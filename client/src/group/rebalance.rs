@@ -35,7 +35,7 @@ impl Suspended<'_> {
             return false;
         }
         if is_member {
-            shared.member.confirm_topics().await;
+            shared.unless_host_departs(shared.member.confirm_topics()).await;
             commit::before_revocation(shared).await;
         }
         shared.member.in_poll(Box::pin(give_up(shared.clone(), kept))).await;

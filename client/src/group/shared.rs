@@ -185,6 +185,14 @@ impl Shared {
             output = work => Some(output),
         }
     }
+
+    /// Runs `work` for an automatic commit. A binding has its own rules and its own timeout for the commit of a departure.
+    pub(super) async fn unless_host_departs<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        match self.settings.hosting {
+            Some(_) => self.unless_departing(work).await,
+            None => Some(work.await),
+        }
+    }
 }
 
 /// Tells the application of a failure once, however often the background retries run into it.

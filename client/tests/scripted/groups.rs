@@ -466,3 +466,20 @@ fn a_close_that_timed_out_does_not_delay_the_runtimes_end() {
     });
     assert_eq!(cluster.count(ApiKey::LeaveGroup), 0);
 }
+
+#[tokio::test]
+async fn a_seek_is_not_committed_automatically_before_the_next_poll() {
+    let cluster = cluster();
+    let mut member = Member::connect(config(&cluster, &["auto.commit.interval.ms=10"])).await;
+    let ids = [0, 1].map(|index| TopicPartition::new("t", index));
+    member.consumer.assign(ids.clone()).unwrap();
+    member.consumer.pause(&ids[1..]).unwrap();
+    member.until("it has a poll's records", |member| member.records.len() == 2).await;
+    // Record 0 is still being processed. Commits continue for the other partition.
+    member.consumer.seek(&ids[0], 1).unwrap();
+    let count = cluster.count(ApiKey::OffsetCommit);
+    wait_until("more commits arrive", || cluster.count(ApiKey::OffsetCommit) >= count + 3).await;
+    assert!(matches!(committed(&cluster), None | Some(0)), "{:?}", committed(&cluster));
+    member.consumer.pause(&ids).unwrap();
+    member.until("the seek is committed", |_| committed(&cluster) == Some(1)).await;
+}

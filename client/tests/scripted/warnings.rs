@@ -64,11 +64,14 @@ async fn a_wrong_advertised_address_is_named() {
 async fn a_blocked_runtime_is_named_as_the_reason_for_a_lost_session() {
     record();
     let cluster = cluster();
-    let config = config(&cluster, &["group.id=blocked", "session.timeout.ms=1500"]);
+    let config = config(&cluster, &["group.id=blocked", "session.timeout.ms=45000"]);
     let mut member = Member::subscribe(config, &["t"]).await;
     member
         .until("it sends heartbeats", |member| member.owned() == 2 && cluster.count(ApiKey::Heartbeat) > 0)
         .await;
-    std::thread::sleep(Duration::from_secs(2));
+    // No task runs while the clock jumps.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(30)).await;
+    tokio::time::resume();
     logged(&["\"blocked\"", "the Tokio runtime was blocked", "spawn_blocking"]).await;
 }

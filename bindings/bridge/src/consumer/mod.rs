@@ -18,14 +18,14 @@ use crate::host::Relay;
 use crate::logs::Logs;
 use crate::tokens::Tokens;
 use crate::{
-    ConsumerStatus, Error, Event, GroupMetadata, Kind, LogLine, OAuthToken, Options, PartitionState,
+    ConsumerStatus, Dialect, Error, Event, GroupMetadata, Kind, LogLine, OAuthToken, Options, PartitionState,
     PoolMetrics, Result, guard,
 };
 
 /// A consumer that any thread may call, also while it handles an [`Event`]. Only [`poll`](Self::poll) and
 /// [`wait`](Self::wait) block.
 ///
-/// Dropping it stops it without a commit and without leaving the group.
+/// Dropping it stops it without a commit or a callback. A member tries to leave its group in the background.
 pub struct Consumer {
     reader: Mutex<Reader>,
     control: Control,
@@ -110,8 +110,11 @@ impl Consumer {
             config = with_client(config, |client| client.oauth_token_callback(move || tokens.clone().get()));
         }
         let Options { assignors, is_cooperative, reports_ends, .. } = options;
-        let hosting = Hosting { host: Arc::new(relay.clone()), assignors, is_cooperative };
+        let hosting = Hosting::new(relay.clone(), assignors, is_cooperative);
         let reader = Reader::start(config, hosting, relay.clone(), reports_ends)?;
+        if relay.dialect == Dialect::Java {
+            reader.defer_lookups();
+        }
         let control = reader.control();
         runtime.spawn(relay.commits.clone().run(control.clone()));
         Ok(Self {

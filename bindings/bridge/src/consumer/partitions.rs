@@ -27,7 +27,7 @@ impl Consumer {
                 Subscription::Topics(names) => {
                     Subscribed::Topics(names.iter().map(|name| name.as_str().into()).collect())
                 }
-                Subscription::Regex(_) | Subscription::Matched => Subscribed::Pattern,
+                _ => Subscribed::Pattern,
             };
             let mut subscribed = self.subscribed.lock();
             let manual =

@@ -118,8 +118,8 @@ impl Consumer {
             let departure = self.depart(deadline(timeout));
             let closed = async move {
                 let Departure { control, relay, lifecycle, deadline } = &departure;
-                let offsets = control.committable();
-                if control.commits_automatically() && !offsets.is_empty() {
+                let offsets = control.final_offsets();
+                if !offsets.is_empty() {
                     let committed =
                         async { commit(control, &relay.commits, offsets.clone(), timeout, *deadline)?.await };
                     let error = committed.await.err();

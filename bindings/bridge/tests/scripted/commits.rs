@@ -67,6 +67,65 @@ fn one_refused_commit_does_not_fail_those_merged_with_it() {
 }
 
 #[test]
+fn a_missing_topic_or_an_invalid_argument_fails_only_its_own_commit() {
+    for dialect in [Dialect::Java, Dialect::Librdkafka] {
+        let (cluster, gate) = (cluster(), Gate::default());
+        let consumer =
+            Consumer::new(options(&cluster, dialect, &["default.api.timeout.ms=3600000"])).unwrap();
+        let held = gate.clone();
+        cluster.intercept(ApiKey::OffsetCommit, move |request| {
+            let first = &request.decode::<OffsetCommitRequest>().topics[0];
+            match (&*first.name, first.partitions[0].committed_offset) {
+                ("gone", _) => request.edit(|response: &mut OffsetCommitResponse| {
+                    response.topics[0].partitions[0].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+                }),
+                (_, 0) => Action::Hold(held.clone()),
+                _ => Action::Pass,
+            }
+        });
+        consumer.commit_async(offsets(0, 0), None).unwrap();
+        until(|| (cluster.count(ApiKey::OffsetCommit) == 1).then_some(()));
+        let missing = Offsets::from([(TopicPartition::new("gone", 0), OffsetAndMetadata::new(1))]);
+        let mut invalid = offsets(1, 1);
+        invalid.values_mut().for_each(|next| next.metadata = "x".repeat(1 << 15));
+        consumer.commit_async(missing.clone(), Some(1)).unwrap();
+        consumer.commit_async(invalid, Some(2)).unwrap();
+        let request = consumer.commit(offsets(0, 2), TIMEOUT);
+        gate.open();
+        let mut kinds = Vec::new();
+        finish_with(&consumer, request, |event| {
+            let Event::Committed { error: Some(error), .. } = event else { panic!("unexpected {event:?}") };
+            kinds.push((error.kind, error.is_retriable));
+        })
+        .unwrap();
+        assert_eq!(kinds, [(Kind::Broker, true), (Kind::InvalidArgument, false)]);
+        assert_eq!(committed(&cluster, 0), Some(2));
+
+        let count = cluster.count(ApiKey::OffsetCommit);
+        let request = consumer.commit(missing, TIMEOUT);
+        if dialect == Dialect::Java {
+            until(|| (cluster.count(ApiKey::OffsetCommit) > count + 1).then_some(()));
+        } else {
+            let code = finish(&consumer, request).unwrap_err().code;
+            assert_eq!(code, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        }
+    }
+}
+
+#[test]
+fn closing_does_not_commit_a_position_in_a_deleted_topic() {
+    let cluster = cluster();
+    let automatic = ["enable.auto.commit=true", "auto.commit.interval.ms=3600000"];
+    let consumer = Consumer::new(options(&cluster, Dialect::Java, &automatic)).unwrap();
+    consumer.assign(&[(t(0), at(0))]).unwrap();
+    read(&consumer, 2);
+    cluster.state(|state| state.topics.clear());
+    until(|| consumer.status().error);
+    finish(&consumer, consumer.close(Leave::Default, TIMEOUT)).unwrap();
+    assert_eq!(cluster.count(ApiKey::OffsetCommit), 0);
+}
+
+#[test]
 fn the_queue_is_limited_until_its_results_are_taken() {
     let cluster = cluster();
     let (consumer, gate) = behind_a_commit(&cluster);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_bridge::*;
-use weir_protocol::messages::{ApiKey, JoinGroupRequest, LeaveGroupRequest};
+use weir_protocol::messages::{ApiKey, JoinGroupRequest, LeaveGroupRequest, MetadataRequest};
 
 use crate::broker::{Action, Cluster, Gate, TIMEOUT};
 use crate::support::*;
@@ -208,4 +208,34 @@ fn a_consumer_subscribes_again_after_unsubscribing() {
         expect_event!(&consumer, Event::Assigned { id, .. } => consumer.answer(id, Answer::Done).unwrap());
         assert_eq!(read(&consumer, 4).len(), 4);
     }
+}
+
+#[test]
+fn java_starts_at_an_offset_that_its_listener_commits_and_looks_it_up_without_another_poll() {
+    let cluster = cluster();
+    let consumer = Consumer::new(options(&cluster, Dialect::Java, &[])).unwrap();
+    consumer.subscribe(Subscription::Topics(vec!["t".into()])).unwrap();
+    let id = expect_event!(&consumer, Event::Assigned { id, .. } => id);
+    heartbeats(&cluster);
+    finish(&consumer, consumer.commit(offsets(0, 1), TIMEOUT)).unwrap();
+    consumer.answer(id, Answer::Done).unwrap();
+    assert_eq!(until(|| consumer.partition_state(&t(0)).unwrap().position), 1);
+}
+
+#[test]
+fn closing_does_not_wait_for_metadata() {
+    let cluster = cluster();
+    let consumer = joined(options(&cluster, Dialect::Java, &[]));
+    read(&consumer, 4);
+    let asks_for_topics = |request: &crate::broker::Request| {
+        request.decode::<MetadataRequest>().topics.is_some_and(|topics| !topics.is_empty())
+    };
+    let count = || cluster.requests(ApiKey::Metadata).into_iter().filter(asks_for_topics).count();
+    let before = count();
+    finish_with(&consumer, consumer.close(Leave::Default, TIMEOUT), |event| {
+        let Event::Revoked { id, .. } = event else { panic!("unexpected {event:?}") };
+        consumer.answer(id, Answer::Done).unwrap();
+    })
+    .unwrap();
+    assert_eq!(count(), before);
 }

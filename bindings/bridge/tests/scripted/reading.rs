@@ -106,9 +106,25 @@ fn giving_back_seeking_and_pausing_neither_skip_nor_repeat_a_record() {
 }
 
 #[test]
+fn java_starts_at_an_offset_that_is_committed_between_assigning_and_polling() {
+    let cluster = cluster();
+    let consumer = assigned(options(&cluster, Dialect::Java, &[]), &[0]);
+    until(|| (consumer.partition_state(&t(0)).unwrap().leader >= 0).then_some(()));
+    finish(&consumer, consumer.commit(offsets(0, 1), TIMEOUT)).unwrap();
+    assert_eq!((consumer.committable(), cluster.count(ApiKey::OffsetFetch)), (Offsets::new(), 0));
+    assert_eq!(read(&consumer, 1), [(0, 1)]);
+
+    consumer.seek(&t(0), Start::End).unwrap();
+    finish(&consumer, consumer.commit(offsets(0, 2), TIMEOUT)).unwrap();
+    cluster.append("t", 0, batch(Codec::None, [b"c"]));
+    assert_eq!(finish(&consumer, consumer.position(&t(0), TIMEOUT)), Ok(3));
+}
+
+#[test]
 fn a_wakeup_interrupts_one_call_and_loses_nothing() {
     let cluster = cluster();
     let consumer = assigned(options(&cluster, Dialect::Java, &[]), &[0]);
+    finish(&consumer, consumer.position(&t(0), TIMEOUT)).unwrap();
     until(|| (consumer.metrics().pool.prefetched_bytes > 0).then_some(()));
     consumer.wakeup();
     assert_eq!(consumer.poll(&mut Vec::new(), ALL, SLICE).unwrap_err().kind, Kind::Wakeup);
