@@ -178,36 +178,66 @@ def put(url, document):
         return False
 
 
+class WordCount:
+    """A Streams application with two threads and exactly_once_v2, on a deployment's topic."""
+
+    def __init__(self, deployment, launcher, version, properties):
+        self.deployment, self.launcher, self.version = deployment, launcher, version
+        self.sink = topic_of(deployment.test, deployment.server)
+        self.config = deployment.file("streams", {"consumer.buffer.memory": 16 * MIB, **properties})
+
+    def command(self, state, wanted):
+        options = ["-Dprocessing.guarantee=exactly_once_v2", f"-Dstreams.config={self.config}"]
+        return [*self.launcher.command(self.version, options=options), brokers.JAVA / "WordCount.java", self.deployment.client["bootstrap.servers"],
+                "app", self.deployment.topic, self.sink, self.deployment.test.scratch / state, wanted]
+
+    def send_100(self):
+        for partition in range(PARTITIONS):
+            self.deployment.append(partition, batches.build([b"fox"] * (100 // PARTITIONS)))
+
+    def counts(self):
+        return [int.from_bytes(value, "big") for _, value in read_all(self.deployment.server, self.sink, committed=True)]
+
+    def start_and_count_100(self):
+        """The program runs until it has counted the word "end"."""
+        self.send_100()
+        process = self.deployment.test.spawn(*self.command("first", "end=1"))
+        wait_until(lambda: check(process.poll() is None, "Streams ended") or self.counts()[-1:] == [100], "the first counts", 300, pause=0.5)
+        return process
+
+    def check_ends_at(self, total):
+        server = self.deployment.server
+        wait_until(lambda: is_settled(server, self.sink), "no open transaction")
+        counts = self.counts()
+        equal((counts[-1:], counts), ([total], sorted(set(counts))), "the counts")
+        wait_until(lambda: self.deployment.committed("app") == total, "the offsets are committed")
+        check(server.metric("weir_transactions_committed_total") > 0, "Streams used no transaction")
+        self.launcher.check_consumer()
+
+
+@pytest.mark.seconds(15)
+def test_streams(test, weir_jar):
+    """Streams brings its own assignor, with user data, and commits with the consumer's group metadata."""
+    patient = {"consumer.session.timeout.ms": WAIT * 1000, "producer.transaction.timeout.ms": WAIT * 1000}
+    app = WordCount(Deployment(test), Launcher(test, weir_jar), "4.4.0", patient)
+    process = app.start_and_count_100()
+    app.check_ends_at(100)
+    app.deployment.append(0, batches.build([b"end"]))
+    equal(process.wait(2 * WAIT), 0, "the exit code")
+    test.prove("Streams 4.4.0, exactly_once_v2: a word count on two threads is exact")
+
+
 @pytest.mark.full
 @pytest.mark.seconds(60)
 @pytest.mark.parametrize(("version", "security"), [("4.4.0", "SCRAM-SHA-512"), ("3.9.2", "plaintext")])
-def test_streams_exactly_once(test, weir_jar, version, security):
-    deployment, launcher = Deployment(test, security), Launcher(test, weir_jar)
-    server, sink = deployment.server, topic_of(test, deployment.server)
-    options = ["-Dprocessing.guarantee=exactly_once_v2", f"-Dstreams.config={deployment.file('streams', {'consumer.buffer.memory': 16 * MIB})}"]
-
-    def command(state, wanted):
-        return [*launcher.command(version, options=options), brokers.JAVA / "WordCount.java", deployment.client["bootstrap.servers"],
-                "app", deployment.topic, sink, test.scratch / state, wanted]
-
-    def send():
-        for partition in range(PARTITIONS):
-            deployment.append(partition, batches.build([b"fox"] * 25))
-
-    def counts():
-        return [int.from_bytes(value, "big") for _, value in read_all(server, sink, committed=True)]
-    send()
-    # It runs until it has counted "end", which never comes.
-    process = test.spawn(*command("first", "end=1"))
-    wait_until(lambda: check(process.poll() is None, "Streams ended") or counts()[-1:] == [100], "the first counts", 300, pause=0.5)
-    send()
+def test_streams_across_kill_9(test, weir_jar, version, security):
+    app = WordCount(Deployment(test, security), Launcher(test, weir_jar), version, {})
+    process = app.start_and_count_100()
+    app.send_100()
     process.kill()
     process.wait()
-    send()
-    restored = int(test.run(*command("second", "fox=300")).split()[-1])
-    wait_until(lambda: is_settled(server, sink), "no open transaction")
-    equal((counts()[-1], counts()), (300, sorted(set(counts()))), "the counts")
+    app.send_100()
+    restored = int(test.run(*app.command("second", "fox=300")).split()[-1])
+    app.check_ends_at(300)
     check(restored > 0, "the second run restored nothing from the changelog")
-    check(server.metric("weir_transactions_committed_total") > 0, "Streams used no transaction")
-    launcher.check_consumer()
     test.prove(f"Streams {version}, exactly_once_v2: a word count on two threads is exact across kill -9 and a restored store ({security})")

@@ -1,6 +1,7 @@
 """Kafka 3.9.2's own PlaintextConsumer*Test classes, against weir, with weir's consumer and with the stock one.
 
-WEIR_KAFKA_TESTS, a regular expression, selects cases by name. A case that needs ZooKeeper is left out."""
+WEIR_KAFKA_TESTS, a regular expression, selects cases by name.
+One test is left out because it needs ZooKeeper: testAssignAndConsumeWithLeaderChangeValidatingPositions."""
 
 import os
 import re
@@ -21,10 +22,11 @@ PATIENT = ["PlaintextConsumerTest.testSeek[classic]", "PlaintextConsumerTest.tes
            "PlaintextConsumerTest.testPartitionPauseAndResume[consumer]", "PlaintextConsumerTest.testFetchOffsetsForTime[classic]",
            "PlaintextConsumerTest.testConsumeMessagesWithLogAppendTime[consumer]", "PlaintextConsumerTest.testListTopics[classic]",
            "PlaintextConsumerAssignTest.testAssignAndConsumeFromCommittedOffsets[classic]",
-           "PlaintextConsumerFetchTest.testFetchRecordLargerThanFetchMaxBytes[classic]"]
-# As in Kafka's AbstractConsumerTest.
+           "PlaintextConsumerAssignTest.testAssignAndConsumeSkippingPosition[consumer]"]
+# As in Kafka's AbstractConsumerTest, but for the heartbeats of KIP-848: with the default of 5 s, a rebalance takes all of a test's 10 s.
 BROKER = {"num.partitions": 1, "offsets.topic.num.partitions": 1, "group.min.session.timeout.ms": 100, "group.max.session.timeout.ms": 60000,
-          "group.initial.rebalance.delay.ms": 10, **brokers.NO_RETENTION}
+          "group.initial.rebalance.delay.ms": 10, "group.consumer.min.heartbeat.interval.ms": 500, "group.consumer.heartbeat.interval.ms": 500,
+          **brokers.NO_RETENTION}
 
 
 class Runner:
