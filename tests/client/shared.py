@@ -25,8 +25,6 @@ PROPERTIES = {
     **brokers.NO_RETENTION,
     "offsets.topic.num.partitions": 2,
     "group.min.session.timeout.ms": 500,
-    "group.consumer.min.session.timeout.ms": 1000,
-    "group.consumer.session.timeout.ms": 10000,
     "group.consumer.min.heartbeat.interval.ms": 100,
     "group.consumer.heartbeat.interval.ms": 200,
     "group.consumer.assignment.interval.ms": 0,

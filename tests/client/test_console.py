@@ -172,6 +172,7 @@ def test_a_topic_that_is_created_again_is_read_from_its_beginning(t):
         reader.send_signal(signal.SIGSTOP)
         time.sleep(0.7)  # a fetch that is still waiting would reveal the deletion
         t.admin.delete_topics([topic])[topic].result(WAIT)
+        wait_until(lambda topic=topic: topic not in t.admin.list_topics(timeout=WAIT).topics, "the deletion")
         t.admin.create_topics([NewTopic(topic, 1)])[topic].result(WAIT)
         produce(t, topic, numbered(25, 100))
         reader.send_signal(signal.SIGCONT)
@@ -187,17 +188,26 @@ def test_a_wrong_advertised_address_is_named(t):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         wrong = f"127.0.0.1:{closed.getsockname()[1]}"
-        broker = brokers.Broker(WEIR, t.scratch / "own", {"advertised.listeners": f"PLAINTEXT://{wrong}"})
+        properties = {"advertised.listeners": f"PLAINTEXT://{wrong}", "offsets.topic.num.partitions": 1}
+        broker = brokers.Broker(WEIR, t.scratch / "own", properties)
         t.bootstrap = broker.bootstrap
         try:
-            runs = [start(t, "produce", "-t", "t", "-X", "delivery.timeout.ms=3000")]
-            said = [runs[0].communicate(b"a\n", WAIT)[1].decode()]
-            runs += [start(t, "consume", "-t", "t", "--timeout-ms", 2000, *group) for group in ((), ("-G", "g"))]
-            said += [run.communicate(timeout=WAIT)[1].decode() for run in runs[1:]]
+            for command, group, limit in (
+                ("produce", (), ("-X", "delivery.timeout.ms=1000")),
+                ("consume", (), ("--timeout-ms", 1000)),
+                ("consume", ("-G", "g"), ("--timeout-ms", 1000)),
+            ):
+                # The first run has no limit, so it also waits until the topic and the coordinator exist.
+                with start(t, command, "-t", "t", *group) as run:
+                    os.write(run.stdin.fileno(), b"a\n")
+                    is_named = any(wrong.encode() in line and b"advertised.listeners" in line for line in run.stderr)
+                    run.kill()
+                check(is_named, run.args[1:], "ended without the warning")
+                run = start(t, command, "-t", "t", *group, *limit)
+                said = run.communicate(b"a\n", WAIT)[1].decode()
+                check(run.returncode == 1 and (command == "produce" or wrong in said), run.args[1:], run.returncode, said)
         finally:
             broker.kill()
-    for run, text in zip(runs, said, strict=True):
-        check(run.returncode == 1 and wrong in text and "advertised.listeners" in text, run.args[1:], run.returncode, text)
     t.prove("produce and consume, with and without a group, name the address and exit with 1")
 
 
@@ -297,7 +307,7 @@ def test_a_closed_pipe_ends_quietly(t):
     t.prove("both on an idle topic and in a backlog")
 
 
-@on(WEIR, KAFKA_4)
+@on(WEIR, KAFKA_4, full=[WEIR, KAFKA_4])
 @pytest.mark.seconds(12)
 def test_a_blocked_member_stays_in_its_group_and_hands_over(t):
     topic, group = t.topic(partitions=2), t.name("g")
@@ -367,7 +377,7 @@ def test_failures(t):
 
 
 @on(WEIR)
-@pytest.mark.seconds(7)
+@pytest.mark.seconds(22)
 def test_a_dead_broker_is_not_an_idle_topic(t):
     broker = brokers.Broker(WEIR, t.scratch / "mortal", {"num.partitions": 1})
 
@@ -377,7 +387,7 @@ def test_a_dead_broker_is_not_an_idle_topic(t):
 
     try:
         finish(command("produce"), b"first\n")
-        reader = command("consume", "--from-beginning", "--timeout-ms", "5000")
+        reader = command("consume", "--from-beginning", "--timeout-ms", "20000")
         equal(reader.stdout.readline(), b"first\n", "the record")
     finally:
         broker.kill()

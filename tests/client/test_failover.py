@@ -133,6 +133,7 @@ def check_group(name, members, log):
 
 
 @pytest.mark.jvm
+@pytest.mark.full
 @pytest.mark.seconds(90)
 @pytest.mark.timeout(1800)
 @pytest.mark.usefixtures("programs")

@@ -9,6 +9,8 @@ from weirtest import kit
 
 # Modules that need a feature which the broker lacks.
 UNSUPPORTED = {WEIR: [], KAFKA_3: ["kip848::"], KAFKA_4: []}
+# Tests that outlast a short session, which a stall of the machine would end.
+ONLY_FULL = ["groups::a_member_that_holds_all_memory"]
 
 
 def run_real_tests(t, bootstrap, unsupported):
@@ -27,4 +29,4 @@ def run_real_tests(t, bootstrap, unsupported):
 @pytest.mark.seconds(40)
 @pytest.mark.usefixtures("programs")
 def test_library(t):
-    run_real_tests(t, t.bootstrap, UNSUPPORTED[t.kind])
+    run_real_tests(t, t.bootstrap, UNSUPPORTED[t.kind] + ([] if t.full else ONLY_FULL))

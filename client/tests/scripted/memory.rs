@@ -122,7 +122,7 @@ async fn consumer_process() {
     let heap_peak = weir_budget::peak_allocated_bytes() - heap_before;
     consumer.seek_to_end(&partitions).unwrap();
     let (rss_growth, start) = (|| status_bytes("RssAnon:").saturating_sub(rss_before), Instant::now());
-    while rss_growth() > SLACK && start.elapsed() < Duration::from_secs(10) {
+    while rss_growth() > SLACK && start.elapsed() < crate::broker::TIMEOUT {
         assert!(consumer.poll(Duration::from_millis(20)).await.unwrap().is_empty());
     }
     println!("measured {heap_peak} {rss_peak} {}", rss_growth());

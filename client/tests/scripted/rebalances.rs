@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{Mutex, Notify};
-use weir_client::{Error, TopicPartition};
+use weir_client::{Error, MemberState, TopicPartition};
 use weir_protocol::messages::ApiKey;
 
 use crate::broker::{Action, Cluster, TIMEOUT, wait_until};
@@ -134,9 +134,13 @@ async fn an_interrupted_callback_releases_its_lock_but_cannot_commit() {
 async fn a_stream_counts_as_polling_only_while_it_is_awaited() {
     let cluster = cluster();
     let mut member = joined(&cluster, &[MANUAL, "max.poll.interval.ms=3000"]).await;
+    let handle = member.consumer.handle();
     let mut stream = member.consumer.stream();
+    // With the clock paused, a stall of the process does not count as time without a poll.
+    tokio::time::pause();
     assert!(tokio::time::timeout(Duration::from_secs(4), stream.next()).await.is_err());
-    assert_eq!(cluster.count(ApiKey::LeaveGroup), 0);
+    assert_eq!((handle.status().membership, cluster.count(ApiKey::LeaveGroup)), (MemberState::Joined, 0));
+    tokio::time::resume();
     wait_until("it leaves", || cluster.count(ApiKey::LeaveGroup) == 1).await;
 }
 
