@@ -25,6 +25,7 @@ def test_the_same_configurations_are_valid(t):
         {"group.instance.id": None}, {"linger.ms": 5}, {"api.version.request": True}, {"sasl.username": "unused", "ssl.ca.location": "probe"},
         {"bootstrap.servers": f"PLAINTEXT://{t.bootstrap}"}, {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanisms": "PLAIN"},
         {"security.protocol": "ssl", "ssl.ca.location": str(t.scratch / "missing")}, {"fetch.wait.max.ms": 0}, {"auto.commit.interval.ms": 0},
+        {"session.timeout.ms": 3000}, {"fetch.min.bytes": 0}, {"topic.enable.auto.commit": False}, {"topic.offset.store.method": "broker"},
     ]
     for arguments in [*((t.config() | case,) for case in cases), (), ({},), ("text",), ({"bootstrap.servers": t.bootstrap},)]:
         stock, ours = (outcome(lambda kind=kind, arguments=arguments: kind(*arguments).close()) for kind in (confluent_kafka.Consumer, t.weir.Consumer))
@@ -44,8 +45,11 @@ def test_a_setting_without_effect_is_refused_or_logged(t):
     lines, handler = [], logging.Handler()
     handler.emit = lambda record: lines.append(record.getMessage())
     logging.getLogger("weir").addHandler(handler)
-    t.consumer(queued_max_messages_kbytes=1, acks="all", throttle_cb=print, socket_nagle_disable=True, api_version_request=True).close()
-    check(len(lines) == 3 and all(name in " ".join(lines) for name in ("queued.max.messages.kbytes", "acks", "throttle_cb")), lines)
+    t.consumer(queued_max_messages_kbytes=1, acks="all", throttle_cb=print, socket_nagle_disable=True, api_version_request=True,
+               sasl_username="alice", sasl_password=logins.CANARY, ssl_ca_location="ca.pem", ssl_key_location=None).close()
+    warnings = [it for it in lines if it.startswith("CONFWARN")]
+    names = ("queued.max.messages.kbytes", "acks", "throttle_cb", "sasl.username", "ssl.ca.location")
+    check(len(warnings) == len(names) and all(name in " ".join(warnings) for name in names) and logins.CANARY not in " ".join(lines), lines)
     t.prove("unsupported settings are named in an error or a warning")
 
 
@@ -56,8 +60,14 @@ def test_tls_with_passwords_and_tokens(t):
     topic = topic_of(t, server)
     t.produce(topic, [b"secret"], **{"bootstrap.servers": server.bootstrap})
 
+    lines, handler = [], logging.Handler()
+    handler.emit = lambda record: lines.append(record.getMessage())
+    logging.getLogger("weir").addHandler(handler)
+    logging.getLogger("weir").setLevel(logging.DEBUG)
+
     def secure(**settings):
-        consumer = t.consumer(bootstrap_servers=secured.address, security_protocol="SASL_SSL", ssl_ca_location=authority.certificate, **settings)
+        consumer = t.consumer(**{"bootstrap_servers": secured.address, "security_protocol": "SASL_SSL", "ssl_ca_location": authority.certificate,
+                                 "debug": "all", **settings})
         consumer.assign([TopicPartition(topic, 0, 0)])
         return consumer
 
@@ -71,14 +81,20 @@ def test_tls_with_passwords_and_tokens(t):
 
     def oauth_cb(argument):
         arguments.append(argument)
-        return token, time.time() + (10 * WAIT if len(arguments) > 1 else 0.5), "alice", {"cluster": "one"}
+        return token, time.time() + (10 * WAIT if len(arguments) > 1 else 3), "alice", {"cluster": "one"}
 
     consumer = secure(sasl_mechanism="OAUTHBEARER", sasl_oauthbearer_config="scope=x", oauth_cb=oauth_cb)
     wait_until(lambda: arguments == ["scope=x"] * 2, "a new token without a poll")
     equal(read(consumer, 1)[0].value(), b"secret", "the record with oauth_cb")
-    with pytest.raises(KafkaException, match="oauth_cb must return"):
-        secure(sasl_mechanism="OAUTHBEARER", oauth_cb=lambda _: None)
+    for callback, cause in ((lambda _: None, TypeError), (lambda _: {}[logins.CANARY], KeyError)):
+        with pytest.raises(KafkaException, match="oauth_cb must return") as raised:
+            secure(sasl_mechanism="OAUTHBEARER", oauth_cb=callback)
+        check(logins.CANARY not in str(raised.value) and type(raised.value.__cause__) is cause, raised.value)
     consumer = secure(sasl_mechanism="OAUTHBEARER", sasl_oauthbearer_method="oidc", sasl_oauthbearer_client_id="alice",
                       sasl_oauthbearer_client_secret=logins.CANARY, sasl_oauthbearer_token_endpoint_url=f"{provider.url}/token")
     equal(read(consumer, 1)[0].value(), b"secret", "the record with OIDC")
-    t.prove("SCRAM, set_sasl_credentials, oauth_cb and OIDC work over TLS")
+    consumer = secure(sasl_mechanism="PLAIN", sasl_username="alice", sasl_password=logins.PASSWORD, ssl_ca_location="probe", error_cb=errors.append)
+    equal(poll_until(lambda: KafkaError._SSL in errors, lambda: f"an untrusted certificate: {errors}", consumer), [], "messages")
+    check(lines, "nothing was logged")
+    equal([it for it in map(str, lines + errors) if any(secret in it for secret in (logins.PASSWORD, logins.CANARY, token))], [], "lines with secrets")
+    t.prove("SCRAM, set_sasl_credentials, oauth_cb and OIDC work over TLS, an untrusted broker is refused, and no secret is logged")

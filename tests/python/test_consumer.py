@@ -5,7 +5,8 @@ import gc
 import json
 import logging
 import pickle
-import time
+import signal
+import threading
 import weakref
 
 import confluent_kafka
@@ -13,7 +14,7 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 
 from python.support import MARK, outcome, plain, poll_until, read
-from weirtest.kit import WAIT, check, equal
+from weirtest.kit import WAIT, check, equal, wait_until
 from weirtest.weir import Weir, topic_of
 
 pytestmark = MARK
@@ -53,20 +54,63 @@ def test_a_message_behaves_as_the_stock_one(t):
     t.prove("a message equals the stock one, and can be changed, copied, pickled and collected")
 
 
+def collected(consumer):
+    """How many records the consumer has taken from its buffer."""
+    return consumer._Consumer__link.native.counters()["records"]
+
+
 def test_only_returned_records_are_committed(t):
-    topic = t.filled(5)
+    topic, batch = t.filled(5), []
     consumer = t.consumer(auto_commit_interval_ms=20)
     consumer.subscribe([topic])
     read(consumer, 2)
-    consumer.pause(consumer.assignment())
-    poll_until(lambda: offsets(consumer, topic) == 2, "an automatic commit", consumer)
-    consumer.resume(consumer.assignment())
-    rest = []
-    while not rest:
-        rest = consumer.consume(100, 1)
-    equal(offsets(consumer, topic), 2, "the commit while a batch was being collected")
-    poll_until(lambda: offsets(consumer, topic) == 5, "the commit of the batch", consumer)
-    t.prove("automatic commits cover neither prefetched records nor a batch that consume has yet to return")
+    wait_until(lambda: offsets(consumer, topic) == 2, "an automatic commit")
+    collecting = threading.Thread(target=lambda: batch.extend(consumer.consume(4)))
+    collecting.start()
+    wait_until(lambda: collected(consumer) == 5, "a partial batch")
+    equal(consumer.position([TopicPartition(topic, 0)])[0].offset, 2, "the position beside the partial batch")
+    equal(outcome(consumer.commit, asynchronous=False), ("raises", "_NO_OFFSET"), "a commit beside it")
+    equal(offsets(consumer, topic), 2, "the committed offset")
+    t.produce(topic, [b"last"])
+    collecting.join()
+    equal([it.offset() for it in batch], [2, 3, 4, 5], "the batch")
+    wait_until(lambda: offsets(consumer, topic) == 6, "the commit of the batch")
+    t.prove("commits cover neither prefetched records nor a batch that consume has yet to return")
+
+
+@pytest.mark.parametrize("closer", ["signal handler", "thread"])
+def test_closing_does_not_commit_a_partial_batch(t, closer):
+    topic, config = t.filled(5), t.config()
+    consumer = t.weir.Consumer(config)
+    consumer.subscribe([topic])
+    read(consumer, 2)
+    signal.signal(signal.SIGUSR1, lambda *_: consumer.close())
+
+    def close():
+        wait_until(lambda: collected(consumer) == 5, "a partial batch")
+        consumer.close() if closer == "thread" else signal.raise_signal(signal.SIGUSR1)
+
+    closing = threading.Thread(target=close)
+    closing.start()
+    batch = outcome(consumer.consume, 100)
+    closing.join()
+    equal((batch, offsets(t.weir.Consumer(config), topic)), ([], 2), "the batch and the committed offset")
+    t.prove(f"close in a {closer} ends consume, and leaves its records to the next member")
+
+
+def test_close_commits_partitions_that_the_group_did_not_assign(t):
+    topic, config = t.filled(2), t.config(auto_commit_interval_ms=0)
+    owner, consumer = t.weir.Consumer(config), t.weir.Consumer(config)
+    shared, settled = t.topic(), set()
+    for member in (owner, consumer):
+        member.subscribe([shared], on_assign=lambda member, _: settled.add(member), on_revoke=lambda member, _: settled.discard(member))
+    poll_until(lambda: len(settled) == 2 and len(owner.assignment() + consumer.assignment()) == 1, "two members", owner, consumer)
+    idle = owner if consumer.assignment() else consumer
+    idle.assign([TopicPartition(topic, 0, 0)])
+    read(idle, 2)
+    idle.close()
+    equal(offsets(t.weir.Consumer(config), topic), 2, "the committed offset")
+    t.prove("a member without partitions of the group commits those that it has assigned itself")
 
 
 def test_an_exception_in_a_callback_reaches_the_caller(t):
@@ -104,12 +148,12 @@ def test_callbacks_may_change_the_subscription_and_the_partitions(t):
 
 def test_a_slow_program_loses_its_partitions(t):
     topic, calls = t.filled(3), []
-    consumer = t.consumer(session_timeout_ms=2000, heartbeat_interval_ms=200, max_poll_interval_ms=2000)
+    consumer = t.consumer(group_id=topic, session_timeout_ms=2000, heartbeat_interval_ms=200, max_poll_interval_ms=2000)
     consumer.subscribe([topic], on_lost=lambda *_: calls.append(outcome(consumer.commit, asynchronous=False)))
     errors = []
     while KafkaError._MAX_POLL_EXCEEDED not in errors:
         poll_until(consumer.assignment, "an assignment", consumer)
-        time.sleep(3)
+        wait_until(lambda: not t.admin.describe_consumer_groups([topic])[topic].result(WAIT).members, "an empty group", pause=0.5)
         errors = [it.error() for it in poll_until(lambda: calls, "on_lost", consumer) if it.error()]
         equal(calls.pop(), ("raises", "_ASSIGNMENT_LOST"), "a commit in on_lost")
     t.produce(topic, [b"again"])
@@ -146,6 +190,7 @@ def test_memory_is_bounded_and_reported(t):
     t.prove(f"50 MiB of records pass through 8 MiB (peak {pool['peak_bytes']}), and a record that cannot fit is an error")
 
 
+@pytest.mark.seconds(8)
 def test_an_outage_reaches_error_cb_and_the_logger(t):
     server, errors, lines = Weir(t), [], []
     logger, handler = logging.getLogger("outage"), logging.Handler()

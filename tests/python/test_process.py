@@ -51,8 +51,10 @@ print(Consumer is weir.Consumer, issubclass(DeserializingConsumer, weir.Consumer
 
 def test_ctrl_c_interrupts_every_wait_and_loses_nothing(t):
     program = t.script("""
-import socket, sys, weir
+import signal, socket, sys, weir
 from confluent_kafka import TopicPartition
+# A shell's background job inherits SIGINT as ignored.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 consumer = weir.Consumer({"bootstrap.servers": sys.argv[1], "group.id": sys.argv[2]})
 silent = socket.create_server(("127.0.0.1", 0))
 stuck = weir.Consumer({"bootstrap.servers": "127.0.0.1:%d" % silent.getsockname()[1], "group.id": "g"})
@@ -94,10 +96,11 @@ def test_other_threads_run_during_a_poll(t):
     equal([it.value() for it in found], [b"first"], "the records")
     waiting = threading.Thread(target=lambda: results.append(outcome(consumer.poll)))
     waiting.start()
+    wait_until(lambda: consumer._Consumer__session.partitions.unreturned, "the poll")
     equal(outcome(consumer.commit, asynchronous=False), [(topic, 0, 1, None, None)], "a commit beside the poll")
     consumer.close()
     waiting.join()
-    equal(results, [("raises", "RuntimeError")], "the poll that close ended")
+    equal([*results, outcome(consumer.poll)], [None, ("raises", "RuntimeError")], "the poll that close ended, and the next")
     t.prove("a poll releases the GIL, and another thread can commit and close")
 
 
@@ -136,14 +139,14 @@ def test_a_dropped_consumer_ends_its_thread(t):
         for task in Path("/proc/self/task").iterdir():
             with contextlib.suppress(OSError):
                 names.append((task / "comm").read_text())
-        return sum(name.startswith("weir") for name in names)
+        return sum(name.startswith("weir") for name in [*names, *(it.name for it in threading.enumerate())])
 
     topic, consumers = t.filled(1), [t.consumer(), t.consumer()]
     for consumer in consumers:
         consumer.subscribe([topic], on_assign=print)
         read(consumer, 1)
-    check(threads() >= 2, "the consumers have no threads")
+    check(threads() >= 4, "the consumers have no threads")
     consumer.close()
     del consumers
     wait_until(lambda: not threads(), "the end of the threads")
-    t.prove("the thread ends with close, and with the last reference")
+    t.prove("the threads end with close, and with the last reference")

@@ -18,13 +18,14 @@ _ALIASES = {
     "fetch.message.max.bytes": "max.partition.fetch.bytes",
     "sasl.mechanisms": "sasl.mechanism",
     "topic.auto.offset.reset": "auto.offset.reset",
+    "topic.offset.store.method": "offset.store.method",
 }
 # librdkafka's minimum, maximum and default.
 _INTEGERS = {
     "auto.commit.interval.ms": (0, _DAY_MS, 5000),
     "connections.max.idle.ms": (0, _MAX_INT, 0),
     "fetch.max.bytes": (0, _MAX_INT - 512, 50 << 20),
-    "fetch.min.bytes": (0, _MAX_INT, 1),
+    "fetch.min.bytes": (1, 10**8, 1),
     "fetch.wait.max.ms": (0, 300_000, 500),
     "heartbeat.interval.ms": (1, _HOUR_MS, 3000),
     "log_level": (0, 7, 6),
@@ -103,6 +104,7 @@ _IRRELEVANT = _names("""
     log.connection.close log.queue log.thread.name max.poll.records message.copy.max.bytes message.max.bytes offset.store.path
     offset.store.sync.interval.ms reconnect.backoff.jitter.ms sasl.oauthbearer.sub.claim.name share.acknowledgement.mode
     socket.blocking.max.ms ssl.ca.certificate.stores ssl.engine.id topic.metadata.refresh.fast.cnt topic.metadata.refresh.sparse
+    topic.auto.commit.enable topic.auto.commit.interval.ms topic.enable.auto.commit
 """)
 # A warning for each, unless it has one of the values that describe what weir does anyway.
 _IGNORED: list[tuple[frozenset[str], tuple[str, ...], str]] = [
@@ -146,9 +148,9 @@ _REFUSED: list[tuple[frozenset[str], tuple[str, ...], str]] = [
 _CALLBACKS = ("error_cb", "oauth_cb", "on_commit", "stats_cb", "throttle_cb")
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Config:
-    """A valid configuration."""
+    """A valid configuration. It has passwords, so its repr shows no fields."""
 
     properties: dict[str, str]
     """For weir-client."""
@@ -188,6 +190,7 @@ def parse(given: Mapping[Any, Any]) -> Config:
         elif name not in _IRRELEVANT:
             warnings += _unsupported(name, text)
     _check(values)
+    warnings += _unused_security(given, values["security.protocol"])
     if "sasl" not in values["security.protocol"] or values["sasl.mechanism"].upper() != "OAUTHBEARER":
         callbacks.pop("oauth_cb", None)
     return Config(_properties(values, "oauth_cb" in callbacks), values, callbacks, logger, warnings)
@@ -232,6 +235,12 @@ def _unsupported(name: str, text: str) -> list[str]:
     raise _invalid(f'No such configuration property: "{name}"')
 
 
+def _unused_security(given: Mapping[Any, Any], protocol: str) -> list[str]:
+    """A program that names a login or a certificate probably expects a secure connection."""
+    unused = (set() if "sasl" in protocol else {"sasl.mechanism", "sasl.mechanisms", "sasl.username"}) | (set() if "ssl" in protocol else _TLS)
+    return [f"Configuration property {name} is ignored: security.protocol is {protocol}" for name in sorted(unused) if given.get(name)]
+
+
 def _check(values: dict[str, Any]) -> None:
     assignors = set(values["partition.assignment.strategy"].split(","))
     if not assignors <= {"range", "roundrobin"} and assignors != {"cooperative-sticky"}:
@@ -256,6 +265,9 @@ def _properties(values: dict[str, Any], has_oauth_cb: bool) -> dict[str, str]:
     }
     if values["group.protocol"] == "classic":
         del properties["group.remote.assignor"]
+        # librdkafka accepts this, and programs lower only the timeout.
+        if values["heartbeat.interval.ms"] >= values["session.timeout.ms"]:
+            properties["heartbeat.interval.ms"] = max(values["session.timeout.ms"] // 3, 1)
     if "ssl" in values["security.protocol"]:
         properties |= {name: values[name] for name in _TLS if name in values}
         properties["enable.ssl.certificate.verification"] = values["enable.ssl.certificate.verification"]

@@ -2,7 +2,7 @@
 
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
 
 import confluent_kafka
 from confluent_kafka import OFFSET_END, OFFSET_INVALID, KafkaError, KafkaException, TopicPartition
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from confluent_kafka.admin import ClusterMetadata
 
 _Self = TypeVar("_Self", bound="Consumer")
-_AnyMessage = Message | confluent_kafka.Message
+_AnyMessage: TypeAlias = Message | confluent_kafka.Message
 _RebalanceCallback = Callable[[Any, list[TopicPartition]], object]
 _MAX_MESSAGES = 1_000_000
 
@@ -45,7 +45,7 @@ class Consumer:
             return found
         if found is not None:
             self.__link.queue(found)
-        messages = self.__session.collect(self, 1, timeout)
+        messages = self.__open().collect(self, 1, timeout)
         return messages[0] if messages else None
 
     def consume(self, num_messages: int = 1, timeout: float | None = -1) -> list[Message]:
@@ -106,8 +106,7 @@ class Consumer:
 
     def position(self, partitions: list[TopicPartition]) -> list[TopicPartition]:
         """The offset after the last message of each partition, or OFFSET_INVALID if there was none since it was assigned or sought."""
-        state = self.__open().partitions
-        return [topic_partition(key, state.position(key)) for key in _keys(partitions)]
+        return [topic_partition(*it) for it in self.__open().partitions.positions(_keys(partitions))]
 
     def store_offsets(self, message: _AnyMessage | None = None, offsets: list[TopicPartition] | None = None) -> None:
         """Marks offsets for the next commit. It needs `enable.auto.offset.store=false`."""
@@ -121,15 +120,17 @@ class Consumer:
                asynchronous: Literal[False]) -> list[TopicPartition]: ...
     @overload
     def commit(self, message: _AnyMessage | None = None, offsets: list[TopicPartition] | None = None,
-               asynchronous: bool = True) -> list[TopicPartition] | None: ...
+               asynchronous: bool = True, **former_name: bool) -> list[TopicPartition] | None: ...
     def commit(self, message: _AnyMessage | None = None, offsets: list[TopicPartition] | None = None,
-               asynchronous: bool = True) -> list[TopicPartition] | None:
+               asynchronous: bool = True, **former_name: bool) -> list[TopicPartition] | None:
         """Commits the offset after `message`, or `offsets`, or the stored offsets. An asynchronous commit reports to `on_commit`."""
-        session = self.__open()
+        session, asynchronous = self.__open(), former_name.pop("async", asynchronous)
+        if former_name:
+            raise TypeError(f"commit() got an unexpected keyword argument {next(iter(former_name))!r}")
         if (positions := _given_positions(message, offsets, "commit")) is None:
             if session.is_lost and not asynchronous:
                 raise exception(KafkaError._ASSIGNMENT_LOST, "Commit failed")
-            positions = [] if session.is_lost else session.partitions.uncommitted(session.partitions.assigned)
+            positions = [] if session.is_lost else session.partitions.uncommitted()
         if asynchronous:
             session.partitions.commit_async(positions)
             return None

@@ -49,7 +49,8 @@ def _rebind(stock: type, replacement: type) -> None:
 
 def _foreign_subclasses(base: type) -> list[str]:
     found = []
-    for subclass in base.__subclasses__():
+    subclasses: list[type] = base.__subclasses__()
+    for subclass in subclasses:
         if subclass.__module__ not in _SUBCLASSES:
             found.append(f"{subclass.__module__}.{subclass.__qualname__}")
         found += _foreign_subclasses(subclass)

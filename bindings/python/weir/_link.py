@@ -13,6 +13,7 @@ from weir._types import Cluster, Event
 
 # Python handles a signal between native calls, so none of them blocks for longer.
 SLICE_SECONDS = 0.1
+CLOSED = "Consumer closed"
 
 _T = TypeVar("_T")
 _LINKS: "weakref.WeakSet[Link]" = weakref.WeakSet()
@@ -28,7 +29,7 @@ class Link:
         native = _native.Consumer(list(config.properties.items()), values["enable.partition.eof"], "oauth_cb" in config.callbacks,
                                   bool(values["debug"]))
         self._native: _native.Consumer | None = native
-        self._why_unusable = "Consumer closed"
+        self._why_unusable = CLOSED
         self.take: Callable[[], _native.Message | Event | None] = native.take
         self.events: deque[Event] = deque()
         self.probe: _native.Request[Cluster] | None = None
@@ -49,6 +50,12 @@ class Link:
         """Makes the next poll handle `event` before it returns a record."""
         self.events.append(event)
         self.native.allow_take(0)
+
+    def next_event(self) -> Event | None:
+        try:
+            return self.events.popleft()
+        except IndexError:
+            return None
 
     def wait(self, request: _native.Request[_T]) -> _T:
         while True:

@@ -1,5 +1,5 @@
 from types import GenericAlias
-from typing import Any, Generic, TypeVar, final
+from typing import Any, Generic, TypeAlias, TypeVar, final
 
 from confluent_kafka import KafkaError
 
@@ -9,7 +9,7 @@ __all__ = ["Consumer", "Message", "Request", "__version__"]
 __version__: str
 
 _T = TypeVar("_T")
-_Headers = list[tuple[str, bytes | None]]
+_Headers: TypeAlias = list[tuple[str, bytes | None]]
 
 @final
 class Message:
@@ -65,6 +65,9 @@ class Consumer:
     def allow_take(self, seconds: float) -> None: ...
     def poll(self, messages: list[Message], max_records: int, max_bytes: int, seconds: float) -> tuple[int, Event | None]:
         """Appends to `messages`, and returns the memory that the new ones take."""
+
+    def wait_for_polls(self) -> None:
+        """Returns when the `poll` calls that other threads are in have ended."""
 
     def wait(self, request: Request[Any], seconds: float) -> tuple[bool, Any]:
         """True and the result, or False and an event or None."""

@@ -1,13 +1,15 @@
 """The assigned partitions and their stored and committed offsets, by librdkafka's rules."""
 
+import contextlib
 import itertools
 import threading
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, OFFSET_STORED, KafkaError, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, OFFSET_STORED, KafkaError, KafkaException, TopicPartition
 
 from weir._link import Link
+from weir._native import Message
 from weir._types import Committed, Key, Position, exception
 
 NO_POSITION: Position = (OFFSET_INVALID, None, None)
@@ -28,6 +30,8 @@ class Partition:
     start: Position
     stored: Position = NO_POSITION
     committed_offset: int = OFFSET_INVALID
+    submitted_offset: int = OFFSET_INVALID
+    """That of the latest commit, unless it is known to have failed."""
 
 
 class Partitions:
@@ -35,6 +39,8 @@ class Partitions:
 
     def __init__(self, link: Link, stores_automatically: bool, lookup_seconds: float) -> None:
         self.assigned: dict[Key, Partition] = {}
+        # What the running calls of `poll` and `consume` have collected, by the id of the list.
+        self.unreturned: dict[int, list[Message]] = {}
         self._link, self._stores_automatically, self._lookup_seconds = link, stores_automatically, lookup_seconds
         self._paused: set[Key] = set()
         self._topics: set[str] = set()
@@ -52,7 +58,8 @@ class Partitions:
                 after[key] = Partition((OFFSET_STORED if offset == OFFSET_INVALID else offset, epoch, metadata))
                 if offset == OFFSET_INVALID and key in before:
                     starts[key] = (OFFSET_STORED, None)
-            self._link.native.assign([(key, *starts.get(key, (OFFSET_INVALID, None))) for key in after])
+            wanted = {key: starts.get(key, (OFFSET_INVALID, None)) for key in after}
+            self._link.native.assign([(key, offset, epoch) for key, (offset, epoch) in wanted.items()])
             self.assigned = dict(sorted(after.items()))
             self._topics.update(topic for topic, _ in starts)
             self._link.native.pause([key for key in starts if key in self._paused])
@@ -73,30 +80,52 @@ class Partitions:
     def seek(self, key: Key, position: Position) -> None:
         offset, leader_epoch, _ = position
         action = f"Failed to seek to offset {offset}"
-        if key not in self.assigned:
-            raise exception(KafkaError._STATE if key[0] in self._topics else KafkaError._UNKNOWN_PARTITION, action)
+        if not (partition := self.assigned.get(key)):
+            raise self._not_assigned(key, action)
         if offset == OFFSET_STORED:
             raise exception(KafkaError._INVALID_ARG, action)
-        self.stored(key)
+        if self._stores_automatically:
+            partition.stored = dict(self.stored([key])).get(key, NO_POSITION)
         self._link.native.seek(key, OFFSET_STORED if offset == OFFSET_INVALID else self._resolve(key, offset), leader_epoch)
 
-    def take_back(self, key: Key, offset: int) -> None:
-        """Undoes the delivery of the records from `offset` on, which the program has not seen."""
-        if partition := self.assigned.get(key):
-            self._link.native.seek(key, offset, None)
-            if self._stores_automatically:
-                partition.stored = (offset, None, None)
+    def _not_assigned(self, key: Key, action: str) -> KafkaException:
+        return exception(KafkaError._STATE if key[0] in self._topics else KafkaError._UNKNOWN_PARTITION, action)
+
+    def take_back(self, messages: list[Message]) -> None:
+        """Undoes the delivery of `messages`, which the program has not seen."""
+        for key, position in _first_positions(messages).items():
+            if partition := self.assigned.get(key):
+                if self._stores_automatically:
+                    partition.stored = position
+                # Another thread may be closing the consumer.
+                with contextlib.suppress(KafkaException, RuntimeError):
+                    self._link.native.seek(key, position[0], None)
 
     def set_paused(self, keys: list[Key], is_paused: bool) -> None:
-        """A pause outlasts the partition's assignment."""
+        """A pause outlasts the partition's assignment, and in `on_assign` may precede it."""
         with self._lock:
-            (self._paused.update if is_paused else self._paused.difference_update)(key for key in keys if key[0] in self._topics)
             native = self._link.native
-            (native.pause if is_paused else native.resume)([key for key in keys if key in self.assigned and native.partition_state(key)])
+            known = [key for key in keys if key[0] in self._topics or native.partition_state(key)]
+            (self._paused.update if is_paused else self._paused.difference_update)(known)
+            (native.pause if is_paused else native.resume)(self._being_read(keys))
 
-    def position(self, key: Key) -> Position:
-        state = self._link.native.partition_state(key)
-        return (state and state.consumed) or NO_POSITION
+    def hold(self, held: set[Key], others: set[Key]) -> None:
+        """Stops delivering `held` until they are assigned again, and undoes that for `others`."""
+        with self._lock:
+            self._link.native.pause(self._being_read(held))
+            self._link.native.resume(self._being_read(others - self._paused))
+
+    def _being_read(self, keys: Iterable[Key]) -> list[Key]:
+        return [key for key in keys if key in self.assigned and self._link.native.partition_state(key)]
+
+    def positions(self, keys: Iterable[Key]) -> Positions:
+        """After the records that the program has got. Another thread or a signal handler may ask while a batch is being collected."""
+        native, batches = self._link.native, self.unreturned.copy()
+        states = [(key, native.partition_state(key)) for key in keys]
+        batches |= self.unreturned
+        native.wait_for_polls()
+        first = _first_positions([message for batch in batches.values() for message in batch])
+        return [(key, first.get(key) or (state and state.consumed) or NO_POSITION) for key, state in states]
 
     def store(self, positions: Positions) -> None:
         """It is an error only if none of the partitions is assigned."""
@@ -107,20 +136,33 @@ class Partitions:
             if partition := self.assigned.get(key):
                 partition.stored, has_stored = position, True
         if not has_stored:
-            raise exception(KafkaError._STATE if positions[-1][0][0] in self._topics else KafkaError._UNKNOWN_PARTITION, "StoreOffsets failed")
+            raise self._not_assigned(positions[-1][0], "StoreOffsets failed")
 
-    def stored(self, key: Key) -> Position:
-        if not (partition := self.assigned.get(key)):
-            return NO_POSITION
-        if self._stores_automatically and (position := self.position(key)) is not NO_POSITION:
-            partition.stored = position
-        return partition.stored
-
-    def uncommitted(self, keys: Iterable[Key]) -> Positions:
-        """The stored offsets of those that are assigned, with NO_POSITION for one that is not beyond the committed offset."""
+    def stored(self, keys: Iterable[Key]) -> Positions:
+        """The stored offsets of those that are assigned."""
         assigned = self.assigned
-        stored = ((key, self.stored(key)) for key in keys if key in assigned)
-        return [(key, position if position[0] > assigned[key].committed_offset else NO_POSITION) for key, position in stored]
+        keys = [key for key in keys if key in assigned]
+        positions = self.positions(keys) if self._stores_automatically and keys else [(key, NO_POSITION) for key in keys]
+        return [(key, assigned[key].stored if position is NO_POSITION else position) for key, position in positions]
+
+    def uncommitted(self) -> Positions:
+        """All stored offsets, with NO_POSITION for one that is not beyond the committed offset."""
+        assigned = self.assigned
+        return [(key, position if position[0] > assigned[key].committed_offset else NO_POSITION) for key, position in self.stored(assigned)]
+
+    def commit_progress(self) -> None:
+        """The periodic commit. It runs beside the program's calls, and must not follow their commits with an older offset."""
+        before = self.assigned
+        stored = self.stored(before)
+        with self._lock:
+            kept = [(key, position, before[key]) for key, position in stored if self.assigned.get(key) is before[key]]
+            if progress := [(key, position) for key, position, it in kept if position[0] > max(it.committed_offset, it.submitted_offset, -1)]:
+                self.commit_async(progress)
+
+    def _note_submitted(self, positions: Positions, has_failed: bool = False) -> None:
+        for key, (offset, _, _) in absolute(positions):
+            if (partition := self.assigned.get(key)) and (not has_failed or partition.submitted_offset == offset):
+                partition.submitted_offset = OFFSET_INVALID if has_failed else offset
 
     def note_committed(self, positions: Positions) -> None:
         for key, (offset, _, _) in positions:
@@ -130,7 +172,14 @@ class Partitions:
     def commit(self, positions: Positions, seconds: float) -> None:
         if not (valid := absolute(positions)):
             raise exception(KafkaError._NO_OFFSET, "Commit failed")
-        self._link.wait(self._link.native.commit(valid, seconds))
+        try:
+            with self._lock:
+                self._note_submitted(valid)
+                request = self._link.native.commit(valid, seconds)
+            self._link.wait(request)
+        except BaseException:
+            self._note_submitted(valid, has_failed=True)
+            raise
         self.note_committed(valid)
 
     def commit_async(self, positions: Positions) -> None:
@@ -141,17 +190,29 @@ class Partitions:
             self._link.queue(Committed(commit_id, None))
             return
         try:
-            self._link.native.commit_async(valid, commit_id)
-        except BaseException:
+            with self._lock:
+                self._link.native.commit_async(valid, commit_id)
+                self._note_submitted(valid)
+        except KafkaException:
             del self._commits[commit_id]
             raise
 
     def finish_commit(self, event: Committed) -> tuple[KafkaError | None, Positions]:
         positions = self._commits.pop(event.id)
         if event.failure:
+            self._note_submitted(positions, has_failed=True)
             return event.failure.error(), positions
         self.note_committed(positions)
         return (None if absolute(positions) else KafkaError(KafkaError._NO_OFFSET)), positions
+
+
+def _first_positions(messages: list[Message]) -> dict[Key, Position]:
+    first: dict[Key, Position] = {}
+    for message in reversed(messages):
+        topic, partition, offset = message.topic(), message.partition(), message.offset()
+        if message.error() is None and topic is not None and partition is not None and offset is not None:
+            first[topic, partition] = (offset, None, None)
+    return first
 
 
 def absolute(positions: Positions) -> Positions:

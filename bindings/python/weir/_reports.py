@@ -95,10 +95,11 @@ class Reports:
         native = self._link.native
         counters = native.counters()
         topics: dict[str, Any] = {}
-        for key, partition in self._partitions.assigned.items():
+        assigned = self._partitions.assigned
+        for key, (stored, _, _) in self._partitions.stored(assigned):
             if state := native.partition_state(key):
                 low, high = (OFFSET_INVALID if it is None else it for it in (state.log_start_offset, state.end_offset))
-                stored, committed = self._partitions.stored(key)[0], partition.committed_offset
+                committed = assigned[key].committed_offset
                 topics.setdefault(key[0], {"topic": key[0], "partitions": {}})["partitions"][str(key[1])] = {
                     "partition": key[1], "broker": state.leader, "leader": state.leader, "desired": True,
                     "app_offset": state.consumed[0] if state.consumed else OFFSET_INVALID, "stored_offset": stored,

@@ -1,8 +1,11 @@
-"""The poll loop: collects messages, and runs rebalances, automatic commits and callbacks between them."""
+"""The poll loop: collects messages, and runs rebalances and callbacks between them."""
 
+import contextlib
 import math
 import re
+import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -10,7 +13,7 @@ from confluent_kafka import KafkaError, KafkaException
 
 from weir import _native, _oauth
 from weir._config import Config
-from weir._link import SLICE_SECONDS, Link
+from weir._link import CLOSED, SLICE_SECONDS, Link
 from weir._native import Message
 from weir._partitions import NO_POSITION, Partitions, Positions, absolute, topic_partition
 from weir._reports import WARNING, Reports
@@ -33,67 +36,82 @@ class Session:
         self.partitions = Partitions(link, values["enable.auto.offset.store"], values["socket.timeout.ms"] / 1000)
         self._reports = Reports(config, link, self.partitions)
         self._max_copied_bytes = link.native.counters()["limit_bytes"] // 4
-        self._commit_seconds = (values["enable.auto.commit"] and values["auto.commit.interval.ms"] / 1000) or math.inf
         self._served = time.monotonic()
-        self._commit_due = self._served + self._commit_seconds
         self._callbacks: dict[str, Callable[..., Any] | None] = {}
         self._is_subscribed = self._has_joined = self._has_overrun = False
         self._rebalance: Rebalance | None = None
+        # What the group has given this member, which the program need not have assigned.
+        self._owned: set[Key] = set()
         self._has_reassigned = self._is_closing = False
         self._deferred: list[Callable[[], None]] = []
         callback = config.callbacks.get("oauth_cb")
         self._stop_oauth = callback and _oauth.start(link, callback, values["sasl.oauthbearer.config"], self._reports.errors)
+        stopped = threading.Event()
+        self._stop_commits = weakref.finalize(self, stopped.set)
+        if values["enable.auto.commit"] and values["auto.commit.interval.ms"] and values["group.id"]:
+            arguments = (weakref.WeakMethod(self._commit_progress), values["auto.commit.interval.ms"] / 1000, stopped)
+            threading.Thread(target=_repeat, args=arguments, name="weir-auto-commit", daemon=True).start()
+
+    def _commit_progress(self) -> None:
+        """As in librdkafka, this needs no poll. Otherwise work that outlasts `max.poll.interval.ms` would be repeated for ever."""
+        if not self._rebalance and not self._is_closing:
+            # The consumer has just been closed, or its queue of commits is full and the next interval makes up for this one.
+            with contextlib.suppress(KafkaException, RuntimeError):
+                self.partitions.commit_progress()
 
     def collect(self, owner: object, count: int, timeout: float | None) -> list[Message]:
-        """Nothing is committed or revoked, and no callback runs, once the first message has been collected."""
-        link, messages = self._link, list[Message]()
+        """Returns nothing if a callback, a signal handler or another thread closes the consumer meanwhile."""
+        messages: list[Message] = []
         deadline = math.inf if timeout is None or timeout < 0 else time.monotonic() + timeout
-        free_bytes = self._max_copied_bytes
         try:
-            while len(messages) < count and free_bytes > 0:
-                if not messages and (message := self._serve(owner)) is not None:
-                    messages.append(message)
-                    continue
-                left = max(deadline - time.monotonic(), 0)
-                wanted = min(count - len(messages), _CHUNK_RECORDS)
-                size_bytes, event = link.native.poll(messages, wanted, free_bytes, min(left, SLICE_SECONDS))
-                free_bytes -= size_bytes
-                if isinstance(event, End):
-                    messages.append(_end_message(event))
-                elif event is not None:
-                    link.queue(event)
-                    if messages and not isinstance(event, Committed):
-                        break
-                elif not left and not size_bytes:
-                    break
-        except BaseException:
-            self._take_back(messages)
+            self.partitions.unreturned[id(messages)] = messages
+            self._fill(owner, messages, count, deadline)
+            if self._is_closing:
+                self.partitions.take_back(messages)
+                return []
+        except BaseException as error:
+            self.partitions.take_back(messages)
+            if self._is_closing and error.args == (CLOSED,):
+                return []
             raise
+        finally:
+            self.partitions.unreturned.pop(id(messages), None)
         if messages:
             self._served = time.monotonic()
-        return messages
+        # Another thread may still be reading the list, and the program may change its own.
+        return messages.copy()
 
-    def _take_back(self, messages: list[Message]) -> None:
-        first = {(it.topic(), it.partition()): it.offset() for it in reversed(messages) if it.error() is None}
-        for (topic, partition), offset in first.items():
-            if self._link.is_open and topic is not None and partition is not None and offset is not None:
-                self.partitions.take_back((topic, partition), offset)
+    def _fill(self, owner: object, messages: list[Message], count: int, deadline: float) -> None:
+        """Nothing is revoked, and no callback runs, once the first message has been collected."""
+        link, free_bytes = self._link, self._max_copied_bytes
+        while len(messages) < count and free_bytes > 0 and not self._is_closing:
+            if not messages and (message := self._serve(owner)) is not None:
+                messages.append(message)
+                continue
+            left = max(deadline - time.monotonic(), 0)
+            wanted = min(count - len(messages), _CHUNK_RECORDS)
+            size_bytes, event = link.native.poll(messages, wanted, free_bytes, min(left, SLICE_SECONDS))
+            free_bytes -= size_bytes
+            if isinstance(event, End):
+                messages.append(_end_message(event))
+            elif event is not None:
+                link.queue(event)
+                if messages and not isinstance(event, Committed):
+                    break
+            elif not left and not size_bytes:
+                break
 
     def _serve(self, owner: object) -> Message | None:
         """Handles the events up to one that the program gets as a message, and then the timers."""
-        now, events = time.monotonic(), self._link.events
+        now, link = time.monotonic(), self._link
         self._has_overrun |= now - self._served > self._config.values["max.poll.interval.ms"] / 1000
         self._served = now
         self._report_missing_topics()
-        while events:
-            if (message := self._handle(owner, events.popleft())) is not None:
+        while event := link.next_event():
+            if (message := self._handle(owner, event)) is not None:
                 return message
-        if now >= self._commit_due and not self._rebalance:
-            self._commit_due = now + self._commit_seconds
-            if absolute(positions := self.partitions.uncommitted(self.partitions.assigned)):
-                self.partitions.commit_async(positions)
         self._reports.serve(now)
-        self._link.native.allow_take(0 if events else min(SLICE_SECONDS, self._commit_seconds))
+        link.native.allow_take(0 if link.events else SLICE_SECONDS)
         return None
 
     def _report_missing_topics(self) -> None:
@@ -134,7 +152,7 @@ class Session:
     def _failure_message(self, failure: Failure) -> Message | None:
         error = failure.error()
         if failure.kind == "Closed":
-            raise RuntimeError("Consumer closed")
+            raise RuntimeError(CLOSED)
         if failure.kind == "Internal":
             raise KafkaException(error)
         if failure.kind in _CONNECTION_FAILURES:
@@ -153,6 +171,7 @@ class Session:
     def _run_rebalance(self, owner: object, event: Rebalance) -> None:
         """The group's decision applies unless the callback changes the assignment itself, also if the callback raises."""
         self._rebalance, self._has_reassigned, self._has_joined, self._has_overrun = event, False, True, False
+        (self._owned.update if event.kind == "assign" else self._owned.difference_update)(event.keys)
         try:
             if callback := self._callbacks[event.kind]:
                 callback(owner, [topic_partition(key) for key in event.keys])
@@ -178,8 +197,8 @@ class Session:
             self.partitions.change(removed, added)
 
     def _commit_automatically(self, keys: Iterable[Key]) -> None:
-        """Waits for the result, because whoever reads these partitions next starts from it."""
-        if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := self.partitions.uncommitted(keys)):
+        """Waits for the result, because whoever reads these partitions next starts from it, also after a seek backwards."""
+        if self._config.values["enable.auto.commit"] and not self.is_lost and absolute(positions := self.partitions.stored(keys)):
             error = None
             try:
                 self.partitions.commit(positions, self.coordinator_seconds)
@@ -216,10 +235,15 @@ class Session:
         if not self._is_subscribed:
             self._change(list(self.partitions.assigned), [])
         if any(topic.startswith("^") for topic in topics):
-            # librdkafka searches a name for the pattern, whereas weir-client matches the whole name.
-            self._link.native.subscribe_pattern("|".join(f".*(?:{it}).*" if it.startswith("^") else re.escape(it) for it in topics))
+            # weir-client matches the whole name. librdkafka does so only under the consumer protocol, and otherwise searches it.
+            form = "(?:{})" if self._config.values["group.protocol"] == "consumer" else ".*(?:{}).*"
+            self._link.native.subscribe_pattern("|".join(form.format(it) if it.startswith("^") else re.escape(it) for it in topics))
+            dropped = set[Key]()
         else:
             self._link.native.subscribe(topics)
+            dropped = {key for key in self._owned if key[0] not in topics}
+        # The group revokes them only after a request, and the program expects none of their records meanwhile.
+        self.partitions.hold(dropped, self._owned - dropped)
         self._is_subscribed, self._callbacks = True, callbacks
         self._link.topic_lookup = self._link.native.cluster([it for it in topics if not it.startswith("^")], -1)
 
@@ -237,11 +261,10 @@ class Session:
             return
         self._is_closing = True
         try:
-            if not self._is_subscribed:
-                self._commit_automatically(self.partitions.assigned)
             self._leave(owner, lambda: self._link.native.close(self.coordinator_seconds))
             self._reports.flush_log()
         finally:
+            self._stop_commits()
             if self._stop_oauth:
                 self._stop_oauth()
             self._link.release()
@@ -251,9 +274,9 @@ class Session:
         link, raised = self._link, list[Exception]()
 
         def handle_events() -> None:
-            while link.events:
+            while event := link.next_event():
                 try:
-                    if isinstance(event := link.events.popleft(), Rebalance):
+                    if isinstance(event, Rebalance):
                         self._run_rebalance(owner, event)
                     elif isinstance(event, Committed):
                         self._handle(owner, event)
@@ -262,6 +285,12 @@ class Session:
 
         link.topic_lookup = None
         handle_events()
+        try:
+            if not self._owned:
+                # No revocation will commit these.
+                self._commit_automatically(self.partitions.assigned)
+        except Exception as error:  # noqa: BLE001
+            raised.append(error)
         self._is_subscribed, request, is_done = False, start(), False
         while not is_done:
             try:
@@ -272,9 +301,15 @@ class Session:
             if event is not None:
                 link.queue(event)
             handle_events()
-        self._has_joined, self.partitions.assigned = False, {}
+        self._has_joined, self._owned, self.partitions.assigned = False, set(), {}
         if raised:
             raise raised[0]
+
+
+def _repeat(method: "weakref.WeakMethod[Callable[[], None]]", seconds: float, stopped: threading.Event) -> None:
+    while not stopped.wait(seconds) and (call := method()):
+        call()
+        del call
 
 
 def _end_message(end: End) -> Message:

@@ -1,7 +1,7 @@
-//! The bridge's consumer for Python. Only `poll` and `wait` block, without the GIL and for a time that the caller keeps short.
+//! The bridge's consumer for Python. Its waits are without the GIL, and for a time that the caller keeps short.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyo3::IntoPyObjectExt;
@@ -25,6 +25,8 @@ pub(crate) struct Consumer {
     bridge: weir_bridge::Consumer,
     /// Never locked across a call that may run Python code.
     delivery: Mutex<Delivery>,
+    /// One for each running `poll`, whose records may have moved the positions without being in its list yet.
+    polls: Mutex<Vec<Weak<()>>>,
 }
 
 struct Delivery {
@@ -40,6 +42,15 @@ impl Delivery {
         self.topic.take_if(|(last, _)| last != name);
         let (_, topic) = self.topic.get_or_insert_with(|| (name.clone(), PyString::new(py, name).unbind()));
         Message::copy(py, record, topic.clone_ref(py))
+    }
+}
+
+impl Consumer {
+    fn begin_poll(&self) -> Arc<()> {
+        let (running, mut polls) = (Arc::new(()), self.polls.lock());
+        polls.retain(|poll| poll.strong_count() > 0);
+        polls.push(Arc::downgrade(&running));
+        running
     }
 }
 
@@ -70,7 +81,8 @@ impl Consumer {
             ..Options::new(Dialect::Librdkafka)
         };
         let bridge = py.detach(|| weir_bridge::Consumer::new(options)).map_err(raise)?;
-        Ok(Self { bridge, delivery: Mutex::new(Delivery { due: Instant::now(), topic: None }) })
+        let delivery = Mutex::new(Delivery { due: Instant::now(), topic: None });
+        Ok(Self { bridge, delivery, polls: Mutex::default() })
     }
 
     fn take(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
@@ -101,6 +113,7 @@ impl Consumer {
     ) -> PyResult<(usize, Option<Py<PyAny>>)> {
         let (py, mut records) = (messages.py(), Vec::new());
         let limits = Limits { records: max_records, bytes: max_bytes };
+        let _running = self.begin_poll();
         let step = py.detach(|| self.bridge.poll(&mut records, limits, duration(seconds)));
         let mut size_bytes = 0;
         for record in records {
@@ -109,6 +122,13 @@ impl Consumer {
             messages.append(message)?;
         }
         Ok((size_bytes, event_of(py, step)?))
+    }
+
+    fn wait_for_polls(&self, py: Python<'_>) {
+        let polls = self.polls.lock().clone();
+        while polls.iter().any(|poll| poll.strong_count() > 0) {
+            py.detach(|| std::thread::sleep(Duration::from_millis(2)));
+        }
     }
 
     fn wait(&self, py: Python<'_>, request: &Request, seconds: f64) -> PyResult<(bool, Option<Py<PyAny>>)> {
