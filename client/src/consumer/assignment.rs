@@ -45,6 +45,8 @@ pub(super) struct Assignment {
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
     pub(super) is_metadata_stale: bool,
+    /// Whether a partition was added since the last refresh began.
+    pub(super) has_new_partitions: bool,
     /// Why the last refresh failed.
     pub(super) metadata_failure: Option<Error>,
     /// Whether a partition may have reached its end since [`Self::next_end`] found none.
@@ -68,6 +70,7 @@ impl Assignment {
             sought: BTreeSet::new(),
             lookups: Lookups::AtOnce,
             is_metadata_stale: false,
+            has_new_partitions: false,
             metadata_failure: None,
             may_have_end: false,
             reset,
@@ -91,12 +94,13 @@ impl Assignment {
     }
 
     pub(super) fn add(&mut self, ids: &[TopicPartition]) {
+        let count = self.partitions.len();
         for id in ids {
             let partition = Partition::new(self.next_version(), self.backoff.clone());
             self.partitions.entry(id.clone()).or_insert(partition);
         }
-        if !ids.is_empty() {
-            self.is_metadata_stale = true;
+        if self.partitions.len() > count {
+            (self.is_metadata_stale, self.has_new_partitions) = (true, true);
             self.defer_lookups();
         }
     }

@@ -124,7 +124,10 @@ impl Driver {
             }
             return;
         }
-        if now < self.refresh_after {
+        // The backoff is for errors. New partitions only need their leaders.
+        if std::mem::take(&mut assignment.has_new_partitions) && assignment.metadata_failure.is_none() {
+            self.refresh_backoff.reset();
+        } else if now < self.refresh_after {
             *wake_at = self.refresh_after.min(*wake_at);
             return;
         }

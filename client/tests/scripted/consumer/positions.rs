@@ -175,3 +175,17 @@ async fn invalid_arguments_are_refused_and_change_nothing() {
     assert_eq!(offsets(&mut consumer, 1).await, [10]);
     finish(consumer).await;
 }
+
+#[tokio::test]
+async fn another_assignment_does_not_wait_for_the_backoff_of_metadata() {
+    let cluster = cluster(1, 3);
+    Data::new(1, 100).fill(&cluster, 1);
+    let backoff = [("retry.backoff.ms", "3600000"), ("retry.backoff.max.ms", "3600000")];
+    let mut consumer = Consumer::connect(with(config(&cluster, MIB), &backoff)).await.unwrap();
+    for partition in 0..3 {
+        consumer.assign([tp(partition)]).unwrap();
+        let record = tokio::time::timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap();
+        assert_eq!(record.partition(), partition);
+    }
+    finish(consumer).await;
+}
