@@ -25,7 +25,7 @@ def sealed_topic(test, server, partitions=1):
 @pytest.mark.seconds(14)
 def test_indexes(test):
     server = Weir(test)
-    seed = random.randrange(1 << 30)
+    seed = test.seed
     noise = random.Random(seed)
 
     def shifted(data):

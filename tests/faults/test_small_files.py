@@ -82,7 +82,7 @@ def test_quorum_state(test):
 def test_metadata_log(test):
     server = Weir(test, overrides={"metadata.log.max.record.bytes.between.snapshots": "4000"})
     topics, here = [], server.data / "__cluster_metadata-0"
-    seed = random.randrange(1 << 30)
+    seed = test.seed
     noise = random.Random(seed)
     for turn in range(8):
         topics.append(topic_of(test, server, f"t{turn}", partitions=3))

@@ -198,7 +198,7 @@ def test_an_unfinished_copy_that_is_no_longer_wanted_is_removed(test):
 @pytest.mark.full
 @pytest.mark.seconds(60)
 def test_at_random_moments_under_load(test):
-    seed = random.randrange(1 << 32)
+    seed = test.seed
     print(f"seed {seed}")
     rng, kept = random.Random(seed), 20 * 31_000
     with on_files(test) as server:

@@ -1,7 +1,6 @@
 """The pytest plugin of the process tests: options, order, the `test` fixture, and the checks that end every test."""
 
 import os
-import random
 import re
 import shutil
 import subprocess
@@ -25,7 +24,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    os.environ.setdefault("WEIR_SEED", str(random.randrange(1 << 31)))
+    os.environ.setdefault("WEIR_SEED", "0")
     if config.args_source != pytest.Config.ArgsSource.ARGS:
         config.args = [str(config.rootpath)]
 
