@@ -1,9 +1,17 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.io.File;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.io.OutputStream;
 import java.lang.management.ManagementFactory;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.ByteBuffer;
+import java.security.KeyStore;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.Collection;
 import java.util.ConcurrentModificationException;
 import java.util.HashMap;
@@ -12,9 +20,17 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import javax.management.ObjectName;
+import javax.security.auth.callback.Callback;
+import javax.security.auth.callback.UnsupportedCallbackException;
+import javax.security.auth.login.AppConfigurationEntry;
 import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -22,16 +38,21 @@ import org.apache.kafka.common.*;
 import org.apache.kafka.common.errors.InterruptException;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
 import org.apache.kafka.common.errors.RecordDeserializationException;
+import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.errors.WakeupException;
+import org.apache.kafka.common.security.auth.AuthenticateCallbackHandler;
+import org.apache.kafka.common.security.oauthbearer.OAuthBearerTokenCallback;
+import org.apache.kafka.common.security.oauthbearer.internals.secured.BasicOAuthBearerToken;
 import org.apache.kafka.common.serialization.*;
 
 /**
  * An application of Kafka's public API: `CHECK[,CHECK...] NAME=VALUE...`. Each check prints a line that starts with "proved: ".
- * Those in the first half hold for Kafka's own consumer too.
+ * Those before `limits` hold for Kafka's own consumer too.
  */
 public final class Checks {
     private static final Duration SHORT = Duration.ofMillis(50);
     private static final Duration LONG = Duration.ofMinutes(2);
+    private static final long START_MS = System.currentTimeMillis();
     private static final List<String> CALLS = new ArrayList<>();
     private static final Map<String, Object> PROPERTIES = new HashMap<>();
 
@@ -50,17 +71,21 @@ public final class Checks {
     }
 
     /** Ten records in each of two partitions. The fourth has no value, the sixth a header, and the last takes 100 kB. */
-    static String produce() {
+    static String produce() throws Exception {
         topic = "checks." + System.nanoTime();
         first = new TopicPartition(topic, 0);
         second = new TopicPartition(topic, 1);
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(PROPERTIES, new StringSerializer(), new StringSerializer())) {
+            List<Future<?>> sent = new ArrayList<>();
             for (int i = 0; i < 20; i++) {
-                ProducerRecord<String, String> record = new ProducerRecord<>(topic, i / 10, 4_000_000_000_000L + i % 10, "k" + i % 10, value(i % 10));
+                ProducerRecord<String, String> record = new ProducerRecord<>(topic, i / 10, START_MS + i % 10, "k" + i % 10, value(i % 10));
                 if (i % 10 == 5) {
                     record.headers().add("é", "v".getBytes(UTF_8)).add("empty", null);
                 }
-                producer.send(record);
+                sent.add(producer.send(record));
+            }
+            for (Future<?> result : sent) {
+                result.get();
             }
         }
         return "the producer is unaffected";
@@ -76,7 +101,7 @@ public final class Checks {
             List<ConsumerRecord<String, String>> records = read(consumer, 10);
             for (int i = 0; i < 10; i++) {
                 ConsumerRecord<String, String> record = records.get(i);
-                equal(List.of(record.offset(), record.timestamp(), record.key()), List.of((long) i, 4_000_000_000_000L + i, "k" + i));
+                equal(List.of(record.offset(), record.timestamp(), record.key()), List.of((long) i, START_MS + i, "k" + i));
                 equal(record.value(), value(i));
                 equal(record.serializedValueSize(), i == 3 ? -1 : value(i).length());
                 equal(record.headers().toArray().length, i == 5 ? 2 : 0);
@@ -85,7 +110,7 @@ public final class Checks {
             equal(records.get(5).headers().lastHeader("empty").value(), null);
             equal(List.of(consumer.position(first), consumer.currentLag(first).getAsLong()), List.of(10L, 0L));
             equal(consumer.endOffsets(List.of(second)), Map.of(second, 10L));
-            equal(consumer.offsetsForTimes(Map.of(second, 4_000_000_000_007L)).get(second).offset(), 7L);
+            equal(consumer.offsetsForTimes(Map.of(second, START_MS + 7)).get(second).offset(), 7L);
             equal(consumer.partitionsFor(topic).size(), 2);
             equal(consumer.listTopics().get(topic).get(0).inSyncReplicas().length, 1);
             fails(IllegalStateException.class, () -> consumer.seek(second, 0));
@@ -109,6 +134,100 @@ public final class Checks {
             equal(read(consumer, 3).get(0).offset(), 7L);
         }
         return "a deserializer's failure follows the records before it and keeps the position";
+    }
+
+    static String failingOnce() {
+        try (Consumer<String, String> consumer = open("value.deserializer", FailsOnce.class)) {
+            consumer.assign(List.of(first, second));
+            Map<Integer, Long> next = new HashMap<>(Map.of(0, 0L, 1, 0L));
+            until(() -> {
+                try {
+                    consumer.poll(SHORT).forEach(record -> equal(record.offset(), next.merge(record.partition(), 1L, Long::sum) - 1));
+                } catch (RecordDeserializationException e) {
+                    // Only the call that failed may be reported: the next one would succeed.
+                    equal(CALLS.get(CALLS.size() - 1), "failed in this poll");
+                }
+                called("polled");
+                equal(Map.of(0, consumer.position(first), 1, consumer.position(second)), next);
+                return next.equals(Map.of(0, 10L, 1, 10L));
+            });
+        }
+        return "the next poll tries a failed deserializer again, and loses or repeats no record";
+    }
+
+    static String noEarlyCommit() {
+        for (boolean seeks : new boolean[] {false, true}) {
+            try (Consumer<String, String> consumer = open("enable.auto.commit", true, "auto.commit.interval.ms", 10,
+                    "value.deserializer", FailsAtSix.class, "max.poll.records", seeks ? 6 : 500)) {
+                consumer.assign(List.of(first));
+                long unprocessed = read(consumer, 1).get(0).offset();
+                if (seeks) {
+                    consumer.seek(first, unprocessed + 1);
+                }
+                // A slow machine can only hide an early commit.
+                for (long end = System.nanoTime() + 300_000_000; System.nanoTime() < end;) {
+                    OffsetAndMetadata committed = consumer.committed(Set.of(first)).get(first);
+                    equal(committed == null ? unprocessed : committed.offset(), unprocessed);
+                    LockSupport.parkNanos(30_000_000);
+                }
+            }
+        }
+        return "auto commit stays before the records of the last poll, after a deserializer's failure and after a seek";
+    }
+
+    static String lazyPositions() {
+        String group = "lazy-" + System.nanoTime();
+        try (Consumer<String, String> consumer = open("group.id", group, "enable.auto.commit", true)) {
+            consumer.assign(List.of(first));
+            // Time for a lookup that must not happen.
+            equal(consumer.committed(Set.of(first)).get(first), null);
+            consumer.endOffsets(List.of(first));
+            LockSupport.parkNanos(100_000_000);
+            consumer.commitSync(Map.of(first, new OffsetAndMetadata(4)));
+        }
+        try (Consumer<String, String> consumer = open("group.id", group)) {
+            consumer.assign(List.of(first));
+            equal(consumer.committed(Set.of(first)).get(first).offset(), 4L);
+            consumer.commitSync(Map.of(first, new OffsetAndMetadata(7)));
+            equal(read(consumer, 1).get(0).offset(), 7L);
+        }
+        return "a commit before the first poll sets the position, and close does not overwrite it";
+    }
+
+    static String interruptedClose() {
+        Consumer<String, String> consumer = open("enable.auto.commit", true);
+        consumer.subscribe(List.of(topic));
+        read(consumer, 1);
+        Thread.currentThread().interrupt();
+        fails(InterruptException.class, consumer::close);
+        equal(Thread.interrupted(), true);
+        fails(IllegalStateException.class, consumer::assignment);
+        return "an interrupted close throws, and closes";
+    }
+
+    /** Before 4.0. */
+    static String emptyGroup() {
+        try (Consumer<String, String> consumer = open("group.id", "")) {
+            consumer.assign(List.of(first));
+            consumer.commitSync(Map.of(first, new OffsetAndMetadata(3)));
+            equal(read(consumer, 1).get(0).offset(), 3L);
+        }
+        return "an empty group.id stores offsets";
+    }
+
+    /** With group.protocol=consumer. */
+    static String additions() throws Exception {
+        try (Consumer<String, String> consumer = open("enable.auto.commit", true, "auto.commit.interval.ms", 3_600_000)) {
+            TopicPartition old = first;
+            consumer.subscribe(List.of(topic));
+            read(consumer, 20);
+            produce();
+            consumer.subscribe(List.of(old.topic(), topic));
+            read(consumer, 20);
+            equal(consumer.committed(Set.of(old)).get(old).offset(), 10L);
+        }
+        fails(KafkaException.class, () -> open("group.id", ""));
+        return "an assignment that only adds partitions is preceded by an auto commit";
     }
 
     static String callbacks() {
@@ -146,7 +265,12 @@ public final class Checks {
         try (Consumer<String, String> consumer = open()) {
             consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
                 public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
-                    throw new ArithmeticException();
+                    if (!CALLS.isEmpty() || !partitions.isEmpty()) {
+                        called("assigned " + partitions.size());
+                    }
+                    if (CALLS.size() == 1) {
+                        throw new ArithmeticException();
+                    }
                 }
 
                 public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
@@ -154,8 +278,9 @@ public final class Checks {
             });
             equal(fails(KafkaException.class, () -> read(consumer, 1)).getCause().getClass(), ArithmeticException.class);
             equal(read(consumer, 20).size(), 20);
+            equal(CALLS, PROPERTIES.containsKey("group.protocol") ? List.of("assigned 2") : List.of("assigned 2", "assigned 0"));
         }
-        return "a listener's exception comes from poll, and the consumer goes on";
+        return "a listener's exception comes from poll, the classic protocol calls it again, and the consumer goes on";
     }
 
     static String threads() {
@@ -206,8 +331,149 @@ public final class Checks {
             equal(metric(consumer, "buffer-total-bytes"), (double) (2 << 20));
             equal(metric(consumer, "memory-pool-used-max") > 100_000, true);
         }
+        try (Consumer<String, String> consumer = open("max.partition.fetch.bytes", 10_000)) {
+            consumer.assign(List.of(first));
+            equal(read(consumer, 9).size(), 9);
+            equal(consumer.position(first), 9L);
+            equal(read(consumer, 1).get(0).offset(), 9L);
+        }
         equal(fails(KafkaException.class, () -> open("max.poll.bytes", 0)).getCause().getMessage().contains("max.poll.bytes"), true);
-        return "buffer.memory sizes the pool, and max.poll.bytes ends a poll after at least one record";
+        return "buffer.memory sizes the pool, max.poll.bytes ends a poll after at least one record, and a larger record comes alone";
+    }
+
+    static String errors() {
+        try (Consumer<String, String> consumer = open("value.deserializer", RunsOutOfHeap.class)) {
+            consumer.assign(List.of(first));
+            List<Long> offsets = new ArrayList<>();
+            until(() -> {
+                try {
+                    consumer.poll(SHORT).forEach(record -> offsets.add(record.offset()));
+                } catch (OutOfMemoryError e) {
+                    equal(consumer.position(first), (long) offsets.size());
+                }
+                return offsets.contains(9L);
+            });
+            equal(List.of(offsets.size(), CALLS), List.of(10, List.of("error")));
+        }
+        return "an Error in a deserializer loses no record";
+    }
+
+    static String tooLarge() throws Exception {
+        TopicPartition partition = new TopicPartition(topic + ".large", 0);
+        Map<String, Object> properties = new HashMap<>(PROPERTIES);
+        properties.putAll(Map.of("compression.type", "gzip", "max.request.size", 4 << 20));
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(properties, new StringSerializer(), new StringSerializer());
+                Consumer<String, String> consumer = open("buffer.memory", 1 << 20)) {
+            producer.send(new ProducerRecord<>(partition.topic(), 0, "k", "v".repeat(2 << 20))).get();
+            producer.send(new ProducerRecord<>(partition.topic(), 0, "k", "small")).get();
+            consumer.assign(List.of(partition));
+            for (int attempt = 0; attempt < 2; attempt++) {
+                equal(fails(RecordTooLargeException.class, () -> read(consumer, 1)).recordTooLargePartitions(), Map.of(partition, 0L));
+            }
+            consumer.seek(partition, 1);
+            equal(read(consumer, 1).get(0).value(), "small");
+        }
+        return "a record that cannot fit in buffer.memory stops its partition until a seek";
+    }
+
+    static String fullCommitQueue() throws Exception {
+        Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
+        for (int i = 0; i < 10_000; i++) {
+            offsets.put(new TopicPartition("t", i), new OffsetAndMetadata(1));
+        }
+        try (ServerSocket silent = silentServer()) {
+            Consumer<String, String> consumer = open("bootstrap.servers", address(silent), "default.api.timeout.ms", 600_000);
+            for (int i = 0; i < 12; i++) {
+                consumer.commitAsync(offsets, (same, failure) -> called(failure.getClass().getSimpleName()));
+            }
+            equal(CALLS, List.of("RetriableCommitFailedException"));
+            consumer.close(Duration.ZERO);
+        }
+        return "beyond 100,000 waiting offsets, the callback gets a retriable failure and commitAsync does not throw";
+    }
+
+    /** Other threads wake each consumer and read its metrics while it closes. */
+    static String churn() throws Exception {
+        long before = count("/proc/self/fd") + count("/proc/self/task");
+        for (int round = 0; round < 20; round++) {
+            Consumer<String, String> consumer = open();
+            List<Metric> metrics = new ArrayList<>(consumer.metrics().values());
+            consumer.assign(List.of(first));
+            read(consumer, 1);
+            AtomicBoolean isClosed = new AtomicBoolean();
+            FutureTask<Void> other = new FutureTask<>(() -> {
+                for (boolean isLast = false; !isLast;) {
+                    isLast = isClosed.get();
+                    consumer.wakeup();
+                    metrics.forEach(Metric::metricValue);
+                }
+            }, null);
+            new Thread(other).start();
+            consumer.close();
+            isClosed.set(true);
+            other.get();
+        }
+        until(() -> count("/proc/self/fd") + count("/proc/self/task") < before + 10);
+        return "wakeup and metrics are safe during and after close, which leaves no thread or file";
+    }
+
+    /** Creates many topics. */
+    static String manyTopics() {
+        PROPERTIES.putAll(Map.of("retry.backoff.ms", 5, "retry.backoff.max.ms", 20));
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(PROPERTIES, new StringSerializer(), new StringSerializer());
+                Consumer<String, String> consumer = open()) {
+            List<TopicPartition> partitions = new ArrayList<>();
+            for (int i = 0; i < 201; i++) {
+                producer.send(new ProducerRecord<>(topic + "." + i, 0, "k", "v"));
+                partitions.add(new TopicPartition(topic + "." + i, 0));
+            }
+            consumer.assign(partitions);
+            read(consumer, 201);
+            consumer.assign(partitions.subList(0, 1));
+            equal(consumer.metrics().keySet().stream().map(name -> name.tags().getOrDefault("topic", "").replace('_', '.'))
+                .collect(Collectors.toSet()), Set.of("", topic + ".0"));
+        }
+        return "topics that are no longer assigned lose their metrics";
+    }
+
+    /** With OAUTHBEARER tokens and sessions of a few seconds. */
+    static String busyWithTokens() throws Exception {
+        try (Consumer<String, String> consumer = open("session.timeout.ms", 10_000, "heartbeat.interval.ms", 500)) {
+            consumer.subscribe(List.of(topic));
+            read(consumer, 20);
+            Thread.sleep(25_000);
+            consumer.commitSync();
+        }
+        until(() -> Thread.getAllStackTraces().keySet().stream().noneMatch(thread -> thread.getName().startsWith("weir-token")));
+        return "a member that is busy for longer than its token lives stays in its group";
+    }
+
+    /** It must be the JVM's first use of TLS, which reads the disabled algorithms once. */
+    static String tlsRules() throws Exception {
+        java.security.Security.setProperty("jdk.tls.disabledAlgorithms", "TLSv1.2, TLS_AES_128_GCM_SHA256");
+        PROPERTIES.put("security.protocol", "SSL");
+        refused("jdk.tls.disabledAlgorithms", "ssl.enabled.protocols", "TLSv1.2");
+        refused("jdk.tls.disabledAlgorithms", "ssl.cipher.suites", "TLS_AES_128_GCM_SHA256");
+        refused("use https or nothing", "ssl.endpoint.identification.algorithm", "none");
+        refused("trust store is not specified", "ssl.truststore.password", "secret");
+        KeyStore empty = KeyStore.getInstance("JKS");
+        empty.load(null);
+        try (OutputStream out = new FileOutputStream("empty.jks")) {
+            empty.store(out, new char[0]);
+        }
+        System.setProperty("javax.net.ssl.trustStore", "empty.jks");
+        refused("no trusted certificate");
+        System.setProperty("com.sun.net.ssl.checkRevocation", "true");
+        refused("revocation");
+        return "TLS settings that weir would apply less strictly than the JVM are refused";
+    }
+
+    static String lenientSettings() throws Exception {
+        try (ServerSocket silent = silentServer()) {
+            open("bootstrap.servers", address(silent), "buffer.memory", 1 << 20, "group.id", null, "session.timeout.ms", 1000,
+                "auto.offset.reset", "by_duration:pt1.5s").close();
+        }
+        return "a session timeout without a group and a fractional by_duration are accepted";
     }
 
     /** No input makes the library panic, so this calls it as a bug in the Java side would. */
@@ -230,10 +496,11 @@ public final class Checks {
     }
 
     /** Prints which consumer the properties lead to. */
-    static String choice() {
+    static String choice() throws Exception {
         List<String> seen = new ArrayList<>();
         for (String limit : new String[] {null, "16777216"}) {
-            try (Consumer<String, String> consumer = open("buffer.memory", limit)) {
+            try (ServerSocket silent = silentServer();
+                    Consumer<String, String> consumer = open("bootstrap.servers", address(silent), "buffer.memory", limit)) {
                 seen.add(consumer.metrics().keySet().stream().anyMatch(name -> name.name().equals("buffer-total-bytes")) ? "weir" : "stock");
             } catch (KafkaException e) {
                 seen.add(String.valueOf(e.getCause()));
@@ -251,6 +518,30 @@ public final class Checks {
             called("deserialize");
             if (new String(bytes, UTF_8).equals(value(6))) {
                 throw new IllegalArgumentException("six");
+            }
+            return "";
+        }
+    }
+
+    /** Fails at the first attempt at each value. */
+    public static final class FailsOnce implements Deserializer<String> {
+        private boolean hasFailed;
+
+        public String deserialize(String name, byte[] bytes) {
+            hasFailed = !hasFailed;
+            if (hasFailed) {
+                called("failed in this poll");
+                throw new IllegalStateException("the registry is unreachable");
+            }
+            return "";
+        }
+    }
+
+    public static final class RunsOutOfHeap implements Deserializer<String> {
+        public String deserialize(String name, byte[] bytes) {
+            if (CALLS.isEmpty() && new String(bytes, UTF_8).equals(value(6))) {
+                called("error");
+                throw new OutOfMemoryError();
             }
             return "";
         }
@@ -293,6 +584,28 @@ public final class Checks {
         }
     }
 
+    /** Makes unsigned tokens that live for 8 s. */
+    public static final class Tokens implements AuthenticateCallbackHandler {
+        public void configure(Map<String, ?> properties, String mechanism, List<AppConfigurationEntry> modules) {
+        }
+
+        public void handle(Callback[] callbacks) throws UnsupportedCallbackException {
+            if (!(callbacks[0] instanceof OAuthBearerTokenCallback)) {
+                throw new UnsupportedCallbackException(callbacks[0]);
+            }
+            long now = System.currentTimeMillis() / 1000;
+            String token = base64("{\"alg\":\"none\"}") + "." + base64("{\"sub\":\"alice\",\"exp\":" + (now + 8) + "}") + ".";
+            ((OAuthBearerTokenCallback) callbacks[0]).token(new BasicOAuthBearerToken(token, Set.of(), 1000 * (now + 8), "alice", 1000 * now));
+        }
+
+        public void close() {
+        }
+
+        private static String base64(String text) {
+            return Base64.getUrlEncoder().withoutPadding().encodeToString(text.getBytes(UTF_8));
+        }
+    }
+
     /** A plug-in that only Kafka's consumer can run. */
     public static final class Engines extends org.apache.kafka.common.security.ssl.DefaultSslEngineFactory {
     }
@@ -306,6 +619,27 @@ public final class Checks {
         }
         properties.values().removeIf(Objects::isNull);
         return new KafkaConsumer<>(properties);
+    }
+
+    private static void refused(String reason, Object... overrides) throws IOException {
+        try (ServerSocket silent = silentServer()) {
+            PROPERTIES.putAll(Map.of("bootstrap.servers", address(silent), "buffer.memory", 1 << 20));
+            String message = fails(KafkaException.class, () -> open(overrides)).getCause().getMessage();
+            equal(message.contains(reason) ? reason : message, reason);
+        }
+    }
+
+    /** It never responds. */
+    private static ServerSocket silentServer() throws IOException {
+        return new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
+    }
+
+    private static String address(ServerSocket server) {
+        return "127.0.0.1:" + server.getLocalPort();
+    }
+
+    private static long count(String directory) {
+        return new File(directory).list().length;
     }
 
     private static String value(int number) {
@@ -342,7 +676,7 @@ public final class Checks {
             if (System.nanoTime() - start > LONG.toNanos()) {
                 throw new AssertionError("timed out after the calls " + CALLS);
             }
-            java.util.concurrent.locks.LockSupport.parkNanos(5_000_000);
+            LockSupport.parkNanos(5_000_000);
         }
     }
 

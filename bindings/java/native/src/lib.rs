@@ -32,7 +32,8 @@ pub extern "system" fn Java_weir_jni_Native_call<'a>(
     respond(&env, handle, step)
 }
 
-/// Polls. The response is in `buffer` if it is records that fit. It returns null only with a pending Java exception.
+/// Polls. The response is in `buffer` if it is records that fit, and `settle` must follow records. It returns null only with a
+/// pending Java exception.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 pub extern "system" fn Java_weir_jni_Native_poll<'a>(
@@ -51,7 +52,18 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
         let mut polled = Vec::new();
         match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
             Step::Done(()) => {
-                copied = Some(records::copy(&env, buffer, &session.consumer, &polled)?);
+                // As in a fetch (KIP-74), a record that exceeds the limit by itself comes only as the first.
+                if polled.len() > 1
+                    && let Some(last) = polled.pop_if(|last| records::payload_bytes(last) > limits.bytes)
+                {
+                    session.consumer.give_back(vec![last])?;
+                }
+                let array = guard(|| records::copy(&env, buffer, &session.consumer, &polled));
+                session.hold(polled);
+                if !array.as_ref().is_ok_and(|array| !array.is_null()) {
+                    session.settle(0)?;
+                }
+                copied = Some(array?);
                 Ok(Step::Pending)
             }
             Step::Event(event) => Ok(Step::Event(event)),
@@ -61,7 +73,24 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
     copied.unwrap_or_else(|| respond(&env, handle, step))
 }
 
+/// Releases the first `delivered` records of the last poll, and gives back the others.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_weir_jni_Native_settle(
+    _: JNIEnv<'_>,
+    _: JClass<'_>,
+    handle: jlong,
+    delivered: jint,
+) {
+    // It fails only if a deserializer has closed the consumer.
+    let _ = guard(|| sessions::get(handle)?.settle(delivered as usize));
+}
+
 fn respond<'a>(env: &JNIEnv<'a>, handle: i64, step: weir_bridge::Result<Step<Writer>>) -> JByteArray<'a> {
-    let logs = sessions::get(handle).map(|session| session.consumer.drain_logs()).unwrap_or_default();
-    env.byte_array_from_slice(responses::step(&logs, step).as_bytes()).unwrap_or_default()
+    let response = guard(|| {
+        let logs = sessions::get(handle).map(|session| session.consumer.drain_logs()).unwrap_or_default();
+        Ok(responses::step(&logs, step))
+    });
+    let response = response.unwrap_or_else(|panic| responses::step(&[], Err(panic)));
+    env.byte_array_from_slice(response.as_bytes()).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 use jni::JNIEnv;
 use jni::objects::JByteArray;
-use weir_bridge::{Consumer, Error, Kind, Record, Result, Start, Step, TimestampType};
+use weir_bridge::{Consumer, Error, Kind, Record, Result, Step, TimestampType};
 
 use crate::responses;
 use crate::wire::Writer;
@@ -18,8 +18,7 @@ const RECORD_BYTES: usize = 28;
 /// The largest array that every JVM allows.
 const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
 
-/// Returns `buffer` or a larger array. If the heap has no room, it returns null with a pending `OutOfMemoryError`. Records that
-/// are not copied are read again by a later poll.
+/// Returns `buffer` or a larger array. If the heap has no room, it returns null with a pending `OutOfMemoryError`.
 pub(crate) fn copy<'a>(
     env: &JNIEnv<'a>,
     buffer: JByteArray<'a>,
@@ -27,26 +26,22 @@ pub(crate) fn copy<'a>(
     records: &[Record],
 ) -> Result<JByteArray<'a>> {
     let runs: Vec<_> = records.chunk_by(|left, right| run_of(left) == run_of(right)).collect();
-    let mut stage = responses::step(&consumer.drain_logs(), Ok(Step::Done(Writer::default())));
+    // Log lines wait for another call, so that no appender's failure can cost these records.
+    let mut stage = responses::step(&[], Ok(Step::Done(Writer::default())));
     stage.i32(runs.len() as i32);
     let mut size_bytes = 0;
     for run in &runs {
-        let run_bytes = RUN_BYTES + run.iter().map(encoded_bytes).sum::<usize>();
         responses::partition_state(&mut stage, &consumer.partition_state(run[0].topic_partition())?);
-        stage.i64(run[0].offset()).i32(run.len() as i32).i32(run_bytes as i32);
-        size_bytes += run_bytes;
+        stage.i32(run.len() as i32);
+        size_bytes += RUN_BYTES + run.len() * RECORD_BYTES + run.iter().map(payload_bytes).sum::<usize>();
     }
     size_bytes += stage.as_bytes().len();
     if size_bytes > MAX_ARRAY_BYTES {
-        rewind(consumer, &runs)?;
         let message =
             format!("a poll of {size_bytes} bytes does not fit in a Java array; lower max.poll.bytes");
         return Err(Error::new(Kind::OutOfMemory, message));
     }
-    match fill(env, buffer, size_bytes, stage, &runs) {
-        Ok(array) => Ok(array),
-        Err(_) => rewind(consumer, &runs).map(|()| JByteArray::default()),
-    }
+    Ok(fill(env, buffer, size_bytes, stage, &runs).unwrap_or_default())
 }
 
 /// The records of one partition share the allocation of its name. If they did not, there would only be more runs.
@@ -54,17 +49,11 @@ fn run_of(record: &Record) -> impl PartialEq {
     (record.partition(), record.leader_epoch(), record.timestamp_type(), record.topic().as_ptr())
 }
 
-fn encoded_bytes(record: &Record) -> usize {
+/// The key, the value and the headers.
+pub(crate) fn payload_bytes(record: &Record) -> usize {
     let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers: usize = record.headers().map(|header| 8 + header.key.len() + len(header.value)).sum();
-    RECORD_BYTES + len(record.key()) + len(record.value()) + headers
-}
-
-/// In reverse, so that a partition ends at its first run.
-fn rewind(consumer: &Consumer, runs: &[&[Record]]) -> Result<()> {
-    runs.iter().rev().try_for_each(|run| {
-        consumer.seek(run[0].topic_partition(), Start::Offset { offset: run[0].offset(), leader_epoch: None })
-    })
+    len(record.key()) + len(record.value()) + headers
 }
 
 fn fill<'a>(

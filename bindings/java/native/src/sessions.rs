@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use weir_bridge::{Consumer, Error, Kind, Request, Result, Step};
+use weir_bridge::{Consumer, Error, Kind, Record, Request, Result, Step};
 
 use crate::wire::Writer;
 
@@ -16,11 +16,14 @@ static NEXT_NUMBER: AtomicI64 = AtomicI64::new(1);
 pub(crate) struct Session {
     pub(crate) consumer: Consumer,
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
+    /// Those of the last poll, while Java deserializes their copies.
+    polled: Mutex<Vec<Record>>,
 }
 
 pub(crate) fn open(consumer: Consumer) -> i64 {
     let handle = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-    SESSIONS.write().insert(handle, Arc::new(Session { consumer, requests: Mutex::default() }));
+    let session = Session { consumer, requests: Mutex::default(), polled: Mutex::default() };
+    SESSIONS.write().insert(handle, Arc::new(session));
     handle
 }
 
@@ -49,6 +52,19 @@ impl Session {
     /// Only the thread that has entered the Java consumer uses the requests, so the lock delays no other.
     pub(crate) fn wait(&self, number: i64, timeout: Duration) -> Result<Step<Writer>> {
         self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
+    }
+
+    pub(crate) fn hold(&self, records: Vec<Record>) {
+        *self.polled.lock() = records;
+    }
+
+    /// Unlike a seek, giving records back needs no fetch, and keeps an auto commit before those that were delivered.
+    pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
+        let mut records = std::mem::take(&mut *self.polled.lock());
+        match delivered < records.len() {
+            true => self.consumer.give_back(records.split_off(delivered)),
+            false => Ok(()),
+        }
     }
 
     pub(crate) fn forget(&self, number: i64) {

@@ -79,9 +79,8 @@ final class Assignors {
     }
 
     /** Handles the event "assignment". */
-    void accept(Input event, ConsumerGroupMetadata group) {
-        ConsumerPartitionAssignor assignor = find(event.string());
-        byte[] bytes = event.bytes();
+    void accept(String name, byte[] bytes, ConsumerGroupMetadata group) {
+        ConsumerPartitionAssignor assignor = find(name);
         if (bytes.length == 0) {
             throw new IllegalStateException("The group's leader sent no assignment for this member");
         }

@@ -1,10 +1,13 @@
 package weir.consumer;
 
+import java.util.ArrayDeque;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Queue;
 import java.util.function.Consumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetCommitCallback;
+import org.apache.kafka.clients.consumer.RetriableCommitFailedException;
 import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
 import org.apache.kafka.common.TopicPartition;
 
@@ -15,6 +18,9 @@ final class Commits {
     private final String groupId;
     private final Log log;
     private final Map<Long, Consumer<Exception>> waiting = new HashMap<>();
+    /** The callbacks of commits that found the queue full. */
+    private final Queue<Runnable> refused = new ArrayDeque<>();
+    private boolean isCompletingRefused;
     private long nextId;
 
     Commits(Session session, ConsumerInterceptors<?, ?> interceptors, String groupId, Log log) {
@@ -29,9 +35,30 @@ final class Commits {
             event.string();
             handle(event);
         }
+        completeRefused();
         long id = nextId++;
-        session.call(new Output("commit_async").int64(id).offsets(offsets));
-        waiting.put(id, failure -> complete(offsets, callback, failure));
+        try {
+            session.call(new Output("commit_async").int64(id).offsets(offsets));
+            waiting.put(id, failure -> complete(offsets, callback, failure));
+        } catch (RetriableCommitFailedException e) {
+            // In Kafka, an unreachable coordinator never makes commitAsync throw.
+            refused.add(() -> complete(offsets, callback, e));
+        }
+    }
+
+    /** A callback may commit again. If that is refused too, it waits for the next call. */
+    void completeRefused() {
+        if (isCompletingRefused) {
+            return;
+        }
+        isCompletingRefused = true;
+        try {
+            for (int left = refused.size(); left > 0; left--) {
+                refused.remove().run();
+            }
+        } finally {
+            isCompletingRefused = false;
+        }
     }
 
     boolean isIdle() {

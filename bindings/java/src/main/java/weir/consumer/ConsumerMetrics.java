@@ -32,6 +32,8 @@ final class ConsumerMetrics {
     private static final String COORDINATOR = "consumer-coordinator-metrics";
     private static final Map<String, String> NO_TAGS = Map.of();
     private static final long REFRESH_NS = TimeUnit.SECONDS.toNanos(1);
+    /** Beyond this number of topics, those that are no longer assigned lose their metrics. */
+    private static final int MAX_TOPICS = 200;
     /** Names and descriptions, in the order of the operation "pool". */
     private static final String[][] POOL = {
         {"buffer-total-bytes", "The value of buffer.memory."},
@@ -112,6 +114,8 @@ final class ConsumerMetrics {
         volatile int preferredReplica = -1;
 
         PartitionSensors(TopicPartition partition) {
+            // Every owner of a tag is in this map, and is removed with its entry.
+            topics.computeIfAbsent(partition.topic(), ConsumerMetrics.this::topicSensors);
             partitionLag = metrics.sensor(partition + ".records-lag");
             partitionLead = metrics.sensor(partition + ".records-lead");
             for (Map<String, String> tags : topicTags(partition.topic())) {
@@ -193,6 +197,16 @@ final class ConsumerMetrics {
         Set<TopicPartition> gone = new HashSet<>(partitions.keySet());
         assigned.forEach(gone::remove);
         gone.forEach(partition -> partitions.remove(partition).remove());
+        if (topics.size() > MAX_TOPICS && !assigned.isEmpty()) {
+            Set<String> former = new HashSet<>(topics.keySet());
+            assigned.forEach(partition -> former.remove(partition.topic()));
+            for (String topic : former) {
+                for (Sensor sensor : topics.remove(topic)) {
+                    metrics.removeSensor(sensor.name());
+                }
+            }
+            tagOwners.values().removeIf(former::contains);
+        }
     }
 
     /** Records what happens in the background, and the lag of partitions that return no records. */

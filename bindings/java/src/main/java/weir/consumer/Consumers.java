@@ -29,7 +29,12 @@ public final class Consumers {
 
     /** For a release whose consumer cannot be replaced. */
     public static void checkOldRelease(Object config) {
-        refuseOrWarn((ConsumerConfig) config, Releases.unsupported());
+        try {
+            refuseOrWarn((ConsumerConfig) config, Releases.unsupported());
+        } catch (KafkaException e) {
+            // The constructor wraps it.
+            throw (ConfigException) e.getCause();
+        }
         ((ConsumerConfig) config).logUnused();
     }
 

@@ -29,6 +29,8 @@ import org.apache.kafka.common.utils.Utils;
 /** Owns the native consumer and the application's plug-ins, and runs the loops in which the calling thread waits and handles events. */
 final class Engine<K, V> {
     private static final String JMX_PREFIX = "kafka.consumer";
+    /** How long an interrupted thread goes on closing. As in Kafka, the listener still runs and the member leaves. */
+    private static final Duration INTERRUPTED_CLOSE = Duration.ofSeconds(2);
 
     final Settings settings;
     final Log log;
@@ -38,7 +40,7 @@ final class Engine<K, V> {
     final Membership membership;
     final Commits commits;
 
-    private final Security security;
+    private final Sasl sasl;
     private final ConsumerInterceptors<K, V> interceptors;
     private final RecordReader<K, V> reader;
     /** The last one is closed first. */
@@ -54,13 +56,15 @@ final class Engine<K, V> {
         try {
             log = new Log(config);
             settings = new Settings(config);
-            security = own(new Security(config, settings));
+            if (settings.securityProtocol.endsWith("SSL")) {
+                Tls.translate(config.values(), settings);
+            }
+            sasl = own(new Sasl(config, settings));
             Assignors assignors = new Assignors(config, settings);
             session = open(assignors, !config.getList("interceptor.classes").isEmpty());
             resources.push(session::free);
-            if (security.usesTokens()) {
-                security.logIn();
-                session.call(security.token());
+            if (sasl.usesTokens()) {
+                sasl.logIn(session, settings.clientId);
             }
             List<MetricsReporter> reporters = CommonClientConfigs.metricsReporters(settings.clientId, config);
             registry = own(ConsumerUtils.createMetrics(config, Time.SYSTEM, reporters));
@@ -99,7 +103,7 @@ final class Engine<K, V> {
     private Session open(Assignors assignors, boolean hasInterceptors) throws UnsupportedException {
         Output request = new Output("open");
         request.list(settings.properties.entrySet(), property -> request.string(property.getKey()).string(property.getValue()));
-        request.strings(assignors.names()).flag(assignors.isCooperative()).flag(hasInterceptors).flag(security.usesTokens());
+        request.strings(assignors.names()).flag(assignors.isCooperative()).flag(hasInterceptors).flag(sasl.usesTokens());
         try {
             return new Session(request.string(log.level()), log, settings.groupId);
         } catch (ConfigException e) {
@@ -110,7 +114,8 @@ final class Engine<K, V> {
     /** With {@code awaitsJoin}, the timeout begins when the consumer has joined its group. */
     ConsumerRecords<K, V> poll(Duration timeout, boolean awaitsJoin) {
         Deadline deadline = new Deadline(timeout);
-        reader.throwFailure();
+        commits.completeRefused();
+        membership.retryAssignment();
         while (true) {
             Session.checkInterrupt();
             boolean isJoining = awaitsJoin && !membership.hasJoined();
@@ -160,6 +165,8 @@ final class Engine<K, V> {
         long request = session.start(operation);
         List<RuntimeException> failures = new ArrayList<>();
         try {
+            boolean hadJoined = membership.hasJoined();
+            Deadline interrupted = null;
             Input result = null;
             while (result == null) {
                 result = session.await(request, Long.MAX_VALUE, event -> {
@@ -169,8 +176,11 @@ final class Engine<K, V> {
                         failures.add(e);
                     }
                 });
-                if (isClosing && settings.groupId != null && result == null) {
-                    Session.checkInterrupt();
+                if (isClosing && Thread.currentThread().isInterrupted()) {
+                    interrupted = interrupted == null ? new Deadline(INTERRUPTED_CLOSE) : interrupted;
+                    if (result == null ? interrupted.remainingNs() == 0 : hadJoined) {
+                        Session.checkInterrupt();
+                    }
                 }
             }
         } catch (InterruptException e) {
@@ -191,9 +201,14 @@ final class Engine<K, V> {
         isClosing = true;
         Throwable failure = null;
         try {
+            if (!settings.leavesOnClose && settings.isClassic && !Releases.isAtLeast(4, 1)) {
+                // These releases then revoke nothing, and Kafka Streams has closed its tasks already.
+                membership.removeListener();
+            }
             String operation = membershipOperation.equals("DEFAULT") && !settings.leavesOnClose ? "REMAIN_IN_GROUP" : membershipOperation;
             Duration limit = timeout.compareTo(settings.requestTimeout) < 0 ? timeout : settings.requestTimeout;
             leave(new Output("close").string(operation).timeout(limit));
+            commits.completeRefused();
         } catch (RuntimeException | Error e) {
             failure = e;
         }
@@ -241,7 +256,7 @@ final class Engine<K, V> {
         if (name.equals("committed")) {
             commits.handle(event);
         } else if (name.equals("token")) {
-            session.call(security.token());
+            sasl.sendToken(session);
         } else {
             membership.handle(name, event);
         }

@@ -77,6 +77,8 @@ final class Failure {
                     ? GroupAuthorizationException.forGroupId(groupId) : ofBroker(code, partition.topic(), message);
             case "CommitFailed":
                 return new CommitFailedException(message);
+            case "QueueFull":
+                return new RetriableCommitFailedException(message);
             case "NoOffset":
                 return new NoOffsetForPartitionException(partition);
             case "OffsetOutOfRange":

@@ -91,10 +91,6 @@ final class Input {
         return start;
     }
 
-    void moveTo(int position) {
-        at = position;
-    }
-
     byte[] copy(int start, int size) {
         return size < 0 ? null : Arrays.copyOfRange(array, start, start + size);
     }

@@ -35,6 +35,9 @@ final class Membership {
     private Deadline assigning = NOW;
     /** An exception of onAssignment, which is thrown after onPartitionsAssigned. */
     private RuntimeException deferred;
+    /** Gives the assignor the latest assignment. */
+    private Runnable acceptAssignment = () -> { };
+    private boolean hasAssignmentFailed;
 
     Membership(Session session, Settings settings, Assignors assignors, ConsumerMetrics metrics, Log log) {
         this.session = session;
@@ -54,10 +57,15 @@ final class Membership {
         listener = newListener;
     }
 
-    void unsubscribed() {
+    void removeListener() {
         listener = null;
+    }
+
+    void unsubscribed() {
+        removeListener();
         pattern = null;
         hasJoined = false;
+        hasAssignmentFailed = false;
         assigning = NOW;
     }
 
@@ -74,6 +82,15 @@ final class Membership {
     ConsumerGroupMetadata metadata() {
         Input in = session.call("group_metadata");
         return new ConsumerGroupMetadata(in.string(), in.int32(), in.string(), Optional.ofNullable(in.string()));
+    }
+
+    /** As in Kafka's classic protocol, each poll repeats the last calls of a rebalance, without new partitions, until they succeed. */
+    void retryAssignment() {
+        if (hasAssignmentFailed) {
+            Session.checkInterrupt();
+            acceptAssignment.run();
+            assigned(List.of());
+        }
     }
 
     /** Runs an event's callback. The group goes on whether or not it throws. */
@@ -104,15 +121,14 @@ final class Membership {
                 assignors.assign(event, answer);
                 return;
             case "assignment":
-                try {
-                    assignors.accept(event, metadata());
-                } catch (RuntimeException e) {
-                    deferred = e;
-                }
+                acceptAssignment = acceptance(event.string(), event.bytes(), metadata());
+                acceptAssignment.run();
                 assigning = new Deadline(settings.requestTimeout);
                 break;
             case "assigned":
-                assigned(event);
+                hasJoined = true;
+                metrics.rebalanceEnded();
+                assigned(event.partitions());
                 break;
             case "revoked":
                 removed(name, event, ConsumerRebalanceListener::onPartitionsRevoked);
@@ -133,29 +149,45 @@ final class Membership {
         return matching;
     }
 
-    private void assigned(Input event) {
-        hasJoined = true;
-        metrics.rebalanceEnded();
+    private Runnable acceptance(String assignor, byte[] assignment, ConsumerGroupMetadata group) {
+        return () -> {
+            try {
+                assignors.accept(assignor, assignment, group);
+            } catch (RuntimeException e) {
+                deferred = e;
+            }
+        };
+    }
+
+    private void assigned(List<TopicPartition> added) {
         RuntimeException earlier = deferred;
         deferred = null;
-        RuntimeException own = tell("assigned", event, ConsumerRebalanceListener::onPartitionsAssigned);
-        RuntimeException failure = earlier == null ? own : earlier;
-        if (failure != null) {
-            throw failure instanceof KafkaException ? failure : callbackFailed(failure);
+        hasAssignmentFailed = false;
+        try {
+            RuntimeException own = tell("assigned", added, ConsumerRebalanceListener::onPartitionsAssigned);
+            RuntimeException failure = earlier == null ? own : earlier;
+            if (failure != null) {
+                throw failure instanceof KafkaException ? failure : callbackFailed(failure);
+            }
+        } catch (RuntimeException | Error e) {
+            // The listener may have unsubscribed.
+            hasAssignmentFailed = settings.isClassic && hasJoined;
+            throw e;
         }
     }
 
     private void removed(String name, Input event, BiConsumer<ConsumerRebalanceListener, Collection<TopicPartition>> callback) {
-        RuntimeException failure = tell(name, event, callback);
+        RuntimeException failure = tell(name, event.partitions(), callback);
         if (failure != null) {
             throw callbackFailed(failure);
         }
     }
 
     /** Calls the listener, and returns its exception. */
-    private RuntimeException tell(String name, Input event, BiConsumer<ConsumerRebalanceListener, Collection<TopicPartition>> callback) {
+    private RuntimeException tell(String name, List<TopicPartition> changed,
+            BiConsumer<ConsumerRebalanceListener, Collection<TopicPartition>> callback) {
         Set<TopicPartition> partitions = new TreeSet<>(ORDER);
-        partitions.addAll(event.partitions());
+        partitions.addAll(changed);
         log.info("Partitions " + name + ": " + partitions);
         long startNs = System.nanoTime();
         try {

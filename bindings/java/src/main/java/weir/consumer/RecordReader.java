@@ -3,11 +3,9 @@ package weir.consumer;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -28,8 +26,6 @@ final class RecordReader<K, V> {
     private final Deserializer<K> keys;
     private final Deserializer<V> values;
     private final ConsumerMetrics metrics;
-    /** Follows the records that were returned before it. */
-    private RecordDeserializationException failure;
 
     RecordReader(Session session, Deserializer<K> keys, Deserializer<V> values, ConsumerMetrics metrics) {
         this.session = session;
@@ -41,76 +37,47 @@ final class RecordReader<K, V> {
     /** Consecutive records of one partition. */
     private static final class Run {
         final PartitionState state;
-        final long firstOffset;
         final int count;
-        final int sizeBytes;
 
         Run(Input in) {
             state = new PartitionState(in);
-            firstOffset = in.int64();
             count = in.int32();
-            sizeBytes = in.int32();
         }
     }
 
-    /** Throws the last poll's failure, unless the application has since moved, paused or lost its partition. */
-    void throwFailure() {
-        RecordDeserializationException thrown = failure;
-        failure = null;
-        if (thrown != null && session.call("assignment").partitions().contains(thrown.topicPartition())) {
-            PartitionState state = new PartitionState(session.call(new Output("partition").partition(thrown.topicPartition())));
-            if (state.position == thrown.offset() && !state.isPaused) {
-                throw thrown;
-            }
-        }
-    }
-
-    ConsumerRecords<K, V> read(Input in) {
-        List<Run> runs = in.list(() -> new Run(in));
-        ConsumerRecords<K, V> records = null;
-        try {
-            records = read(in, runs);
-        } finally {
-            // For example after an OutOfMemoryError. In reverse, so that a partition ends at its first run.
-            for (int i = runs.size() - 1; records == null && i >= 0; i--) {
-                rewind(runs.get(i).state.partition, runs.get(i).firstOffset);
-            }
-        }
-        if (records.isEmpty()) {
-            throwFailure();
-        }
-        return records;
-    }
-
+    /** As in Kafka, a deserializer's failure ends the poll, is thrown if no record precedes it, and the next poll tries again. */
     @SuppressWarnings("removal")
-    private ConsumerRecords<K, V> read(Input in, List<Run> runs) {
-        Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
-        Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
-        Set<TopicPartition> failed = new HashSet<>();
-        for (Run run : runs) {
-            TopicPartition partition = run.state.partition;
-            int end = in.skip(0) + run.sizeBytes;
-            if (!failed.contains(partition)) {
-                List<ConsumerRecord<K, V>> list = records.computeIfAbsent(partition, unused -> new ArrayList<>(run.count));
-                long next = run.state.position;
-                try {
+    ConsumerRecords<K, V> read(Input in) {
+        int delivered = 0;
+        try {
+            Map<TopicPartition, List<ConsumerRecord<K, V>>> records = new HashMap<>();
+            Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
+            try {
+                for (Run run : in.list(() -> new Run(in))) {
+                    List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
                     metrics.recordRecords(run.state, run.count, readRun(in, run, list));
-                } catch (RecordDeserializationException e) {
-                    failed.add(partition);
-                    failure = failure == null ? e : failure;
-                    next = e.offset();
-                    rewind(partition, next);
+                    nextOffsets.put(run.state.partition, after(list, run.state.position));
                 }
-                if (list.isEmpty()) {
-                    records.remove(partition);
-                } else {
-                    ConsumerRecord<K, V> last = list.get(list.size() - 1);
-                    nextOffsets.put(partition, new OffsetAndMetadata(Math.max(next, last.offset() + 1), last.leaderEpoch(), ""));
+            } catch (RecordDeserializationException e) {
+                records.values().removeIf(List::isEmpty);
+                if (records.isEmpty()) {
+                    throw e;
                 }
+                records.forEach((partition, list) -> nextOffsets.put(partition, after(list, 0)));
             }
-            in.moveTo(end);
+            ConsumerRecords<K, V> result =
+                Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
+            delivered = result.count();
+            return result;
+        } finally {
+            session.settle(delivered);
         }
-        return Releases.isAtLeast(4, 0) ? new ConsumerRecords<>(records, nextOffsets) : new ConsumerRecords<>(records);
+    }
+
+    /** The {@code position} may be further, past control records. */
+    private OffsetAndMetadata after(List<ConsumerRecord<K, V>> records, long position) {
+        ConsumerRecord<K, V> last = records.get(records.size() - 1);
+        return new OffsetAndMetadata(Math.max(position, last.offset() + 1), last.leaderEpoch(), "");
     }
 
     /** Returns the bytes of the keys and values. */
@@ -171,9 +138,5 @@ final class RecordReader<K, V> {
         DeserializationExceptionOrigin origin = isKey ? DeserializationExceptionOrigin.KEY : DeserializationExceptionOrigin.VALUE;
         return new RecordDeserializationException(origin, partition, offset, timestamp, type, key == null ? null : ByteBuffer.wrap(key),
             value == null ? null : ByteBuffer.wrap(value), headers, "Error deserializing " + origin + where, cause);
-    }
-
-    private void rewind(TopicPartition partition, long offset) {
-        session.call(new Output("seek").partition(partition).int64(offset).int32(-1));
     }
 }

@@ -52,7 +52,7 @@ final class Session {
         call(new Output("forget").int64(request));
     }
 
-    /** Records, valid until the next poll, or null after an event or a part of the timeout. */
+    /** Records, which {@link #settle} must follow, or null after an event or a part of the timeout. */
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
         byte[] response = Native.poll(handle, pollBuffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
         // One huge record does not enlarge the buffer for good.
@@ -60,6 +60,11 @@ final class Session {
             pollBuffer = response;
         }
         return step(response, events);
+    }
+
+    /** The application gets the first {@code delivered} records of the last poll. The next poll returns the others again. */
+    void settle(int delivered) {
+        Native.settle(handle, delivered);
     }
 
     void free() {

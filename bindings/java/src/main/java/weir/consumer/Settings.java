@@ -23,14 +23,18 @@ final class Settings {
     private static final int MOST_POLL_BYTES = 1 << 30;
     /** Properties that mean the same in weir-client. */
     private static final List<String> SHARED = List.of(
-        "allow.auto.create.topics", "auto.commit.interval.ms", "auto.offset.reset", "check.crcs", "client.id", "connections.max.idle.ms",
-        "default.api.timeout.ms", "enable.auto.commit", "fetch.max.wait.ms", "fetch.min.bytes", "group.id", "group.instance.id",
-        "heartbeat.interval.ms", "isolation.level", "max.poll.interval.ms", "max.poll.records", "metadata.max.age.ms",
-        "receive.buffer.bytes", "request.timeout.ms", "retry.backoff.max.ms", "retry.backoff.ms", "send.buffer.bytes",
-        "session.timeout.ms", "socket.connection.setup.timeout.ms");
+        "allow.auto.create.topics", "check.crcs", "client.id", "connections.max.idle.ms", "default.api.timeout.ms", "enable.auto.commit",
+        "fetch.max.wait.ms", "fetch.min.bytes", "isolation.level", "max.poll.records", "metadata.max.age.ms", "receive.buffer.bytes",
+        "request.timeout.ms", "retry.backoff.max.ms", "retry.backoff.ms", "send.buffer.bytes", "socket.connection.setup.timeout.ms");
+    /** The same, but Kafka reads and checks them only with a group. */
+    private static final List<String> OF_GROUP = List.of(
+        "auto.commit.interval.ms", "group.id", "group.instance.id", "heartbeat.interval.ms", "max.poll.interval.ms", "session.timeout.ms");
+    private static final List<String> FETCH_SIZES = List.of("fetch.max.bytes", "max.partition.fetch.bytes");
+    private static final String BY_DURATION = "by_duration:";
 
     final String clientId;
     final String groupId;
+    final String securityProtocol;
     final boolean isClassic;
     final boolean leavesOnClose;
     final boolean excludesInternalTopics;
@@ -46,26 +50,30 @@ final class Settings {
         Map<String, ?> values = config.values();
         clientId = config.getString("client.id");
         groupId = config.getString("group.id");
+        securityProtocol = config.getString("security.protocol").toUpperCase(Locale.ROOT);
         isClassic = config.getString("group.protocol").equalsIgnoreCase("classic");
         leavesOnClose = !Boolean.FALSE.equals(values.get("internal.leave.group.on.close"));
         excludesInternalTopics = config.getBoolean("exclude.internal.topics");
         maxPollRecords = config.getInt("max.poll.records");
-        maxPollBytes = pollBytes(own(config, MAX_POLL_BYTES));
+        maxPollBytes = pollBytes(config);
         apiTimeout = Duration.ofMillis(config.getInt("default.api.timeout.ms"));
         requestTimeout = Duration.ofMillis(config.getInt("request.timeout.ms"));
         retryBackoffMs = config.getLong("retry.backoff.ms");
-        if (groupId != null && groupId.isEmpty() && Releases.isAtLeast(4, 0)) {
+        if (groupId != null && groupId.isEmpty() && (Releases.isAtLeast(4, 0) || !isClassic)) {
             throw new InvalidGroupIdException("The configured group.id should not be an empty string or whitespace.");
         }
 
         SHARED.forEach(name -> put(name, values.get(name)));
+        if (groupId != null) {
+            OF_GROUP.forEach(name -> put(name, values.get(name)));
+        }
+        put("security.protocol", securityProtocol);
+        put("auto.offset.reset", offsetReset(config.getString("auto.offset.reset")));
         put("bootstrap.servers", bootstrapServers(config));
         put("group.protocol", config.getString("group.protocol").toLowerCase(Locale.ROOT));
         put("group.remote.assignor", isClassic ? null : values.get("group.remote.assignor"));
         put("client.rack", "".equals(values.get("client.rack")) ? null : values.get("client.rack"));
-        // Java allows 0, which like 1 asks for one batch.
-        put("fetch.max.bytes", Math.max(1, config.getInt("fetch.max.bytes")));
-        put("max.partition.fetch.bytes", Math.max(1, config.getInt("max.partition.fetch.bytes")));
+        FETCH_SIZES.forEach(name -> put(name, fetchSize(config, name)));
         put(BUFFER_MEMORY, own(config, BUFFER_MEMORY));
         put("control.memory", own(config, "control.memory"));
     }
@@ -92,9 +100,25 @@ final class Settings {
         return value instanceof Class ? ((Class<?>) value).getName() : value.toString();
     }
 
-    private static int pollBytes(String text) {
+    /** weir-client reads fewer forms of a duration than Java. Rounding up skips no record. */
+    private static String offsetReset(String text) {
+        if (!text.startsWith(BY_DURATION)) {
+            return text;
+        }
+        return BY_DURATION + "PT" + Duration.parse(text.substring(BY_DURATION.length())).plusNanos(999_999_999).getSeconds() + "S";
+    }
+
+    /** Java allows 0, which like 1 asks for one batch. */
+    private static int fetchSize(ConsumerConfig config, String name) {
+        return Math.max(1, config.getInt(name));
+    }
+
+    /** An application that lowers a fetch size expects smaller polls. */
+    private static int pollBytes(ConsumerConfig config) {
+        String text = own(config, MAX_POLL_BYTES);
         if (text == null) {
-            return DEFAULT_POLL_BYTES;
+            return FETCH_SIZES.stream().filter(config.originals()::containsKey).mapToInt(name -> fetchSize(config, name))
+                .reduce(DEFAULT_POLL_BYTES, Math::min);
         }
         long bytes = text.trim().matches("\\d{1,10}") ? Long.parseLong(text.trim()) : 0;
         if (bytes < 1 || bytes > MOST_POLL_BYTES) {

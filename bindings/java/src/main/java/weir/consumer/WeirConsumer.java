@@ -28,7 +28,6 @@ import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.errors.InvalidGroupIdException;
-import org.apache.kafka.common.errors.UnsupportedVersionException;
 import org.apache.kafka.common.metrics.KafkaMetric;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.serialization.Deserializer;
@@ -130,7 +129,7 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     private void subscribeRegex(String regex, ConsumerRebalanceListener listener) {
         run(() -> {
             if (engine.settings.isClassic) {
-                throw new UnsupportedVersionException("Subscribe to RE2/J pattern is not supported when using the CLASSIC protocol");
+                throw new UnsupportedOperationException("Subscribe to RE2/J pattern is not supported when using the CLASSIC protocol");
             }
             checkPattern(regex);
             join(Mode.REGEX, new Output("subscribe_regex").string(regex), null, listener);
@@ -220,6 +219,7 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     public void commitSync(Map<TopicPartition, OffsetAndMetadata> offsets, Duration timeout) {
         run(() -> {
             checkGroup();
+            engine.commits.completeRefused();
             if (offsets.isEmpty() && engine.commits.isIdle()) {
                 return;
             }

@@ -34,6 +34,8 @@ public final class Native {
                 System.load(file.toString());
             } catch (UnsatisfiedLinkError e) {
                 throw new IOException(e.getMessage() + "; -Dweir.tmpdir must name a directory that allows execution", e);
+            } catch (IllegalCallerException e) {
+                throw new IOException(e.getMessage() + "; add --enable-native-access=ALL-UNNAMED", e);
             } finally {
                 Files.deleteIfExists(file);
                 Files.delete(directory);
@@ -47,4 +49,7 @@ public final class Native {
 
     /** Waits for records or an event. The response is in {@code buffer}, or in a new array if it does not fit. */
     public static native byte[] poll(long consumer, byte[] buffer, int maxRecords, int maxBytes, long timeoutNs);
+
+    /** Releases the first {@code delivered} records of the last poll, and gives back the others. It needs no room in the heap. */
+    public static native void settle(long consumer, int delivered);
 }
