@@ -15,7 +15,7 @@ UNSUPPORTED = [
     # Static members and IncrementalAlterConfigs: 2.3.
     "groups::static_restart", "groups::a_second_instance", "admin::broker_configs", "admin::changing_a_topic_config",
     # OffsetDelete: 2.4. Topic ids: 2.8.
-    "admin::a_groups_offsets", "admin::a_topic_is_created",
+    "admin::a_groups_offsets", "admin::an_active_classic_group", "admin::a_topic_is_created",
     # Fencing of transactional offsets by the group generation: 2.5.
     "transactions::consume_transform_produce",
     # ZooKeeper's controller accepts replicas on unknown brokers.
