@@ -74,9 +74,10 @@ def oidc(config, test):
 
 @contextlib.contextmanager
 def with_latency(address, delay_s):
-    """Yields the address of a proxy that delays the start of each connection."""
+    """Yields the address of a proxy that delays the first bytes of each connection."""
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
+            select.select([self.request], [], [])
             time.sleep(delay_s)
             with contextlib.suppress(OSError), socket.create_connection(tuple(address.split(":"))) as broker:
                 other = {broker: self.request, self.request: broker}

@@ -28,7 +28,10 @@ debian zlib1g-dev /usr/include/zlib.h libzstd-dev /usr/include/zstd.h libssl-dev
   rapidjson-dev /usr/include/rapidjson/document.h g++ /usr/bin/g++ make /usr/bin/make
 # The suite's test_wait_event reads the clock twice. If it is preempted in between, it polls with a timeout of -1, which never ends.
 patch='s|eventq, \((int)(abs_timeout - test_clock()) / 1000\));|eventq, (timeout_ms = \1) < 0 ? 0 : timeout_ms);|'
-stamp="$librdkafka $wheel $flags $numbers $patch"
+# Waits that the suite's timeout multiplier does not scale, and that are not what these tests check.
+waits='s|rd_sleep(1); /\* Sleep to simulate|rd_sleep(5); /* Sleep to simulate|; s|wait_multiplier = 3;|wait_multiplier = 10;|;
+  s|p->clusterid(1000);|p->clusterid(should_succeed ? 10000 : 1000);|'
+stamp="$librdkafka $wheel $flags $numbers $patch $waits"
 if [ "$(cat "$dir/.stamp-upstream-librdkafka" 2>/dev/null)" = "$stamp" ] && [ -x "$up/librdkafka/tests/test-runner" ]; then
   say "the suite of librdkafka is there"
 else
@@ -40,7 +43,7 @@ else
     cp wheel/confluent_kafka.libs/* "$up/librdkafka/src/" &&
     cd "$up/librdkafka" && ./configure $flags && (cd src && ln -s librdkafka-*.so.1 librdkafka.so) &&
     make -j2 -C src-cpp librdkafka++.so && make -C tests/interceptor_test && cd tests &&
-    sed -i "$patch" test.c && grep -q '< 0 ? 0 : timeout_ms);' test.c &&
+    sed -i "$patch" test.c && grep -q '< 0 ? 0 : timeout_ms);' test.c && sed -i "$waits" {0040,0060,0083,0097}-*.c* &&
     sources=$(for number in $numbers; do ls "$number"-*.c*; done) &&
     make="make -j2 -o ../src/librdkafka.a -o ../src-cpp/librdkafka++.a" &&
     # The runner skips a test whose main function is not linked.

@@ -31,7 +31,8 @@ def with_sasl(config, test):
             ("KGO_TEST_SCRAM_SEEDS", address), ("KGO_TEST_SCRAM", f"{USER}:{SECRET}"), ("KGO_TEST_OAUTH_SEEDS", address)))
 
 
-@each_test(Listing("franz-go", servers.plaintext(servers.QUICK_HEARTBEATS), run),
+# The ETL tests have their own process, because their many clients would delay the tests with short deadlines.
+@each_test(Listing("franz-go", servers.plaintext(servers.QUICK_HEARTBEATS), run, lambda name: name in ("TestGroupETL", "TestTxnEtl")),
            Listing("franz-go-sasl", with_sasl, run, marks=(pytest.mark.own_broker,)))
 def test_upstream(problem):
     assert not problem, problem

@@ -69,8 +69,10 @@ def listing(name, server, *marks, **options):
 
 
 OWN = pytest.mark.own_broker
-REAUTHENTICATION = {"connections.max.reauth.ms": "10000"}
+# The client renews a session at 90 %. The consumer's test hangs unless it has a backlog at the end, which the delay ensures.
+REAUTHENTICATION = {"connections.max.reauth.ms": "20000", "group.initial.rebalance.delay.ms": "3000"}
 # Some tests expect members that start together to meet in the first generation.
+TOGETHER = servers.plaintext({"group.initial.rebalance.delay.ms": "3000"})
 CLASSIC = servers.plaintext({"group.initial.rebalance.delay.ms": "1000"})
 TRANSACTIONS = servers.plaintext({})
 
@@ -82,7 +84,7 @@ TRANSACTIONS = servers.plaintext({})
     listing("acls", servers.plaintext(servers.ACLS), OWN, quick=True),
     listing("sasl", servers.sasl(servers.ACLS), OWN, quick=True),
     listing("oauth", servers.sasl(REAUTHENTICATION, "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.config=principal=admin"), OWN),
-    listing("whole", CLASSIC),
+    listing("whole", TOGETHER),
     listing("consumer", servers.plaintext(servers.QUICK_HEARTBEATS), quick=True, protocol="consumer"),
     listing("quick", CLASSIC, quick=True),
     listing("cluster-noautocreate", servers.three_brokers, OWN, scenario="noautocreate"),
