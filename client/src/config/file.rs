@@ -58,8 +58,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
         return Err("it is binary or UTF-16; save it as plain text".to_owned());
     }
     let mut properties = BTreeMap::new();
-    let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    PropertiesIter::new(text).read_into(|name, value| drop(properties.insert(name, value))).map_err(
+    // The decoder reads UTF-8 after a byte order mark, and otherwise one character per byte, as Java does.
+    PropertiesIter::new(bytes).read_into(|name, value| drop(properties.insert(name, value))).map_err(
         |error| {
             format!(
                 "line {} has a malformed \\u escape; write a backslash as \\\\",
@@ -68,4 +68,15 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
         },
     )?;
     Ok(properties)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_selects_utf_8() {
+        assert_eq!(parse("\u{feff}a=pä€".as_bytes()).unwrap()["a"], "pä€");
+        assert_eq!(parse(b"a=p\xe4").unwrap()["a"], "pä");
+    }
 }
