@@ -4,6 +4,8 @@
 //! cancelling it only closes that connection. No method here retries, except where it says so.
 
 mod bootstrap;
+mod identity;
+mod info;
 mod list_offsets;
 mod metadata;
 mod retry;
@@ -21,6 +23,8 @@ use weir_rpc::Options;
 pub(crate) use weir_rpc::{Address, Connection, Request, address_of};
 
 pub(crate) use self::bootstrap::parse_bootstrap;
+use self::identity::ClusterId;
+pub use self::info::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 pub(crate) use self::metadata::{Leadership, Metadata};
 pub(crate) use self::retry::{Backoff, deadline, retry, throttle};
 use crate::{ClientConfig, Error, Result};
@@ -42,8 +46,9 @@ pub(crate) struct Cluster(Arc<Inner>);
 struct Inner {
     config: ClientConfig,
     options: Options,
-    login: Option<weir_net::sasl::client::Login>,
+    login: Mutex<Option<Arc<weir_net::sasl::client::Login>>>,
     bootstrap: Vec<Address>,
+    id: ClusterId,
     metadata: Mutex<Arc<Metadata>>,
     idle: Mutex<HashMap<Address, Vec<Connection>>>,
     /// The broker that last responded to a request that any broker can serve.
@@ -62,9 +67,10 @@ impl Cluster {
         options.send_buffer_bytes = config.send_buffer_bytes;
         Ok(Self(Arc::new(Inner {
             options,
-            login: security::load_login(&config)?,
+            login: Mutex::new(security::load_login(&config)?.map(Arc::new)),
             bootstrap: parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?,
             config,
+            id: ClusterId::default(),
             metadata: Mutex::default(),
             idle: Mutex::default(),
             preferred: Mutex::default(),
@@ -81,6 +87,14 @@ impl Cluster {
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.0.config
+    }
+
+    /// Replaces `sasl.username` and `sasl.password` for later logins.
+    pub(crate) fn set_credentials(&self, username: &str, password: &str) -> Result<()> {
+        let mut config = self.0.config.clone();
+        config.set("sasl.username", username)?.set("sasl.password", password)?;
+        *self.0.login.lock() = security::load_login(&config)?.map(Arc::new);
+        Ok(())
     }
 
     pub(crate) fn metadata(&self) -> Arc<Metadata> {
@@ -118,12 +132,14 @@ impl Cluster {
         let request =
             MetadataRequest { topics, allow_auto_topic_creation: auto_create, ..Default::default() };
         let mut version = 0;
-        let response = self
-            .call_any(|negotiated| {
+        let (address, response) = self
+            .call_first(|negotiated| {
                 version = negotiated;
                 request.clone()
             })
             .await?;
+        // This fails only on a connection that was opened before the id was known.
+        self.0.id.check(response.cluster_id.as_deref(), &address).inspect_err(|_| self.close_idle())?;
         if response.brokers.is_empty() {
             self.0.preferred.lock().take();
             let message = Some("the cluster has no active broker".to_owned());
@@ -155,6 +171,7 @@ impl Cluster {
         let open = async {
             let mut connection = Connection::open(address, options).await?;
             self.log_in(&mut connection, address).await?;
+            Box::pin(self.0.id.verify(&mut connection, address)).await?;
             Ok(connection)
         };
         let opened = timeout(config.connect_timeout, open).await.unwrap_or_else(|_| {
@@ -189,8 +206,9 @@ impl Cluster {
         if let Some(callback) = &self.0.config.token_callback {
             return Box::pin(security::log_in_with_token(connection, address, callback)).await;
         }
-        match &self.0.login {
-            Some(login) => Ok(Box::pin(connection.log_in(login)).await?),
+        let login = self.0.login.lock().clone();
+        match login {
+            Some(login) => Ok(Box::pin(connection.log_in(&login)).await?),
             None => Ok(()),
         }
     }
@@ -242,22 +260,35 @@ impl Cluster {
     }
 
     /// Tries the known brokers, then the bootstrap servers, until one responds. The request may reach several.
-    pub(crate) async fn call_any<R: Request>(&self, mut build: impl FnMut(i16) -> R) -> Result<R::Response> {
-        let mut failure = None;
+    pub(crate) async fn call_any<R: Request>(&self, build: impl FnMut(i16) -> R) -> Result<R::Response> {
+        Ok(self.call_first(build).await?.1)
+    }
+
+    /// [`Self::call_any`], with the address that responded.
+    async fn call_first<R: Request>(
+        &self,
+        mut build: impl FnMut(i16) -> R,
+    ) -> Result<(Address, R::Response)> {
+        let (mut failure, mut bootstrap_failures) = (None, Vec::new());
         for address in self.candidates() {
             match self.call(&address, &mut build).await {
                 Ok(response) => {
-                    *self.0.preferred.lock() = Some(address);
-                    return Ok(response);
+                    *self.0.preferred.lock() = Some(address.clone());
+                    return Ok((address, response));
                 }
                 Err(
                     error @ (Error::Usage(_) | Error::Authentication { .. } | Error::ResponseTooLarge { .. }),
                 ) => return Err(error),
                 Err(error) => {
                     tracing::debug!(%error, "trying another broker");
+                    bootstrap_failures.extend(self.0.bootstrap.contains(&address).then(|| error.clone()));
                     failure = Some(error);
                 }
             }
+        }
+        if self.0.id.follow(&bootstrap_failures) {
+            *self.0.metadata.lock() = Arc::default();
+            self.close_idle();
         }
         Err(failure.unwrap_or(Error::Closed))
     }
@@ -274,6 +305,10 @@ impl Cluster {
             }
         }
         candidates
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.0.idle.lock().clear();
     }
 
     async fn take_idle(&self, address: &Address) -> Option<Connection> {

@@ -9,12 +9,23 @@ use weir_protocol::wire::Uuid;
 
 use super::config::OffsetReset;
 use super::decode::{Decoder, Position};
-use super::partition::{Partition, Phase, Stop};
+use super::partition::{Consumed, Partition, Phase, Stop};
+use super::returned::Returned;
 use crate::cluster::{Backoff, Leadership, Metadata};
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
 /// Errors beyond this many are only logged, if the application does not poll.
 const MAX_PENDING_ERRORS: usize = 64;
+
+/// When a partition without a position gets one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookups {
+    AtOnce,
+    /// Not before the application polls or asks for a position, as in Java. It may still commit the offset to start at.
+    Deferred,
+    /// It has done so since it last assigned or sought a partition.
+    Requested,
+}
 
 #[derive(Debug)]
 pub(super) struct Assignment {
@@ -22,13 +33,20 @@ pub(super) struct Assignment {
     /// The delivery rotation. An entry whose partition has nothing to deliver is dropped when its turn comes.
     pub(super) ready: VecDeque<TopicPartition>,
     pub(super) decoder: Decoder,
+    pub(super) returned: Returned,
+    pub(super) consumed: Consumed,
     /// For the next polls to return.
     pub(super) errors: VecDeque<Error>,
     /// Whether a paused partition may have data.
     pub(super) has_paused_data: bool,
     /// Revoked in a rebalance that has not ended. They are paused again if it gives them back.
     pub(super) paused_when_revoked: BTreeSet<TopicPartition>,
+    /// The application has moved these since its last poll began. It may still be processing that poll's records.
+    pub(super) sought: BTreeSet<TopicPartition>,
+    pub(super) lookups: Lookups,
     pub(super) is_metadata_stale: bool,
+    /// Whether a partition was added since the last refresh began.
+    pub(super) has_new_partitions: bool,
     /// Why the last refresh failed.
     pub(super) metadata_failure: Option<Error>,
     /// Whether a partition may have reached its end since [`Self::next_end`] found none.
@@ -44,10 +62,15 @@ impl Assignment {
             partitions: BTreeMap::new(),
             ready: VecDeque::new(),
             decoder: Decoder::default(),
+            returned: Returned::default(),
+            consumed: Consumed::default(),
             errors: VecDeque::new(),
             has_paused_data: false,
             paused_when_revoked: BTreeSet::new(),
+            sought: BTreeSet::new(),
+            lookups: Lookups::AtOnce,
             is_metadata_stale: false,
+            has_new_partitions: false,
             metadata_failure: None,
             may_have_end: false,
             reset,
@@ -71,17 +94,43 @@ impl Assignment {
     }
 
     pub(super) fn add(&mut self, ids: &[TopicPartition]) {
+        let count = self.partitions.len();
         for id in ids {
             let partition = Partition::new(self.next_version(), self.backoff.clone());
             self.partitions.entry(id.clone()).or_insert(partition);
         }
-        self.is_metadata_stale |= !ids.is_empty();
+        if self.partitions.len() > count {
+            (self.is_metadata_stale, self.has_new_partitions) = (true, true);
+            self.defer_lookups();
+        }
+    }
+
+    /// The application has changed the partition's position.
+    pub(super) fn mark_sought(&mut self, id: &TopicPartition) {
+        self.sought.insert(id.clone());
+        self.defer_lookups();
+    }
+
+    fn defer_lookups(&mut self) {
+        if self.lookups == Lookups::Requested {
+            self.lookups = Lookups::Deferred;
+        }
+    }
+
+    /// Returns whether lookups were deferred.
+    pub(super) fn request_lookups(&mut self) -> bool {
+        let was_deferred = self.lookups == Lookups::Deferred;
+        if was_deferred {
+            self.lookups = Lookups::Requested;
+        }
+        was_deferred
     }
 
     pub(super) fn remove(&mut self, ids: &[TopicPartition]) {
         for id in ids {
             self.stop_decoding(id);
             self.partitions.remove(id);
+            self.sought.remove(id);
         }
         self.ready.retain(|id| self.partitions.contains_key(id));
         self.decoder.release_unused();
@@ -124,6 +173,9 @@ impl Assignment {
     pub(super) fn set_paused(&mut self, id: &TopicPartition, is_paused: bool) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         partition.set_paused(is_paused, Instant::now());
+        if is_paused && self.returned.has(id) {
+            self.discard(id);
+        }
         self.mark_ready(id);
     }
 
@@ -142,6 +194,7 @@ impl Assignment {
     }
 
     fn stop_decoding(&mut self, id: &TopicPartition) {
+        self.returned.remove(id);
         if self.decoder.current().is_some_and(|(current, _)| current == id) {
             self.decoder.interrupt();
         }
@@ -231,7 +284,7 @@ impl Assignment {
     }
 
     /// Moves the partition to `position`, or leaves it without one in `phase`.
-    fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
+    pub(super) fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         (partition.position, partition.before_poll, partition.retry_at) = (position, None, None);
         (partition.stored, partition.announced_end, partition.failure) = (None, None, None);
@@ -294,7 +347,7 @@ impl Assignment {
         let is_new = !error.is_retriable() && partition.reported.replace(code) != Some(code);
         self.is_metadata_stale = true;
         if is_new && !self.errors.iter().any(|pending| pending.to_string() == error.to_string()) {
-            self.report(error.clone());
+            self.report(error.clone().about(&id.topic));
         }
     }
 
@@ -353,7 +406,9 @@ impl Assignment {
             if let Some(Position { offset, .. }) = outdated {
                 tracing::warn!(partition = %id, offset, "the topic was deleted and created again; applying auto.offset.reset");
                 self.relocate(id, None, Phase::Fetching);
-                self.partitions.entry(id.clone()).and_modify(|partition| partition.end_offset = None);
+                self.partitions
+                    .entry(id.clone())
+                    .and_modify(|partition| (partition.end_offset, partition.is_recreated) = (None, true));
                 self.reset(id, Error::OffsetOutOfRange { partition: id.clone(), offset });
             }
         }

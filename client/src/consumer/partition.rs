@@ -35,6 +35,13 @@ pub(super) enum Stop {
     Failed(Error),
 }
 
+/// Delivered records, and their uncompressed size.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Consumed {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
@@ -54,9 +61,13 @@ pub(super) struct Partition {
     pub(super) fetch_offset: i64,
     /// The high watermark, or the last stable offset under `read_committed`.
     pub(super) end_offset: Option<i64>,
+    pub(super) log_start_offset: Option<i64>,
+    pub(super) consumed: Consumed,
 
     pub(super) leadership: Leadership,
     pub(super) topic_id: Uuid,
+    /// The topic was deleted and created again, so the group may have an offset of the former one under its name.
+    pub(super) is_recreated: bool,
     /// The follower to fetch from, and until when (KIP-392).
     pub(super) preferred_replica: Option<(i32, Instant)>,
     /// The `version` for which a lookup is in flight.
@@ -96,8 +107,11 @@ impl Partition {
             announced_end: None,
             fetch_offset: -1,
             end_offset: None,
+            log_start_offset: None,
+            consumed: Consumed::default(),
             leadership: Leadership::NONE,
             topic_id: Uuid::default(),
+            is_recreated: false,
             preferred_replica: None,
             lookup: None,
             retry_at: None,
@@ -119,6 +133,19 @@ impl Partition {
     /// The broker to fetch from, or -1.
     pub(super) fn source(&self) -> i32 {
         self.preferred_replica.map_or(self.leadership.leader, |(replica, _)| replica)
+    }
+
+    /// Whether the last request found no such topic.
+    pub(super) fn is_topic_missing(&self) -> bool {
+        let code = self.failure.as_ref().and_then(|error| error.code());
+        matches!(
+            code,
+            Some(
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                    | ErrorCode::UNKNOWN_TOPIC_ID
+                    | ErrorCode::INCONSISTENT_TOPIC_ID
+            )
+        )
     }
 
     pub(super) fn has_deliverable(&self) -> bool {

@@ -47,6 +47,7 @@ impl<'a> Polling<'a> {
         let mut state = shared.state.lock();
         state.polls += 1;
         state.idle_since = None;
+        state.assignment.sought.clear();
         if std::mem::take(&mut state.is_dormant) {
             shared.account.set_active(true);
         }
@@ -226,6 +227,19 @@ impl Poller {
         }
     }
 
+    /// Appends to the empty `records` what can be delivered at once.
+    pub(super) fn try_poll(
+        &mut self,
+        shared: &Shared,
+        records: &mut Vec<Record>,
+        limits: Limits,
+    ) -> Result<()> {
+        match self.attempt(&mut Polling::begin(shared), records, limits, Instant::now()) {
+            Attempt::Done(result) => result,
+            _ => Ok(()),
+        }
+    }
+
     fn attempt(
         &mut self,
         polling: &mut Polling<'_>,
@@ -236,11 +250,14 @@ impl Poller {
         let shared = polling.shared;
         let mut state = shared.state.lock();
         let State { assignment, polls, is_suspended, .. } = &mut *state;
+        if assignment.request_lookups() {
+            shared.changed.notify_waiters();
+        }
         if *is_suspended && records.is_empty() && shared.step.is_filled() {
             return Attempt::Rebalancing;
         }
         let work_bytes = MAX_WORK_BYTES.min(shared.account.pool.limit() / 4).min(limits.bytes);
-        let mut sink = Sink { records, max_records: limits.records, work_bytes };
+        let mut sink = Sink { records, max_records: limits.records, work_bytes, parsed_bytes: 0 };
         self.next = Next::Return;
         let may_deliver = assignment.errors.is_empty() && !*is_suspended;
         let announces_ends = may_deliver && limits.announces_ends;

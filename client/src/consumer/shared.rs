@@ -12,6 +12,7 @@ use super::assignment::Assignment;
 use super::changes::Slot;
 use super::decode::Position;
 use super::memory::{Account, MemoryPool, Reclaim, Urgency};
+use super::partition::Partition;
 use crate::cluster::{Backoff, Cluster};
 use crate::{OffsetAndMetadata, Offsets};
 
@@ -51,6 +52,9 @@ pub(super) struct State {
     /// `poll_batch` has records that it has not returned yet.
     pub(super) is_collecting: bool,
     pub(super) last_fetch: Option<Instant>,
+    pub(super) fetches: u64,
+    /// A language binding runs the callbacks, between its polls.
+    pub(super) is_hosted: bool,
 }
 
 impl Shared {
@@ -68,6 +72,8 @@ impl Shared {
             is_closed: false,
             is_collecting: false,
             last_fetch: None,
+            fetches: 0,
+            is_hosted: false,
         };
         Arc::new_cyclic(|this: &Weak<Self>| Self {
             config,
@@ -129,10 +135,18 @@ impl Shared {
 
     /// What an automatic commit may commit. The application may still be processing the records of the last poll.
     pub(super) fn processed(&self) -> Offsets {
-        self.stored().unwrap_or_else(|| {
-            let state = self.state.lock();
-            state.positions(state.idle_since.is_none())
-        })
+        let stored = self.stored();
+        let state = self.state.lock();
+        let mut offsets = stored.unwrap_or_else(|| state.positions(state.idle_since.is_none()));
+        offsets.retain(|id, _| state.idle_since.is_none() || !state.assignment.sought.contains(id));
+        state.without_missing_topics(offsets)
+    }
+
+    /// Starts the lookups that were deferred.
+    pub(super) fn request_lookups(&self) {
+        if self.state.lock().assignment.request_lookups() {
+            self.changed.notify_waiters();
+        }
     }
 
     /// The stored offsets, if commits use them in place of the positions.
@@ -142,7 +156,14 @@ impl Shared {
         }
         let state = self.state.lock();
         let partitions = state.assignment.partitions.iter();
-        Some(partitions.filter_map(|(id, partition)| Some((id.clone(), partition.stored.clone()?))).collect())
+        let stored = |partition: &Partition| {
+            let has_restarted = partition.is_recreated && partition.position.is_some();
+            partition
+                .stored
+                .clone()
+                .or_else(|| has_restarted.then(|| OffsetAndMetadata::new(partition.start_offset)))
+        };
+        Some(partitions.filter_map(|(id, partition)| Some((id.clone(), stored(partition)?))).collect())
     }
 
     /// Frees all that the consumer itself holds.
@@ -159,6 +180,12 @@ impl Shared {
 }
 
 impl State {
+    /// A commit names the topic, so it would apply to a new topic of that name.
+    pub(super) fn without_missing_topics(&self, mut offsets: Offsets) -> Offsets {
+        offsets.retain(|id, _| self.assignment.partitions.get(id).is_some_and(|it| !it.is_topic_missing()));
+        offsets
+    }
+
     /// The positions, without the records of the last poll unless `includes_last_poll`.
     fn positions(&self, includes_last_poll: bool) -> Offsets {
         offsets(self.assignment.partitions.iter().map(|(id, partition)| match partition.before_poll {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{Mutex, Notify};
-use weir_client::{Error, TopicPartition};
+use weir_client::{Error, MemberState, TopicPartition};
 use weir_protocol::messages::ApiKey;
 
 use crate::broker::{Action, Cluster, TIMEOUT, wait_until};
@@ -134,9 +134,13 @@ async fn an_interrupted_callback_releases_its_lock_but_cannot_commit() {
 async fn a_stream_counts_as_polling_only_while_it_is_awaited() {
     let cluster = cluster();
     let mut member = joined(&cluster, &[MANUAL, "max.poll.interval.ms=3000"]).await;
+    let handle = member.consumer.handle();
     let mut stream = member.consumer.stream();
+    // With the clock paused, a stall of the process does not count as time without a poll.
+    tokio::time::pause();
     assert!(tokio::time::timeout(Duration::from_secs(4), stream.next()).await.is_err());
-    assert_eq!(cluster.count(ApiKey::LeaveGroup), 0);
+    assert_eq!((handle.status().membership, cluster.count(ApiKey::LeaveGroup)), (MemberState::Joined, 0));
+    tokio::time::resume();
     wait_until("it leaves", || cluster.count(ApiKey::LeaveGroup) == 1).await;
 }
 
@@ -195,4 +199,30 @@ async fn close_ends_at_its_timeout() {
     cluster.intercept(ApiKey::OffsetCommit, |_| Action::Stall);
     let error = within(member.consumer.close_within(Duration::from_millis(200))).await.unwrap_err();
     assert!(error.to_string().starts_with("closing the consumer timed out"), "{error}");
+}
+
+#[tokio::test]
+async fn a_poll_returns_although_its_callback_waits_for_that() {
+    let cluster = cluster();
+    let mut member = joined(&cluster, &[MANUAL]).await;
+    let (batch, began) = (Arc::new(Mutex::new(())), Arc::new(Notify::new()));
+    let captured = (batch.clone(), began.clone());
+    member.listen(move |_, _, _| {
+        let (batch, began) = captured.clone();
+        async move {
+            began.notify_one();
+            drop(batch.lock().await);
+        }
+    });
+    let held = batch.lock().await;
+    rebalance(&cluster);
+    let polls = async {
+        while began.notified().now_or_never().is_none() {
+            member.consumer.poll(Duration::from_millis(20)).await.unwrap();
+        }
+    };
+    within(polls).await;
+    assert_eq!(member.owned(), 2);
+    drop(held);
+    member.until("it has rebalanced", |member| member.events().len() == 3).await;
 }

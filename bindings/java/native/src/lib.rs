@@ -1,0 +1,96 @@
+//! The native methods of the Java class `weir.jni.Native`.
+//!
+//! Java names a consumer by a number, never by an address, so a call after `close` is an error and not a crash. No panic reaches
+//! the JVM, and nothing here calls Java code.
+
+mod operations;
+mod records;
+mod responses;
+mod sessions;
+mod wire;
+
+use std::time::Duration;
+
+use jni::JNIEnv;
+use jni::objects::{JByteArray, JClass};
+use jni::sys::{jint, jlong};
+use weir_bridge::{Limits, Step, guard};
+
+use self::wire::Writer;
+
+/// Runs the operation that `request` names. It returns null only with a pending Java exception.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_weir_jni_Native_call<'a>(
+    env: JNIEnv<'a>,
+    _: JClass<'a>,
+    handle: jlong,
+    request: JByteArray<'a>,
+) -> JByteArray<'a> {
+    let Ok(request) = env.convert_byte_array(&request) else { return JByteArray::default() };
+    let step = guard(|| operations::run(handle, &request));
+    respond(&env, handle, step)
+}
+
+/// Polls. The response is in `buffer` if it is records that fit, and `settle` must follow records. It returns null only with a
+/// pending Java exception.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_weir_jni_Native_poll<'a>(
+    env: JNIEnv<'a>,
+    _: JClass<'a>,
+    handle: jlong,
+    buffer: JByteArray<'a>,
+    max_records: jint,
+    max_bytes: jint,
+    timeout_ns: jlong,
+) -> JByteArray<'a> {
+    let mut copied = None;
+    let step = guard(|| {
+        let session = sessions::get(handle)?;
+        let limits = Limits { records: max_records as usize, bytes: max_bytes as usize };
+        let mut polled = Vec::new();
+        match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
+            Step::Done(()) => {
+                // As in a fetch (KIP-74), a record that exceeds the limit by itself comes only as the first.
+                if polled.len() > 1
+                    && let Some(last) = polled.pop_if(|last| records::payload_bytes(last) > limits.bytes)
+                {
+                    session.consumer.give_back(vec![last])?;
+                }
+                let array = guard(|| records::copy(&env, buffer, &session.consumer, &polled));
+                session.hold(polled);
+                if !array.as_ref().is_ok_and(|array| !array.is_null()) {
+                    session.settle(0)?;
+                }
+                copied = Some(array?);
+                Ok(Step::Pending)
+            }
+            Step::Event(event) => Ok(Step::Event(event)),
+            Step::Pending => Ok(Step::Pending),
+        }
+    });
+    copied.unwrap_or_else(|| respond(&env, handle, step))
+}
+
+/// Releases the first `delivered` records of the last poll, and gives back the others.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_weir_jni_Native_settle(
+    _: JNIEnv<'_>,
+    _: JClass<'_>,
+    handle: jlong,
+    delivered: jint,
+) {
+    // It fails only if a deserializer has closed the consumer.
+    let _ = guard(|| sessions::get(handle)?.settle(delivered as usize));
+}
+
+fn respond<'a>(env: &JNIEnv<'a>, handle: i64, step: weir_bridge::Result<Step<Writer>>) -> JByteArray<'a> {
+    let response = guard(|| {
+        let logs = sessions::get(handle).map(|session| session.consumer.drain_logs()).unwrap_or_default();
+        Ok(responses::step(&logs, step))
+    });
+    let response = response.unwrap_or_else(|panic| responses::step(&[], Err(panic)));
+    env.byte_array_from_slice(response.as_bytes()).unwrap_or_default()
+}
