@@ -49,7 +49,7 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
     let step = guard(|| {
         let session = sessions::get(handle)?;
         let limits = Limits { records: max_records as usize, bytes: max_bytes as usize };
-        let mut polled = Vec::new();
+        let mut polled = session.take_polled();
         match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
             Step::Done(()) => {
                 // As in a fetch (KIP-74), a record that exceeds the limit by itself comes only as the first.

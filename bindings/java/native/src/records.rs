@@ -41,6 +41,7 @@ pub(crate) fn copy<'a>(
             format!("a poll of {size_bytes} bytes does not fit in a Java array; lower max.poll.bytes");
         return Err(Error::new(Kind::OutOfMemory, message));
     }
+    stage.reserve(size_bytes.min(STAGE_BYTES + DIRECT_BYTES));
     Ok(fill(env, buffer, size_bytes, stage, &runs).unwrap_or_default())
 }
 
@@ -94,7 +95,7 @@ struct ArrayWriter<'a, 'local> {
 }
 
 impl ArrayWriter<'_, '_> {
-    #[inline]
+    #[inline(always)]
     fn field(&mut self, field: Option<&[u8]>) -> jni::errors::Result<()> {
         self.stage.length(field);
         let bytes = field.unwrap_or_default();
@@ -108,6 +109,7 @@ impl ArrayWriter<'_, '_> {
         Ok(())
     }
 
+    #[cold]
     fn flush(&mut self) -> jni::errors::Result<()> {
         self.env.set_byte_array_region(self.array, self.at as i32, signed(self.stage.as_bytes()))?;
         self.at += self.stage.as_bytes().len();

@@ -54,17 +54,25 @@ impl Session {
         self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
     }
 
+    /// The last poll's vector, whose capacity the next poll reuses.
+    pub(crate) fn take_polled(&self) -> Vec<Record> {
+        std::mem::take(&mut *self.polled.lock())
+    }
+
     pub(crate) fn hold(&self, records: Vec<Record>) {
         *self.polled.lock() = records;
     }
 
     /// Unlike a seek, giving records back needs no fetch, and keeps an auto commit before those that were delivered.
     pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
-        let mut records = std::mem::take(&mut *self.polled.lock());
-        match delivered < records.len() {
+        let mut records = self.take_polled();
+        let result = match delivered < records.len() {
             true => self.consumer.give_back(records.split_off(delivered)),
             false => Ok(()),
-        }
+        };
+        records.clear();
+        self.hold(records);
+        result
     }
 
     pub(crate) fn forget(&self, number: i64) {

@@ -89,6 +89,10 @@ impl Writer {
         &self.0
     }
 
+    pub(crate) fn reserve(&mut self, size_bytes: usize) {
+        self.0.reserve(size_bytes);
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
