@@ -30,6 +30,7 @@ from weirtest.measure import MIB, brokers
 
 CONSUMERS = ("weir", "stock")
 SPEED_GATE, SPEED_GOAL = 0.8, 1.5
+QUIET_TURNS, MAX_WARMUP_TURNS = 3, 15
 # Beyond the idle process and buffer.memory: one poll's copies, compiled code, and what the allocators keep.
 MEMORY_ALLOWANCE = 16 * MIB
 # A heap that is resident from the start and grows only for live objects. The optimizing compiler's scratch memory would hide the rest.
@@ -79,6 +80,15 @@ class Launcher:
                 raise RuntimeError(f"{process.name} ran the wrong consumer")
 
 
+def warm_up(speed: client.Speed, peer: str, load: Load, topic: str) -> None:
+    """One turn with little compilation does not show that a JVM is warm: the next consumer can make it discard its code."""
+    quiet_turns = 0
+    for _ in range(MAX_WARMUP_TURNS):
+        quiet_turns = quiet_turns + 1 if speed.turn(peer, load, topic)[1] < client.WARM_SHARE else 0
+        if quiet_turns == QUIET_TURNS:
+            return
+
+
 def measure_speed(speed: client.Speed, load: Load, programs: list[Program], turns: int) -> dict[str, dict[str, list[float]]]:
     """The two consumers of a program take turns, so that a change in the machine's speed affects both."""
     results = {}
@@ -86,9 +96,7 @@ def measure_speed(speed: client.Speed, load: Load, programs: list[Program], turn
         speed.produce("librdkafka", load, topic)
         for program in programs:
             for consumer in CONSUMERS if program.language == "Java" else ():
-                for _ in range(client.MAX_WARMUP_TURNS):
-                    if speed.turn(f"{program}, {consumer}", load, topic)[1] < client.WARM_SHARE:
-                        break
+                warm_up(speed, f"{program}, {consumer}", load, topic)
             rates: dict[str, list[float]] = {consumer: [] for consumer in CONSUMERS}
             for number in range(turns):
                 for consumer in CONSUMERS[::-1] if number % 2 else CONSUMERS:
