@@ -69,7 +69,9 @@ pub fn run(options: Options<'_>) -> Result<(), String> {
     }
     eprint!("\n{summary}");
     if !has_jvm {
-        eprintln!("Tests that need a JVM or root did not run; tests/all.sh runs them.");
+        eprintln!(
+            "Slow tests and those that need a JVM, another program or root did not run; tests/all.sh runs them."
+        );
     }
     match (failed, matched) {
         (true, _) => Err("the tests failed".into()),

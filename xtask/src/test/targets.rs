@@ -14,8 +14,9 @@ pub(super) fn matching(root: &Path, word: &str) -> io::Result<BTreeSet<String>> 
         Ok(parts.iter().all(|part| names.contains(part)))
     };
     let mut flags = BTreeSet::new();
-    for package in fs::read_dir(root)? {
-        let package = package?.path();
+    for entry in fs::read_dir(root)?.chain(fs::read_dir(root.join("bindings"))?) {
+        let directory = entry?.path();
+        let package = Some(directory.join("native")).filter(|it| it.exists()).unwrap_or(directory);
         if !package.join("Cargo.toml").exists() {
             continue;
         }
@@ -82,6 +83,7 @@ mod tests {
         assert_eq!(flags("tests::a_word_selects_the_binaries"), ["--lib"]);
         assert_eq!(flags("beside_kafka::"), ["--test=broker"]);
         assert_eq!(flags("log_dump::tests"), ["--bins"]);
+        assert_eq!(flags("one_refused_commit"), ["--test=scripted"]);
         assert_eq!(flags("no_test_has_this_name"), [""; 0]);
     }
 }
