@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shutil
 import subprocess
 import urllib.request
 
@@ -83,6 +84,17 @@ def test_console_consumer(test, weir_jar, version, protocol, security):
     deployment.check_read(lines)
     launcher.check_consumer()
     test.prove(f"two runs of the console consumer {version} in one group read {len(lines)} records once and in order ({security})")
+
+
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+def test_the_jar_of_a_clone_works_without_it(test):
+    clone = test.scratch / "clone"
+    test.run("git", "clone", "--quiet", "--depth=1", brokers.ROOT.as_uri(), clone)
+    test.run("mvn", "--batch-mode", "-f", "bindings/java", "package", cwd=clone, timeout=3000)
+    jar = (clone / "bindings/java/target/weir-consumer.jar").rename(test.scratch / "weir-consumer.jar")
+    shutil.rmtree(clone)
+    test_console_consumer(test, jar, "4.4.0", "classic", "plaintext")
 
 
 @pytest.mark.seconds(15)

@@ -157,12 +157,16 @@ final class ConsumerMetrics {
 
     void recordRecords(PartitionState state, int count, long sizeBytes) {
         long now = System.currentTimeMillis();
+        recordConsumed(state, count, sizeBytes, now);
+        recordPosition(state, now);
+    }
+
+    void recordConsumed(PartitionState state, int count, long sizeBytes, long now) {
         Sensor[] topic = topics.computeIfAbsent(state.partition.topic(), this::topicSensors);
         bytes.record(sizeBytes, now);
         records.record(count, now);
         topic[0].record(sizeBytes, now);
         topic[1].record(count, now);
-        recordPosition(state, now);
     }
 
     void recordCommitSync(long durationNs) {

@@ -106,6 +106,7 @@ final class RecordReader<K, V> {
                 records.add(new ConsumerRecord<>(
                     topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
             } catch (RuntimeException e) {
+                metrics.recordConsumed(run.state, run.count - left, bytes, System.currentTimeMillis());
                 throw failure(isKey, partition, offset, timestamp, type, in.copy(keyAt, keySize), in.copy(valueAt, valueSize), headers, e);
             }
             bytes += Math.max(keySize, 0) + Math.max(valueSize, 0);

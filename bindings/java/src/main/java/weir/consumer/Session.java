@@ -56,7 +56,7 @@ final class Session {
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
         byte[] response = Native.poll(handle, pollBuffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
         // One huge record does not enlarge the buffer for good.
-        if (response.length / 2 <= maxBytes) {
+        if (response.length > pollBuffer.length && response.length / 2 <= maxBytes) {
             pollBuffer = response;
         }
         return step(response, events);
