@@ -26,6 +26,7 @@ use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::replica::append::Appender;
 use crate::replica::cleaner::Cleaner;
+use crate::replica::disk::Disks;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::RemoteLogManager;
@@ -80,6 +81,8 @@ pub(crate) struct Broker {
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) markers: LocalMarkers,
     pub(crate) logs: LogManager,
+    /// Admits the disk calls of requests.
+    pub(crate) disks: Disks,
     pub(crate) metadata_log: Arc<Log>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) cluster_id: String,

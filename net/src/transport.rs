@@ -159,7 +159,8 @@ impl Transport {
         self.send_blocked.load(Ordering::Relaxed)
     }
 
-    async fn writable(&self) -> io::Result<()> {
+    /// Waits until a send may succeed that has returned `WouldBlock`.
+    pub async fn writable(&self) -> io::Result<()> {
         self.transfer(Direction::Send, BULK_BYTES);
         self.send_blocked.store(true, Ordering::Relaxed);
         let ready = std::future::poll_fn(|context| self.stream.poll_write_ready(context)).await;
@@ -259,31 +260,39 @@ impl Transport {
         position: u64,
         length: u64,
     ) -> io::Result<()> {
-        self.transfer(Direction::Send, length as usize);
-        let mut offset = position;
-        let end = position + length;
+        let (mut offset, end) = (position, position + length);
         while offset < end {
-            let window = (end - offset).min(SEND_WINDOW_BYTES as u64) as usize;
-            let sent = match self.tls.get() {
-                Some(tls) => tls
-                    .try_send(self, window, false, |window| Ok(rustix::io::pread(file, window, offset)?))
-                    .inspect(|count| offset += *count as u64),
-                None => self.stream.try_io(Interest::WRITABLE, || {
-                    sockopt::send_file(&self.stream, file, &mut offset, window)
-                }),
-            };
-            match sent {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) => {
+            match self.try_send_file(file, offset, end - offset) {
+                Ok(count) => {
+                    offset += count;
                     state.progressed_if_holding();
                     tokio::task::coop::consume_budget().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
+    }
+
+    /// One step of [`Transport::send_file`], which waits for the file but not for the socket. Returns the bytes sent, or
+    /// `WouldBlock`. The next send must begin with the rest.
+    pub fn try_send_file(&self, file: BorrowedFd<'_>, mut position: u64, length: u64) -> io::Result<u64> {
+        let window = length.min(SEND_WINDOW_BYTES as u64) as usize;
+        self.transfer(Direction::Send, window);
+        let sent = match self.tls.get() {
+            Some(tls) => {
+                tls.try_send(self, window, false, |window| Ok(rustix::io::pread(file, window, position)?))
+            }
+            None => self
+                .stream
+                .try_io(Interest::WRITABLE, || sockopt::send_file(&self.stream, file, &mut position, window)),
+        };
+        match sent {
+            Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
+            sent => sent.map(|count| count as u64),
+        }
     }
 
     #[cfg(test)]

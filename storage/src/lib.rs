@@ -36,6 +36,7 @@ pub use dir::log_dir::{LogDir, MetaProperties};
 pub use error::StorageError;
 pub use fs::file_handles::{FileHandle, FileHandles};
 pub use fs::preallocation::RoomQuota;
+pub use fs::probe::probe_device;
 pub use fs::spool::Spool;
 pub use log::append::{AppendInfo, AppendOptions};
 pub use log::cleaner::{CleanerBacklog, CleanerConfig, CleanerError, CleanerStats};

@@ -286,20 +286,24 @@ impl Request {
         block_holding(self.hold(), work).await
     }
 
-    /// Runs a group coordinator command. The request's memory is released if the command has to wait.
+    /// Runs a group coordinator command. The request's memory moves to that of waiting requests if it has to wait.
     pub(crate) async fn coordinate(
         &mut self,
         slot: &Slot,
         command: Command,
     ) -> Result<GroupReply, ErrorCode> {
         let groups = Arc::clone(&self.broker.groups);
+        let waits_for_members = matches!(command, Command::JoinGroup(_) | Command::SyncGroup(_));
         let pending = match groups.submit(slot, command) {
             Ok(response) => return Ok(response),
             Err(pending) => pending,
         };
         match self.broker.role {
             Role::Member(_) => self.prepare_to_replicate()?,
-            Role::Standalone(_) => self.park(),
+            // Its member's charge covers it.
+            Role::Standalone(_) if waits_for_members => self.park(),
+            // The disk needs none of its budgets, so it can also wait with its own lease.
+            Role::Standalone(_) => _ = self.may_wait(),
         }
         let began = Instant::now();
         let response = pending.response().await;

@@ -291,6 +291,17 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
         page.gauge(&format!("weir_storage_{name}"), help, value).await?;
     }
     page.counter("weir_storage_files_opened", "Log files opened", shared.handles.opened_total()).await?;
+    for (name, help, is_queue) in [
+        ("weir_storage_hung", "1 while the disk of a log directory does not respond", false),
+        ("weir_storage_waiting_calls", "Disk calls that wait for their turn in a log directory", true),
+    ] {
+        page.family(name, help, Kind::Gauge).await?;
+        for disk in broker.disks.all() {
+            let path = disk.dir().path().display().to_string();
+            let value = if is_queue { disk.waiting() } else { disk.dir().is_hung().into() };
+            page.value(&[("logDirectory", &path)], value).await?;
+        }
+    }
     for (name, help, is_free) in [
         ("weir_storage_free_bytes", "Free bytes of a log directory's file system", true),
         ("weir_storage_capacity_bytes", "Size of a log directory's file system", false),

@@ -8,6 +8,7 @@ mod memory;
 mod pressure;
 #[cfg(test)]
 mod simulation;
+mod threads;
 mod uses;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ pub use self::charges::{
 };
 pub use self::memory::Budgets;
 pub(crate) use self::memory::{Memory, TlsBudgets};
+pub(crate) use self::threads::CallLimit;
+use self::threads::ThreadPlan;
 pub(crate) use self::uses::Feature;
 use self::uses::{USES, Use};
 
@@ -39,9 +42,6 @@ pub(crate) const STATUS_BYTES: u64 = 224 * KIB;
 pub(crate) const THREAD_BYTES: u64 = 128 * KIB;
 /// Threads beside those of the runtime: the controller's, the watch over the connections, the main one, the allocator's own.
 const OTHER_THREADS: u64 = 5;
-/// Threads for work that blocks: syncs before a response, look-ups by timestamp, batches that decompress to a large size, deletions, the
-/// care for the logs.
-const BLOCKING_THREADS: u64 = 8;
 /// What the allocator may hold beyond live bytes, per byte of budget: 1/12.
 const FRAGMENTATION_DIVISOR: u64 = 12;
 /// With the receive reserve, enough to decompress a zstd batch of the default level.
@@ -120,6 +120,7 @@ pub struct Layout {
     pub pool_bytes: u64,
     /// Total of the kernel's socket buffers, which is outside the budget.
     pub socket_buffer_bytes: u64,
+    pub(crate) thread_plan: ThreadPlan,
     /// The part of the pool that state may borrow.
     state_bytes: u64,
     uses: BTreeMap<Use, UsePlan>,
@@ -163,11 +164,6 @@ impl PlanInputs {
         }
         plan.check().map(|()| plan.sum() - fixed.sum())
     }
-
-    fn threads(&self) -> Threads {
-        let most = (self.budget_bytes / 64 / THREAD_BYTES).max(2);
-        Threads { workers: self.processors.clamp(1, most) as usize, blocking: BLOCKING_THREADS as usize }
-    }
 }
 
 impl Layout {
@@ -205,8 +201,22 @@ impl Layout {
         features: &[Feature],
         raised_bytes: u64,
     ) -> Result<Layout, PlanError> {
-        let budget = inputs.budget_bytes;
-        let threads = inputs.threads();
+        let log_dirs = features.iter().find_map(|feature| match feature {
+            Feature::LogDirs(count) => Some(*count),
+            _ => None,
+        });
+        let threads = |has_spares| ThreadPlan::new(inputs, log_dirs.unwrap_or(1), has_spares);
+        let has_spares = Self::divide(inputs, features, 0, threads(true)).is_ok();
+        Self::divide(inputs, features, raised_bytes, threads(has_spares))
+    }
+
+    fn divide(
+        inputs: &PlanInputs,
+        features: &[Feature],
+        raised_bytes: u64,
+        thread_plan: ThreadPlan,
+    ) -> Result<Layout, PlanError> {
+        let (budget, threads) = (inputs.budget_bytes, thread_plan.runtime);
         let mut plan = Plan::new(budget.max(raised_bytes));
         plan.add(
             "base",
@@ -214,7 +224,7 @@ impl Layout {
             "code, runtime, allocator, 0.75 MiB for http.listener".to_string(),
             BUDGET,
         );
-        let thread_count = threads.workers as u64 + threads.blocking as u64 + OTHER_THREADS;
+        let thread_count = (threads.workers + threads.blocking + thread_plan.probes) as u64 + OTHER_THREADS;
         plan.add(
             "threads",
             thread_count * THREAD_BYTES,
@@ -289,7 +299,16 @@ impl Layout {
             waiting_requests: counts[&Use::Waiting],
             open_files,
         };
-        Ok(Layout { plan, counts, threads, pool_bytes, socket_buffer_bytes: budget, state_bytes, uses })
+        Ok(Layout {
+            plan,
+            counts,
+            threads,
+            thread_plan,
+            pool_bytes,
+            socket_buffer_bytes: budget,
+            state_bytes,
+            uses,
+        })
     }
 
     /// The reserve and the limit of each use.
@@ -300,6 +319,12 @@ impl Layout {
     /// The container memory limit that covers the budget and the socket buffers. The page cache uses what they leave.
     pub fn container_bytes(&self) -> u64 {
         self.plan.limit.saturating_add(self.socket_buffer_bytes)
+    }
+
+    /// The page cache to allow for beyond [`Layout::container_bytes`]: 30 s of writes at 32 MiB/s, or the read-ahead of a few
+    /// hundred backlog readers.
+    pub fn page_cache_bytes(&self) -> u64 {
+        1024 * MIB
     }
 
     /// Makes the budgets. The reserves sum to less than the root, so this fails only where the table is wrong.

@@ -52,6 +52,8 @@ pub(crate) enum Feature {
     /// `process.roles=broker`.
     Cluster,
     Remote,
+    /// The number of `log.dirs`; 1 without it.
+    LogDirs(usize),
     /// The terms of tiered storage that depend on the store and on the size of its cache.
     RemoteStore {
         scheme: &'static str,

@@ -113,7 +113,7 @@ impl Cleaner {
             context.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(50).saturating_mul(RETRY_BACKOFFS);
         let (mut due, mut uncleanable) = (Vec::new(), vec![(0, 0); dirs.len()]);
         let (mut max_ratio, mut max_delay_ms) = (0_f64, 0);
-        for log in context.logs.logs() {
+        for log in context.logs.responsive_logs() {
             let Some(config) = context.config_of(&log) else {
                 log.set_uncleanable_since_ms(None);
                 continue;

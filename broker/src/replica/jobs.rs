@@ -1,12 +1,12 @@
-//! Queues for blocking work on batches in files, so that it takes neither all threads nor all memory.
+//! Runs blocking work on batches in files, so that it takes neither all threads nor all memory.
 //!
 //! A job waits for its turn first and for memory second, and holds no memory while it waits.
 
-use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_budget::{Budget, BudgetError, Holder};
 use weir_protocol::records::{BatchError, InflateLimits, READ_WINDOW_BYTES, Scratch};
 use weir_storage::StorageError;
 
+use super::disk::{Permit, Queue};
 use crate::runtime::lease_with_timeout;
 use crate::runtime::task::block_in_place;
 
@@ -49,34 +49,17 @@ pub(super) fn larger_scratch(error: &BatchError, bytes: u64) -> Option<u64> {
         .then(|| (4 * bytes).max(FIRST_SCRATCH_BYTES))
 }
 
-/// A first-in, first-out queue with a fixed number of threads.
-#[derive(Debug)]
-pub(crate) struct JobQueue {
-    threads: Semaphore,
-    memory: Budget,
-}
-
 /// The right to run blocking work.
 pub(super) struct Turn<'a> {
-    _thread: SemaphorePermit<'a>,
+    _thread: Permit<'a>,
     memory: &'a Budget,
 }
 
-impl JobQueue {
-    pub(super) fn new(threads: usize, memory: &Budget) -> Self {
-        Self { threads: Semaphore::new(threads), memory: memory.clone() }
+impl<'a> Turn<'a> {
+    pub(super) async fn take(queue: &'a Queue, memory: &'a Budget) -> Result<Self, StorageError> {
+        Ok(Turn { _thread: queue.admit().await?, memory })
     }
 
-    pub(super) async fn turn(&self) -> Turn<'_> {
-        Turn { _thread: self.threads.acquire().await.expect("it is never closed"), memory: &self.memory }
-    }
-
-    pub(super) fn try_turn(&self) -> Option<Turn<'_>> {
-        Some(Turn { _thread: self.threads.try_acquire().ok()?, memory: &self.memory })
-    }
-}
-
-impl Turn<'_> {
     /// Runs `work` under a lease for a read window, `extra_bytes` and a scratch. Only decompression reveals how much
     /// history a batch uses, so `work` is repeated with a larger scratch while it fails for lack of memory.
     pub(super) async fn run<T>(

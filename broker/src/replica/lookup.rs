@@ -6,18 +6,16 @@ use weir_storage::{BatchRange, FileRange, StorageError};
 use weir_tier::segment::read_ranges;
 
 use super::Partition;
-use super::jobs::{JobError, JobQueue, UNLIMITED};
+use super::jobs::{JobError, Turn, UNLIMITED};
 use super::replay::read_exact_at;
 
-const THREADS: usize = 2;
-
-/// The queue of timestamp lookups.
+/// The memory of timestamp lookups.
 #[derive(Debug)]
-pub(crate) struct TimestampLookups(JobQueue);
+pub(crate) struct TimestampLookups(Budget);
 
 impl TimestampLookups {
     pub(crate) fn new(memory: &Budget) -> Self {
-        Self(JobQueue::new(THREADS, memory))
+        Self(memory.clone())
     }
 
     /// The first record at or after `timestamp` (`None`: with the largest timestamp), and its leader epoch.
@@ -30,12 +28,14 @@ impl TimestampLookups {
         let work = |scratch: &mut Scratch| {
             partition.offset_for_timestamp(timestamp, |batch| search(partition, batch, timestamp, scratch))
         };
-        self.0.turn().await.run(Holder::new("timestamp lookup", connection_id), 0, work).await
+        let turn = Turn::take(&partition.disk.timestamp_lookups, &self.0).await?;
+        turn.run(Holder::new("timestamp lookup", connection_id), 0, work).await
     }
 
     /// The first record of the batch in `ranges` with an offset from `from` on that reaches `timestamp`.
     pub(super) async fn find_in_batch(
         &self,
+        partition: &Partition,
         header: &BatchHeader,
         ranges: &[FileRange],
         timestamp: i64,
@@ -47,7 +47,8 @@ impl TimestampLookups {
             let body = Body::from_reader(&read, header.body_size_bytes());
             Ok(body.find_offset_by_timestamp(header, timestamp, from, &UNLIMITED, scratch)?)
         };
-        self.0.turn().await.run(Holder::new("timestamp lookup", connection_id), 0, work).await
+        let turn = Turn::take(&partition.disk.timestamp_lookups, &self.0).await?;
+        turn.run(Holder::new("timestamp lookup", connection_id), 0, work).await
     }
 }
 

@@ -2,11 +2,13 @@
 
 pub(crate) mod append;
 pub(crate) mod cleaner;
+pub(crate) mod disk;
 pub(crate) mod errors;
 pub(crate) mod fetch_sessions;
 pub(crate) mod follower;
 pub(crate) mod jobs;
 pub(crate) mod leader;
+mod leadership;
 pub(crate) mod lookup;
 pub(crate) mod memory;
 mod partition;
@@ -22,7 +24,8 @@ mod transactions;
 mod watch;
 mod watchers;
 
-pub(crate) use partition::{COMMIT_TIMEOUT, Leadership, Partition};
+pub(crate) use leadership::Leadership;
+pub(crate) use partition::{COMMIT_TIMEOUT, Partition};
 pub(crate) use record_source::RecordSource;
 pub(crate) use topics::{Topic, TopicSettings, Topics, is_internal, log_config};
 pub(crate) use transactions::VerificationGuard;

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use tokio::sync::{Mutex as AsyncMutex, RwLock as AsyncRwLock, RwLockReadGuard, RwLockWriteGuard};
 use weir_metadata::properties::tiering::METADATA_TOPIC;
 use weir_protocol::messages::ErrorCode;
@@ -19,24 +18,18 @@ use weir_storage::{
 };
 
 use super::Watch;
+use super::disk::DiskQueues;
 use super::leader::Replication;
-use super::record_source::RecordSource;
+use super::leadership::{Leadership, LeadershipCell};
+use super::record_source::{LocalRecords, RecordSource};
 use super::remote_log::RemoteLog;
 use super::replay::{self, ReplayError, StoredBatch};
 use super::transactions::Guards;
 use super::watchers::Watchers;
-use crate::runtime::task::block_in_place;
 use crate::telemetry::metrics::Traffic;
 
 /// How long the broker's own appends wait for the high watermark.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// This broker's role for a partition, according to the metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leadership {
-    pub(crate) is_leader: bool,
-    pub(crate) epoch: i32,
-}
 
 /// The result of [`Partition::read`].
 pub(crate) struct PartitionRead {
@@ -61,8 +54,9 @@ pub(crate) struct Partition {
     log: Arc<Log>,
     /// Set once its topic is tiered.
     remote: OnceLock<Arc<RemoteLog>>,
-    /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
-    pub(super) leadership: RwLock<Leadership>,
+    pub(super) leadership: LeadershipCell,
+    /// Admits every call that may wait for the disk.
+    pub(crate) disk: Arc<DiskQueues>,
     /// Write-locked while a spool is copied, so that other appends wait here and not on a network thread.
     copying: AsyncRwLock<()>,
     /// Held during the sync of a produced batch, so that the other producers wait without a thread.
@@ -71,19 +65,25 @@ pub(crate) struct Partition {
 
 impl Partition {
     /// A partition of a standalone server.
-    pub(crate) fn new(log: Arc<Log>, traffic: Arc<Traffic>, leadership: Leadership) -> Self {
-        let partition = Self::with(log, traffic, leadership, None);
+    pub(crate) fn new(
+        log: Arc<Log>,
+        disk: Arc<DiskQueues>,
+        traffic: Arc<Traffic>,
+        leadership: Leadership,
+    ) -> Self {
+        let partition = Self::with(log, disk, traffic, leadership, None);
         partition.begin_leader_epoch(leadership.epoch);
         partition
     }
 
     /// A replica on a cluster member. It has no role until [`Partition::apply_state`].
-    pub(crate) fn replica(log: Arc<Log>, traffic: Arc<Traffic>) -> Self {
-        Self::with(log, traffic, Leadership { is_leader: false, epoch: -1 }, Some(Box::default()))
+    pub(crate) fn replica(log: Arc<Log>, disk: Arc<DiskQueues>, traffic: Arc<Traffic>) -> Self {
+        Self::with(log, disk, traffic, Leadership { is_leader: false, epoch: -1 }, Some(Box::default()))
     }
 
     fn with(
         log: Arc<Log>,
+        disk: Arc<DiskQueues>,
         traffic: Arc<Traffic>,
         leadership: Leadership,
         replication: Option<Box<Replication>>,
@@ -97,10 +97,17 @@ impl Partition {
             replication,
             log,
             remote: OnceLock::new(),
-            leadership: RwLock::new(leadership),
+            leadership: LeadershipCell::new(leadership),
+            disk,
             copying: AsyncRwLock::new(()),
             syncing: AsyncMutex::new(()),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn test_replica(log: Arc<Log>) -> Self {
+        let disk = DiskQueues::for_test(log.log_dir());
+        Self::replica(log, disk, Arc::default())
     }
 
     pub(crate) fn index(&self) -> i32 {
@@ -108,7 +115,7 @@ impl Partition {
     }
 
     pub(crate) fn leader_epoch(&self) -> i32 {
-        self.leadership.read().epoch
+        self.leadership.get().epoch
     }
 
     pub(super) fn begin_leader_epoch(&self, epoch: i32) {
@@ -119,7 +126,8 @@ impl Partition {
 
     /// Changes a standalone partition's role, once the appends in progress have finished.
     pub(super) fn set_leadership(&self, leadership: Leadership) {
-        *self.leadership.write() = leadership;
+        let _no_append = self.leadership.fence(self.disk.dir());
+        self.leadership.set(leadership);
         self.wake();
     }
 
@@ -128,7 +136,7 @@ impl Partition {
     /// # Errors
     /// FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH (KIP-320).
     pub(crate) fn role(&self, client_epoch: i32) -> Result<Leadership, ErrorCode> {
-        let role = *self.leadership.read();
+        let role = self.leadership.get();
         if client_epoch > role.epoch {
             Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
         } else if client_epoch != -1 && client_epoch < role.epoch {
@@ -153,31 +161,33 @@ impl Partition {
     }
 
     /// Runs `write` if this broker follows under `epoch`, and keeps that role meanwhile. Wakes the consumers that it
-    /// concerns. `write` must not ask this partition for its role or epoch.
+    /// concerns.
     pub(crate) fn with_follower_role<R>(&self, epoch: i32, write: impl FnOnce(&Arc<Log>) -> R) -> Option<R> {
-        let role = self.leadership.read();
-        if *role != (Leadership { is_leader: false, epoch }) {
+        let (role, held) = self.leadership.hold();
+        if role != (Leadership { is_leader: false, epoch }) {
             return None;
         }
         let visible = || (self.high_watermark().get(), self.log_start_offset().get());
         let before = visible();
         let result = write(&self.log);
-        drop(role);
+        drop(held);
         if visible() != before {
             self.watchers.wake();
         }
         Some(result)
     }
 
-    /// Appends one validated batch.
+    /// Appends one validated batch, if this broker leads under `epoch` (-1: any).
     pub(crate) fn append(
         &self,
         header: &BatchHeader,
         body: &[IoSlice<'_>],
-        origin: AppendOrigin,
+        (origin, epoch): (AppendOrigin, i32),
         now_ms: i64,
     ) -> Result<AppendInfo, StorageError> {
-        self.append_as_leader(origin, now_ms, |options| self.log.append_as_leader(header, body, options))
+        self.append_as_leader(origin, epoch, now_ms, |options| {
+            self.log.append_as_leader(header, body, options)
+        })
     }
 
     pub(super) fn spool(&self) -> Result<Spool, StorageError> {
@@ -189,8 +199,11 @@ impl Partition {
     }
 
     /// Waits for a running copy of a spool. The next copy waits for the returned guard.
-    pub(super) async fn wait_for_copy(&self) -> Option<RwLockReadGuard<'_, ()>> {
-        if self.copying.try_read().is_ok() { None } else { Some(self.copying.read().await) }
+    pub(crate) async fn wait_for_copy(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StorageError> {
+        if self.copying.try_read().is_ok() {
+            return Ok(None);
+        }
+        self.disk.unless_hung(self.copying.read()).await.map(Some)
     }
 
     pub(super) async fn begin_copy(&self) -> RwLockWriteGuard<'_, ()> {
@@ -206,7 +219,7 @@ impl Partition {
         origin: AppendOrigin,
         now_ms: i64,
     ) -> Result<AppendInfo, StorageError> {
-        self.append_as_leader(origin, now_ms, |options| {
+        self.append_as_leader(origin, -1, now_ms, |options| {
             self.log.append_spooled_as_leader(header, body, options)
         })
     }
@@ -215,16 +228,18 @@ impl Partition {
     fn append_as_leader(
         &self,
         origin: AppendOrigin,
+        epoch: i32,
         now_ms: i64,
         write: impl FnOnce(&AppendOptions) -> Result<AppendInfo, StorageError>,
     ) -> Result<AppendInfo, StorageError> {
-        let leadership = self.leadership.read();
-        if !leadership.is_leader {
-            return Err(StorageError::Closed { topic_partition: self.name().clone() });
-        }
+        let deposed = |_| StorageError::Closed { topic_partition: self.name().clone() };
+        let (leadership, held) = self.leadership.hold();
+        self.check_leader(epoch).map_err(deposed)?;
         let appended = write(&AppendOptions { leader_epoch: leadership.epoch, origin, now_ms })?;
+        // The directory may have been failed while the write hung.
+        self.check_leader(leadership.epoch).map_err(deposed)?;
         let is_visible = self.replicate(appended.last_offset + 1);
-        drop(leadership);
+        drop(held);
         if is_visible {
             self.watchers.wake();
         }
@@ -256,9 +271,13 @@ impl Partition {
     }
 
     /// Syncs an append if `flush.messages` requires it; call it before acknowledging. Concurrent callers share one sync.
-    pub(crate) fn sync_if_needed(&self, appended: &AppendInfo, now_ms: i64) -> Result<(), StorageError> {
+    pub(crate) async fn sync_if_needed(
+        &self,
+        appended: &AppendInfo,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
         if appended.needs_flush {
-            block_in_place(|| self.log.flush_to(appended.last_offset + 1, now_ms))?;
+            self.disk.syncs.run(|| self.log.flush_to(appended.last_offset + 1, now_ms)).await?;
         }
         Ok(())
     }
@@ -270,12 +289,12 @@ impl Partition {
         now_ms: i64,
         counters: &StorageCounters,
     ) -> Result<(), StorageError> {
-        let _turn = self.syncing.lock().await;
+        let _turn = self.disk.unless_hung(self.syncing.lock()).await?;
         if self.log.recovery_point().get() > appended.last_offset {
             counters.flushes_joined.fetch_add(1, Ordering::Relaxed);
             return Ok(());
         }
-        self.sync_if_needed(appended, now_ms)
+        self.sync_if_needed(appended, now_ms).await
     }
 
     /// Wakes the delayed fetches of consumers and followers.
@@ -297,13 +316,26 @@ impl Partition {
             _ => self.log.read(offset, max_bytes, min_one_batch, isolation)?,
         };
         Ok(PartitionRead {
-            records: read.range.filter(|range| range.length > 0).map(RecordSource::Local),
+            records: read.range.filter(|range| range.length > 0).map(|range| {
+                RecordSource::Local(LocalRecords::new(range, &self.disk, || self.log.is_recent(offset)))
+            }),
             withheld_bytes: read.withheld_bytes,
             aborted: read.aborted,
             high_watermark: read.high_watermark,
             last_stable_offset: read.last_stable_offset,
             log_start_offset: read.log_start_offset,
         })
+    }
+
+    /// Runs a lookup in the log: on this worker if the page cache has all that it reads, else in the directory's turn.
+    pub(super) async fn look_up<T>(
+        &self,
+        lookup: impl Fn() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        match self.log.if_cached(&lookup) {
+            Some(found) => found,
+            None => self.disk.reads.run(lookup).await,
+        }
     }
 
     /// Calls `each` for every batch from the one that holds `from`. `reserve` is called with each batch's memory before it is allocated.
@@ -330,6 +362,7 @@ impl Partition {
 
     /// Raises the log start offset in memory; [`Partition::persist_log_start`] makes it durable.
     pub(crate) fn move_log_start(&self, offset: i64) -> Result<MovedLogStart, StorageError> {
+        self.disk.dir().check_responsive()?;
         let moved = self.log.move_log_start(offset);
         // A delayed fetch below the new start is now out of range.
         self.wake();

@@ -1,4 +1,7 @@
 //! Plans a fetch: decides for each partition which records the response will carry, without reading them.
+//!
+//! A plan is made under its session's lock, so it never waits for a disk. A lookup that misses the page cache is deferred, and
+//! counts as the most that it could return until [`FetchPlan::read_deferred`] has run.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,10 +11,11 @@ use weir_protocol::messages::ErrorCode;
 use weir_replication::EpochEnd;
 use weir_replication::leader::divergence;
 use weir_storage::transaction_index::AbortedTxn;
-use weir_storage::{FileHandles, Isolation};
+use weir_storage::{FileHandles, Isolation, StorageError};
 
 use super::errors::storage_code;
 use super::fetch_sessions::{Cached, Context, TopicKey, Wanted};
+use super::partition::PartitionRead;
 use super::remote::{RemoteFetch, RemoteReads};
 use super::{Partition, RecordSource, Topics, Watch};
 use crate::telemetry::Telemetry;
@@ -53,6 +57,10 @@ pub(crate) struct Sources<'a> {
 }
 
 impl Sources<'_> {
+    fn lacks_descriptors(&self) -> bool {
+        self.files.open_count() >= self.files.limit() + self.files.limit() / EVICTED_FILES_DIVISOR
+    }
+
     pub(super) fn find(&self, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
         find(self.topics, wanted)
     }
@@ -76,6 +84,21 @@ pub(crate) fn watch_all(topics: &Topics, context: &Context) -> Watch {
     watch
 }
 
+/// The arguments of [`Partition::read`].
+#[derive(Clone, Copy)]
+struct Lookup {
+    offset: i64,
+    max_bytes: u32,
+    min_one_batch: bool,
+    isolation: Isolation,
+}
+
+impl Lookup {
+    fn run(self, partition: &Partition) -> Result<PartitionRead, StorageError> {
+        partition.read(self.offset, self.max_bytes, self.min_one_batch, self.isolation)
+    }
+}
+
 /// One partition of a response.
 pub(crate) struct PartitionFetch {
     pub(crate) topic: TopicKey,
@@ -89,6 +112,10 @@ pub(crate) struct PartitionFetch {
     /// The follower that the client should fetch from instead, or -1.
     pub(crate) preferred_replica: i32,
     pub(crate) records: Option<RecordSource>,
+    /// With the leader epoch under which the fetch was checked.
+    deferred: Option<(Arc<Partition>, Lookup, i32)>,
+    /// Its records count against the leader's replication throttle.
+    pub(super) is_throttled: bool,
     /// That of the topic, if there is one.
     pub(super) traffic: Option<Arc<Traffic>>,
     /// What was aborted among the records; rarely anything.
@@ -107,13 +134,32 @@ impl PartitionFetch {
             diverging: None,
             preferred_replica: -1,
             records: None,
+            deferred: None,
+            is_throttled: false,
             traffic: None,
             aborted: Vec::new(),
         }
     }
 
     pub(crate) fn record_bytes(&self) -> u64 {
-        self.records.as_ref().map_or(0, RecordSource::size_bytes)
+        match &self.deferred {
+            Some((_, lookup, _)) => lookup.max_bytes.max(1).into(),
+            None => self.records.as_ref().map_or(0, RecordSource::size_bytes),
+        }
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        self.records.is_some() || self.deferred.is_some()
+    }
+
+    /// Tells the client where its log and this one part.
+    pub(super) fn diverged(wanted: &Wanted, partition: &Partition, end: EpochEnd) -> Self {
+        PartitionFetch { diverging: Some(end), ..PartitionFetch::of(wanted, partition) }
+    }
+
+    fn fail(&mut self, error_code: ErrorCode) {
+        (self.error_code, self.traffic) = (error_code, None);
+        (self.high_watermark, self.last_stable_offset, self.log_start_offset) = (-1, -1, -1);
     }
 
     /// Where the partition stands, without records.
@@ -141,7 +187,7 @@ impl PartitionFetch {
     /// Whether an incremental response must name it.
     pub(super) fn is_news_to(&self, cached: &Cached) -> bool {
         self.is_urgent()
-            || self.records.is_some()
+            || self.has_records()
             || cached.sent_offsets != Some((self.high_watermark, self.log_start_offset))
     }
 }
@@ -179,8 +225,8 @@ pub(crate) struct FetchPlan {
     withheld_bytes: u64,
     /// Something that the client should hear of at once: an error, or that nothing is asked for.
     pub(super) is_urgent: bool,
-    /// Those of `record_bytes` that count against the leader's replication throttle.
-    pub(super) throttled_bytes: u64,
+    /// [`FetchPlan::read_deferred`] must run before the plan is used.
+    pub(crate) has_deferred: bool,
     /// Covers the plan, and the response that is made from it.
     pub(crate) lease: Lease,
 }
@@ -189,7 +235,14 @@ impl FetchPlan {
     /// An empty plan with space for `capacity` partitions.
     pub(super) fn new(capacity: usize, lease: Lease) -> FetchPlan {
         let results = Vec::with_capacity(capacity);
-        FetchPlan { results, record_bytes: 0, withheld_bytes: 0, is_urgent: false, throttled_bytes: 0, lease }
+        FetchPlan {
+            results,
+            record_bytes: 0,
+            withheld_bytes: 0,
+            is_urgent: false,
+            has_deferred: false,
+            lease,
+        }
     }
 
     pub(super) fn push(&mut self, result: PartitionFetch) {
@@ -213,7 +266,7 @@ impl FetchPlan {
         let first = if incremental { most.min(FEW_RESULTS) } else { most };
         let mut plan = FetchPlan::new(first, lease);
         plan.is_urgent = session.len() == 0;
-        let (mut last, mut last_included) = (None, 0);
+        let (mut last, mut last_included, mut is_first_deferred) = (None, 0, false);
         for (position, cached) in session.visit() {
             if plan.results.len() >= most {
                 // Those behind must have their turn too, where none of these has data.
@@ -224,7 +277,9 @@ impl FetchPlan {
                 Ok(()) => plan.ask(sources, is_near, &cached.wanted, params),
                 Err(code) => PartitionFetch::error(&cached.wanted, code),
             };
-            if result.records.is_some() {
+            // A deferred first batch may displace all that follows it, which must then come first in the next response.
+            if result.has_records() && !is_first_deferred {
+                is_first_deferred = last.is_none() && result.deferred.is_some();
                 last = Some(position);
             }
             if incremental && !result.is_news_to(cached) {
@@ -258,7 +313,7 @@ impl FetchPlan {
         }
         match diverging(wanted, &partition) {
             Ok(None) => {}
-            Ok(diverging) => return PartitionFetch { diverging, ..PartitionFetch::of(wanted, &partition) },
+            Ok(Some(end)) => return PartitionFetch::diverged(wanted, &partition, end),
             Err(code) => return PartitionFetch::error(wanted, code),
         }
         if let Some(preferred_replica) =
@@ -273,7 +328,7 @@ impl FetchPlan {
     /// Locates as many of a partition's records as the plan's limits leave.
     pub(super) fn read(
         &mut self,
-        Sources { telemetry, files, remote, .. }: Sources<'_>,
+        sources: Sources<'_>,
         wanted: &Wanted,
         partition: &Arc<Partition>,
         params: &FetchParams,
@@ -284,56 +339,111 @@ impl FetchPlan {
         if left == 0 && !first {
             return PartitionFetch::of(wanted, partition);
         }
-        if !first && files.open_count() >= files.limit() + files.limit() / EVICTED_FILES_DIVISOR {
+        if !first && sources.lacks_descriptors() {
             // Waiting for `min_bytes` would not add these records; the client fetches them next.
             self.is_urgent |= wanted.fetch_offset < partition.high_watermark().get();
             return PartitionFetch::of(wanted, partition);
         }
         let max_bytes = (wanted.max_bytes.max(0) as u64).min(left) as u32;
+        let lookup = Lookup { offset: wanted.fetch_offset, max_bytes, min_one_batch: first, isolation };
+        let (mut result, epoch) = (PartitionFetch::of(wanted, partition), partition.leader_epoch());
+        match partition.log().if_cached(|| lookup.run(partition)) {
+            Some(local) => self.complete(&mut result, sources, params, (partition, lookup), local),
+            None => {
+                (result.deferred, self.has_deferred) = (Some((Arc::clone(partition), lookup, epoch)), true)
+            }
+        }
+        result
+    }
+
+    /// Runs the lookups that need the disk, each in its directory's turn.
+    pub(crate) async fn read_deferred(
+        &mut self,
+        sources: Sources<'_>,
+        params: &FetchParams,
+        is_follower: bool,
+    ) {
+        // What they were assumed to return may have left out other partitions, for which the client must not wait.
+        self.is_urgent |= self.record_bytes + self.withheld_bytes >= params.max_bytes;
+        (self.record_bytes, self.has_deferred) = (0, false);
+        let mut results = std::mem::take(&mut self.results);
+        for result in &mut results {
+            let is_first = self.record_bytes == 0;
+            match result.deferred.take() {
+                Some(_) if !is_first && sources.lacks_descriptors() => self.is_urgent = true,
+                Some((partition, lookup, epoch)) => {
+                    let lookup = Lookup { min_one_batch: is_first, ..lookup };
+                    let local = partition.disk.reads.run(|| lookup.run(&partition)).await;
+                    // Under another leader, the log may have been truncated meanwhile.
+                    match partition.role(epoch) {
+                        Ok(_) => self.complete(result, sources, params, (&partition, lookup), local),
+                        Err(_) => result.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                    }
+                }
+                None => {}
+            }
+            // The first batch may have turned out larger than was assumed. A follower accepts a response of any size.
+            if !is_first && !is_follower && self.record_bytes + result.record_bytes() > params.max_bytes {
+                (result.records, result.aborted, self.is_urgent) = (None, Vec::new(), true);
+            }
+            self.is_urgent |= result.is_urgent();
+            self.record_bytes += result.record_bytes();
+        }
+        self.results = results;
+    }
+
+    /// Fills in `result` from the lookup in the local log, or from remote storage.
+    fn complete(
+        &mut self,
+        result: &mut PartitionFetch,
+        Sources { telemetry, remote, .. }: Sources<'_>,
+        params: &FetchParams,
+        (partition, lookup): (&Arc<Partition>, Lookup),
+        local: Result<PartitionRead, StorageError>,
+    ) {
         let FetchParams { connection, read_committed, .. } = *params;
-        let offset = wanted.fetch_offset;
-        let local = partition.read(offset, max_bytes, first, isolation);
+        let Lookup { offset, max_bytes, min_one_batch, isolation } = lookup;
         // Asked afterwards, since local retention may delete the segment during the read.
         let read = match remote.zip(partition.remote_holding(offset)) {
             Some(_) if isolation == Isolation::LogEnd => {
-                return PartitionFetch::moved_to_tiered_storage(wanted, partition);
+                result.error_code = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+                return;
             }
             Some((reads, remote)) => reads.fetch(
                 remote,
                 partition,
-                RemoteFetch { connection, offset, max_bytes, min_one_batch: first, read_committed },
+                RemoteFetch { connection, offset, max_bytes, min_one_batch, read_committed },
             ),
             None => local.map_err(|error| {
                 telemetry.storage_failed("read", partition.name(), &error);
                 storage_code(&error)
             }),
         };
-        match read {
-            Ok(read) => {
-                // As in Kafka, remote records do not wait for `min_bytes`: they pin the cache.
-                self.is_urgent |= read.records.as_ref().is_some_and(RecordSource::is_remote);
-                let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
-                if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {
-                    // Records must not be sent without their aborted transactions; the client fetches again.
-                    return PartitionFetch::of(wanted, partition);
-                }
-                // A range ends with its segment, so waiting would not add to one in a sealed segment.
-                self.is_urgent |= params.min_bytes > 1
-                    && read.records.is_some()
-                    && wanted.fetch_offset < partition.active_base_offset();
-                self.withheld_bytes += u64::from(read.withheld_bytes);
-                PartitionFetch {
-                    high_watermark: read.high_watermark.get(),
-                    last_stable_offset: read.last_stable_offset.get(),
-                    log_start_offset: read.log_start_offset.get(),
-                    records: read.records,
-                    aborted: read.aborted,
-                    traffic: Some(Arc::clone(&partition.traffic)),
-                    ..PartitionFetch::error(wanted, ErrorCode::NONE)
-                }
-            }
-            Err(code) => PartitionFetch::error(wanted, code),
+        let read = match read {
+            Ok(read) => read,
+            Err(code) => return result.fail(code),
+        };
+        // A send that fails would close the connection, and take the other partitions' records along.
+        if let Some(records) = read.records.as_ref().filter(|_| partition.disk.dir().is_hung())
+            && !records.ranges().iter().all(|it| records.is_cached(it, it.position, it.length.into()))
+        {
+            return result.fail(ErrorCode::KAFKA_STORAGE_ERROR);
         }
+        // As in Kafka, remote records do not wait for `min_bytes`: they pin the cache.
+        self.is_urgent |= read.records.as_ref().is_some_and(RecordSource::is_remote);
+        let aborted_bytes = (read.aborted.len() * ABORTED_BYTES) as u64;
+        if aborted_bytes > 0 && self.lease.try_grow(aborted_bytes).is_err() {
+            // Records must not be sent without their aborted transactions; the client fetches again.
+            return;
+        }
+        // A range ends with its segment, so waiting would not add to one in a sealed segment.
+        self.is_urgent |=
+            params.min_bytes > 1 && read.records.is_some() && offset < partition.active_base_offset();
+        self.withheld_bytes += u64::from(read.withheld_bytes);
+        result.high_watermark = read.high_watermark.get();
+        result.last_stable_offset = read.last_stable_offset.get();
+        result.log_start_offset = read.log_start_offset.get();
+        (result.records, result.aborted) = (read.records, read.aborted);
     }
 
     /// Counts what is going to be sent.

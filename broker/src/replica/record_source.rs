@@ -1,23 +1,30 @@
 //! The file ranges that a fetch response sends.
 
+use std::sync::Arc;
+
 use weir_budget::Lease;
 use weir_storage::FileRange;
 use weir_tier::segment::SendTurns;
 
+use super::disk::DiskQueues;
+
+/// For a larger range, asking the page cache costs little beside sending it.
+const UNCHECKED_BYTES: u32 = 64 << 10;
+
 /// Where the bytes of fetched records are.
 pub(crate) enum RecordSource {
     /// In a local segment.
-    Local(FileRange),
-    /// In the cache of the remote store.
-    Remote(Box<RemoteRecords>),
+    Local(LocalRecords),
+    /// In the cache of the remote store, which is read through the queues of the partition's directory.
+    Remote(Box<RemoteRecords>, Arc<DiskQueues>),
 }
 
 impl RecordSource {
     /// Its bytes, in order.
     pub(crate) fn ranges(&self) -> &[FileRange] {
         match self {
-            RecordSource::Local(range) => std::slice::from_ref(range),
-            RecordSource::Remote(records) => &records.ranges,
+            RecordSource::Local(records) => std::slice::from_ref(&records.range),
+            RecordSource::Remote(records, _) => &records.ranges,
         }
     }
 
@@ -26,7 +33,34 @@ impl RecordSource {
     }
 
     pub(crate) fn is_remote(&self) -> bool {
-        matches!(self, RecordSource::Remote(_))
+        matches!(self, RecordSource::Remote(..))
+    }
+
+    pub(crate) fn disk(&self) -> &DiskQueues {
+        match self {
+            RecordSource::Local(LocalRecords { disk, .. }) | RecordSource::Remote(_, disk) => disk,
+        }
+    }
+
+    /// Whether a part of one of its ranges can be read without waiting for the disk.
+    pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
+        matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))
+            || range.file.is_cached(position, length)
+    }
+}
+
+/// Records in a segment.
+pub(crate) struct LocalRecords {
+    range: FileRange,
+    disk: Arc<DiskQueues>,
+    /// A few bytes that were just appended, which are taken to be cached.
+    is_tail: bool,
+}
+
+impl LocalRecords {
+    pub(super) fn new(range: FileRange, disk: &Arc<DiskQueues>, is_recent: impl FnOnce() -> bool) -> Self {
+        let is_tail = range.length <= UNCHECKED_BYTES && !disk.dir().is_hung() && is_recent();
+        Self { range, disk: Arc::clone(disk), is_tail }
     }
 }
 

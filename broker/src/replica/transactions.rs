@@ -55,13 +55,20 @@ impl VerificationGuard {
 
     /// Whether the producer has an open transaction of its epoch in the partition, so that its coordinator need not be
     /// asked again. Any marker that ends that transaction revokes this guard.
-    pub(crate) fn continues_transaction(&self) -> bool {
+    pub(crate) async fn continues_transaction(&self) -> bool {
         let Producer { id: producer_id, epoch } = self.permit.producer;
         // A marker in progress may have revoked the others before this one existed.
         let is_ending =
             self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer.id == producer_id);
+        let known = || Ok::<_, StorageError>(self.partition.active_producer(producer_id));
         !is_ending
-            && (self.partition.active_producer(producer_id))
+            && self
+                .partition
+                .disk
+                .write(known)
+                .await
+                .ok()
+                .flatten()
                 .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
     }
 
@@ -118,11 +125,12 @@ impl Drop for VerificationGuard {
 }
 
 impl Partition {
-    /// Appends a batch that the broker has built itself.
+    /// Appends a batch that the broker has built itself, if it leads under `leader_epoch`.
     pub(crate) fn append_built(
         &self,
         batch: Result<Vec<u8>, BatchError>,
         guard: Option<&VerificationGuard>,
+        leader_epoch: i32,
         now_ms: i64,
     ) -> Result<AppendInfo, StorageError> {
         let invalid = |reason| StorageError::InvalidBatch { topic_partition: self.name().clone(), reason };
@@ -131,7 +139,7 @@ impl Partition {
             bytes.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
         let header = BatchHeader::parse(header).map_err(|error| invalid(error.to_string()))?;
         VerificationGuard::protect(guard, &header, || {
-            self.append(&header, &[IoSlice::new(body)], AppendOrigin::Coordinator, now_ms)
+            self.append(&header, &[IoSlice::new(body)], (AppendOrigin::Coordinator, leader_epoch), now_ms)
         })
     }
 
@@ -140,6 +148,7 @@ impl Partition {
         self: &Arc<Self>,
         Marker { producer, commit, bumps_epoch }: Marker,
         coordinator_epoch: i32,
+        leader_epoch: i32,
         now_ms: i64,
     ) -> Result<AppendInfo, StorageError> {
         let append = || {
@@ -171,7 +180,7 @@ impl Partition {
             let mut batch =
                 BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, -1).transactional();
             let built = batch.append_control(now_ms, kind, &EndTxnMarker { coordinator_epoch }.value());
-            self.append_built(built.and_then(|batch| batch.build()), None, now_ms)
+            self.append_built(built.and_then(|batch| batch.build()), None, leader_epoch, now_ms)
         };
         if self.is_copying() { block_in_place(append) } else { append() }
     }

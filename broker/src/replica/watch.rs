@@ -47,6 +47,7 @@ mod tests {
 
     use super::*;
     use crate::replica::Leadership;
+    use crate::replica::disk::DiskQueues;
 
     #[tokio::test]
     async fn a_poll_learns_that_a_partition_it_watches_was_deleted_also_when_it_looks_too_late() {
@@ -57,6 +58,7 @@ mod tests {
         let make = |id| logs.get_or_create(&name, Some(id), None, Arc::default(), 0).unwrap();
         let old = Arc::new(Partition::new(
             make(Uuid([1; 16])),
+            DiskQueues::for_test(&logs.dirs()[0]),
             Arc::default(),
             Leadership { is_leader: true, epoch: 0 },
         ));
@@ -68,6 +70,7 @@ mod tests {
         // By the time that the poll runs there is a new partition, which knows nothing of it.
         let new = Arc::new(Partition::new(
             make(Uuid([2; 16])),
+            DiskQueues::for_test(&logs.dirs()[0]),
             Arc::default(),
             Leadership { is_leader: true, epoch: 0 },
         ));

@@ -3,13 +3,15 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use super::watchdog::Watched;
+
 /// A task of the current runtime. Dropping the handle cancels it, and a panic ends only this task.
 #[derive(Debug)]
 pub(crate) struct Task(JoinHandle<()>);
 
 impl Task {
     pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task(tokio::spawn(future))
+        Task(tokio::spawn(Watched::new(future)))
     }
 
     pub(crate) fn is_finished(&self) -> bool {

@@ -2,14 +2,66 @@
 //!
 //! Appends run on the worker that received them, because handing each to another thread costs a third more CPU time. If
 //! that worker was the one polling the sockets, Tokio's idle workers sleep on. An empty task from outside wakes one.
+//!
+//! Tokio also keeps the tasks that have yielded on a list of their worker's, from which no other worker takes them. They
+//! are woken from outside too.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 const INTERVAL: Duration = Duration::from_millis(25);
+
+/// The tasks that have yielded in this interval.
+static YIELDED: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
+
+fn note_yield(context: &Context<'_>) {
+    let mut yielded = YIELDED.lock();
+    if !yielded.last().is_some_and(|last| last.will_wake(context.waker())) {
+        yielded.push(context.waker().clone());
+    }
+}
+
+/// Lets other tasks run. The caller goes on even if one of them blocks this worker.
+pub(crate) async fn yield_now() {
+    std::future::poll_fn(|context| {
+        note_yield(context);
+        Poll::Ready(())
+    })
+    .await;
+    tokio::task::yield_now().await;
+}
+
+pin_project_lite::pin_project! {
+    /// A task that notes the yields which Tokio's cooperative budget forces.
+    pub(super) struct Watched<F> {
+        #[pin]
+        future: F,
+    }
+}
+
+impl<F> Watched<F> {
+    pub(super) fn new(future: F) -> Self {
+        Self { future }
+    }
+}
+
+impl<F: Future> Future for Watched<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let polled = self.project().future.poll(context);
+        if polled.is_pending() && !tokio::task::coop::has_budget_remaining() {
+            note_yield(context);
+        }
+        polled
+    }
+}
 
 /// Its thread ends when this is dropped.
 pub(crate) struct Watchdog {
@@ -24,6 +76,8 @@ impl Watchdog {
         std::thread::Builder::new().name("weir-watch".to_string()).spawn(move || {
             let mut last = runtime.spawn(async {});
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let yielded = std::mem::take(&mut *YIELDED.lock());
+                yielded.into_iter().for_each(Waker::wake);
                 // They must not pile up while all workers are stuck.
                 if last.is_finished() && is_any_worker_busy(&runtime) {
                     last = runtime.spawn(async {});
@@ -62,6 +116,20 @@ mod tests {
             parks() == before
         };
         assert!((0..20).any(is_quiet));
+    }
+
+    #[test]
+    fn a_task_that_has_yielded_goes_on_while_its_worker_is_stuck() {
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let _watchdog = Watchdog::start(runtime.handle().clone()).unwrap();
+        let (release, released) = mpsc::channel();
+        let yielding = runtime.spawn(async move {
+            let stuck = tokio::spawn(async move { released.recv_timeout(TIMEOUT) });
+            yield_now().await;
+            release.send(()).unwrap();
+            stuck.await.unwrap()
+        });
+        assert_eq!(runtime.block_on(yielding).unwrap(), Ok(()));
     }
 
     #[test]

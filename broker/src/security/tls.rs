@@ -186,7 +186,7 @@ impl Tls {
         let listeners = listeners.map(|it| it.security_protocol.uses_tls().then(|| open(it)).transpose());
         let limits = HandshakeLimits {
             count: (layout.counts.connections / 2) as usize,
-            threads: layout.threads.workers.div_ceil(2),
+            threads: layout.thread_plan.cores.div_ceil(2),
             timeout: HANDSHAKE_TIMEOUT,
         };
         Ok(Tls {

@@ -13,6 +13,7 @@ use weir_metadata::controller::ControllerResult;
 use weir_metadata::properties::keys;
 use weir_storage::{LogManager, Scrubber};
 
+use super::hung_directories::unless_one_hangs;
 use super::{coordinator_health, directory_failure, fetchers, pressure};
 use crate::broker::{Broker, MemberRole, Role};
 use crate::cluster::alter_partition::IsrUpdates;
@@ -116,7 +117,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.window_pool.trim();
         broker.quotas.expire();
         let (passed, now) = (since.elapsed(), busy());
-        let threads = tokio::runtime::Handle::current().metrics().num_workers();
+        let threads = broker.layout().thread_plan.cores;
         let most = passed.as_micros().max(1) as u64 * threads.max(1) as u64;
         let idle = most.saturating_sub(now.saturating_sub(before).as_micros() as u64);
         broker.telemetry.metrics.idle_thousandths.store(idle * 1000 / most, Ordering::Relaxed);
@@ -203,7 +204,7 @@ async fn flush_logs(broker: Arc<Broker>) {
     loop {
         timer.tick().await;
         let now = now_ms();
-        if broker.logs.logs().iter().any(|log| log.is_flush_due(now)) {
+        if broker.logs.responsive_logs().any(|log| log.is_flush_due(now)) {
             on_flusher_thread(&broker, |logs| _ = logs.flush_due(now_ms())).await;
         }
     }
@@ -221,14 +222,14 @@ fn flush_recovered_logs(logs: &LogManager) {
 
 /// Runs `flush` on a blocking thread, unless the broker is stopping.
 async fn on_flusher_thread(broker: &Arc<Broker>, flush: fn(&LogManager)) {
-    let broker = Arc::clone(broker);
+    let own = Arc::clone(broker);
     let round = tokio::task::spawn_blocking(move || {
-        let is_stopping = broker.rounds.read();
+        let is_stopping = own.rounds.read();
         if !*is_stopping {
-            flush(&broker.logs);
+            flush(&own.logs);
         }
     });
-    if let Err(error) = round.await {
+    if let Some(Err(error)) = unless_one_hangs(broker, round).await {
         tracing::error!("the log flusher thread failed: {error}");
     }
 }
@@ -243,20 +244,22 @@ async fn look_after_logs(broker: Arc<Broker>) {
             one_round(&own, &mut schedule);
             schedule
         });
-        match round.await {
-            Ok(back) => {
+        match unless_one_hangs(&broker, round).await {
+            None => schedule = Schedule::begin(&broker),
+            Some(Ok(back)) => {
                 schedule = back;
                 if let Role::Standalone(standalone) = &broker.role
+                    && broker.disks.hung_count() == 0
                     && !broker.to_assign.lock().is_empty()
                 {
                     // The controller looks for them after each command.
                     let nothing = standalone.controller.run(|_| ControllerResult::without_records(()));
-                    if let Err(error) = nothing.await {
+                    if let Some(Err(error)) = unless_one_hangs(&broker, nothing).await {
                         tracing::debug!("{error}");
                     }
                 }
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 tracing::error!("the log maintenance thread failed: {error}");
                 schedule = Schedule::begin(&broker);
             }

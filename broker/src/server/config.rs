@@ -38,6 +38,7 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
         processors: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
     };
     let mut features = super::tiering::features(config);
+    features.push(Feature::LogDirs(config.log_dirs().len()));
     let is_member = config.is_cluster_member();
     if is_member {
         features.push(Feature::Cluster);
@@ -81,6 +82,8 @@ pub(super) fn written_connections(config: &BrokerConfig) -> Option<u64> {
 /// Directories that await deletion hold no lease, so they are few enough for the plan's fixed terms.
 const BUDGET_PER_PENDING_DELETE: u64 = 20 * 1024;
 
+const MAX_RECOVERY_THREADS: usize = 8;
+
 pub(super) fn log_manager_config(
     config: &BrokerConfig,
     layout: &Layout,
@@ -94,7 +97,7 @@ pub(super) fn log_manager_config(
         max_producer_ids: cap(keys::MAX_PRODUCER_IDS),
         producer_id_expiration_ms: i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)),
         // The blocking threads that the plan charges are idle during recovery.
-        recovery_threads: layout.threads.workers.min(layout.threads.blocking),
+        recovery_threads: layout.thread_plan.cores.min(MAX_RECOVERY_THREADS),
         ..LogManagerConfig::default()
     }
 }

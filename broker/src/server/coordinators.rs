@@ -46,7 +46,7 @@ pub(super) fn build(
         Arc::clone(topics),
         Arc::clone(telemetry),
     );
-    let groups = Arc::new(Groups::new(groups, services.clone()));
+    let groups = Groups::new(groups, services.clone());
     let markers = LocalMarkers {
         topics: Arc::clone(topics),
         groups: Arc::clone(&groups),
@@ -59,7 +59,7 @@ pub(super) fn build(
         peers.map(|peers| Remote::new(config, peers, &budgets.markers, &services)),
         &services,
     );
-    let transactions = Arc::new(Transactions::new(transactions, services.clone()));
+    let transactions = Transactions::new(transactions, services.clone());
     let evicting = Arc::downgrade(&transactions);
     services
         .free_memory

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use weir_metadata::properties::keys;
 use weir_storage::LogDir;
 
 use super::directories::metadata_dir;
@@ -59,11 +60,26 @@ async fn watch(broker: &Arc<Broker>, member: &Arc<Member>) {
             }
             if !dir.is_online() {
                 health.is_retired = true;
-                let (broker, member, dir) = (Arc::clone(broker), Arc::clone(member), Arc::clone(dir));
-                // It waits for the publisher, and for appends in progress.
-                let retired = tokio::task::spawn_blocking(move || retire(&broker, &member, &dir)).await;
-                assert!(!retired.is_err_and(|error| error.is_panic()), "cannot retire a log directory");
+                retire_in_time(broker, member, dir).await;
             }
+        }
+    }
+}
+
+/// Retiring waits for the publisher. If that hangs in the directory, this broker would go on with stale metadata.
+async fn retire_in_time(broker: &Arc<Broker>, member: &Arc<Member>, dir: &Arc<LogDir>) {
+    let timeout =
+        Duration::from_millis(broker.config.load().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).max(0) as u64);
+    let owned = (Arc::clone(broker), Arc::clone(member), Arc::clone(dir));
+    let mut retiring = tokio::task::spawn_blocking(move || retire(&owned.0, &owned.1, &owned.2));
+    loop {
+        if let Ok(retired) = tokio::time::timeout(timeout, &mut retiring).await {
+            return assert!(!retired.is_err_and(|error| error.is_panic()), "cannot retire a log directory");
+        } else if dir.is_hung() {
+            let path = dir.path().display();
+            return member.fail(format!(
+                "a metadata change hangs in the log directory {path}; repair or replace its disk"
+            ));
         }
     }
 }

@@ -62,6 +62,10 @@ impl Membership for Current {
         self.member.replica_charge.lock().prepaid_followers()
     }
 
+    fn hung_dirs(&self) -> usize {
+        self.broker.disks.hung_count()
+    }
+
     fn broker_epoch(&self) -> i64 {
         self.member.cluster.broker_epoch()
     }

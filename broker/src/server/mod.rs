@@ -15,6 +15,7 @@ mod directories;
 mod directory_failure;
 mod error;
 mod fetchers;
+mod hung_directories;
 mod listeners;
 mod machine;
 mod membership;
@@ -107,7 +108,9 @@ impl Server {
         broker.groups.stop();
         broker.registry.close_all();
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-        while broker.registry.count() > 0 && Instant::now() < deadline {
+        let is_busy =
+            || broker.registry.count() > 0 || broker.groups.is_writing() || broker.transactions.is_writing();
+        while is_busy() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         if let Some(remote) = &broker.remote {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use weir_metadata::image::{MetadataImage, Partition as PartitionState, directory_id};
 use weir_metadata::properties::{BrokerConfig, keys};
@@ -99,7 +100,8 @@ impl Broker {
         if !self.lacks_logs.load(Ordering::Acquire) {
             return;
         }
-        let _turn = self.following.lock();
+        // The publisher may be waiting for a hung directory, and retention must not wait with it.
+        let Some(_turn) = self.following.try_lock_for(Duration::from_secs(1)) else { return };
         self.lacks_logs.store(false, Ordering::Release);
         let (image, topics) = (self.image(), self.topics.all());
         let (mut opened, mut offline, mut first) = (0_usize, 0_usize, None);

@@ -278,6 +278,12 @@ impl Broker {
         if let Role::Member(member) = &self.role {
             member.replica_charge.lock().forget(&name);
         }
+        // The next startup finds that the metadata no longer has it.
+        if partition.is_none()
+            && self.logs.get(&name).is_some_and(|log| log.log_dir().is_hung() && !log.log_dir().is_online())
+        {
+            return self.logs.forget(&name);
+        }
         let dropped = match keeps_records {
             true => self.logs.set_aside(&name).map(|path| {
                 tracing::warn!(path = %path.display(), "the topic is not in the controllers' snapshot; renamed its log directory as stray");
@@ -396,7 +402,7 @@ impl Broker {
             .and_then(|log| self.remote.as_ref().map_or(Ok(()), |it| it.open(&log, tiering)).map(|()| log))
             .map_err(Offline::Storage)
             .inspect_err(fail)?;
-        let traffic = Arc::clone(&topic.traffic);
+        let (disk, traffic) = (self.disks.of(log.log_dir()), Arc::clone(&topic.traffic));
         let partition = Arc::new(match &self.role {
             Role::Standalone(_) => {
                 if let Some(directory) = log.log_dir().id().filter(|id| home != Some(*id)) {
@@ -404,11 +410,11 @@ impl Broker {
                 }
                 let leadership =
                     Leadership { is_leader: state.leader == self.node_id, epoch: state.leader_epoch };
-                Partition::new(log, traffic, leadership)
+                Partition::new(log, disk, traffic, leadership)
             }
             Role::Member(member) => {
                 member.replica_charge.lock().forget(&name);
-                Partition::replica(log, traffic)
+                Partition::replica(log, disk, traffic)
             }
         });
         if let Some(remote) = &self.remote {

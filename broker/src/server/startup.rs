@@ -28,8 +28,8 @@ use super::error::ServerError;
 use super::listeners::{HeldListener, bind_listeners, start_http};
 use super::source::{MetadataSource, Registered};
 use super::{
-    Server, background, budget, coordinators, machine, membership, own_quorum, recovery, release, tiering,
-    tls,
+    Server, background, budget, coordinators, hung_directories, machine, membership, own_quorum, recovery,
+    release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{AdvertisedListener, Broker, Role};
@@ -38,6 +38,7 @@ use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
 use crate::replica::append::Appender;
+use crate::replica::disk::Disks;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::{self, RemoteLogManager};
@@ -139,6 +140,11 @@ impl Planned {
         let static_config = config.clone();
         tracing::info!("memory plan:\n{}", layout.plan);
         warn_of_too_large_a_budget(config.memory_budget_bytes());
+        if !layout.thread_plan.has_spares() {
+            tracing::warn!(
+                "memory.budget.bytes leaves no spare threads, so a slow disk can stall all requests"
+            );
+        }
         let budgets = layout.memory()?;
         let connections_are_set = written_connections(&config).is_some();
         let descriptor_limit = raise_descriptor_limit();
@@ -238,6 +244,10 @@ impl Recovered {
         let registry = Registry::new(connection_limits(&config, &layout), &budgets.connections);
         let watchdog = Watchdog::start(tokio::runtime::Handle::current())
             .map_err(|error| ServerError::System { what: "cannot start the watchdog thread", error })?;
+        let probes = hung_directories::start_probes(logs.dirs()).map_err(|error| ServerError::System {
+            what: "cannot start the probe of a log directory",
+            error,
+        })?;
         let telemetry = Arc::new(Telemetry::new(table::advertised(role.is_member())));
         let topics = Arc::new(Topics::default());
         let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
@@ -256,6 +266,7 @@ impl Recovered {
         let broker = Arc::new(Broker {
             to_assign: parking_lot::Mutex::default(),
             registry,
+            disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking),
             socket_buffers,
             authorizer: Authorizer::new(&config, &image, &telemetry),
             quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
@@ -336,6 +347,9 @@ impl Recovered {
         drop(image);
         let source = source.run(&broker)?;
         let mut tasks = background::start(&broker);
+        tasks.push(
+            broker.failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)),
+        );
         broker.sasl.review(&broker.config.load(), has_users);
         tasks
             .extend(broker.sasl.refreshers().map(|task| broker.failure.watch("the OAuth key refresh", task)));

@@ -496,13 +496,17 @@ fn large_request() -> ProduceRequest {
 
 /// Connections that have sent a quarter of [`large_request`] each: more than fit in the share of what is received.
 fn stalled(server: &Running) -> Vec<TcpStream> {
-    let bytes = frame(&large_request(), 9, 1, &[]);
+    stalled_in(server, &large_request(), 30)
+}
+
+fn stalled_in(server: &Running, request: &ProduceRequest, count: u32) -> Vec<TcpStream> {
+    let bytes = frame(request, 9, 1, &[]);
     let each = |_| {
         let mut stream = TcpStream::connect(server.address()).unwrap();
         stream.write_all(&bytes[..bytes.len() / 4]).unwrap();
         stream
     };
-    (0..30).map(each).collect()
+    (0..count).map(each).collect()
 }
 
 fn waits_for_receive(budget: &weir_budget::BudgetReport) -> bool {
@@ -546,7 +550,16 @@ fn without_room(server: &Running) -> (Client, Vec<TcpStream>) {
         || server.budgets().iter().any(waits_for_receive),
         || format!("nobody waits for memory: {:?}", server.budgets()),
     );
-    (client, stalled)
+    // A small lease may pass the large ones into what they leave, so take that too.
+    let mut small = BatchBuilder::new(Codec::None);
+    small.append(1, None, Some(&[7; 8000]), &[]).unwrap();
+    let mut all = stalled_in(server, &produce_request("t", 0, small.build().unwrap()), 64);
+    wait_until_or(
+        || server.budgets().iter().any(|it| waits_for_receive(it) && it.waiters > stalled.len()),
+        || format!("no small batch waits for memory: {:?}", server.budgets()),
+    );
+    all.extend(stalled);
+    (client, all)
 }
 
 #[test]

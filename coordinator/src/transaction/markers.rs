@@ -67,6 +67,11 @@ impl TransactionShard {
         waiting.map(|it| self.usage.wall_ms(now_ms).saturating_sub(it.update_ms)).max()
     }
 
+    /// Whether the id's markers or its next state are being written.
+    pub fn is_writing(&self, id: &str) -> bool {
+        self.entries.get(id).is_some_and(|entry| entry.is_delivering || entry.is_appending)
+    }
+
     /// Whether the id's last delivery left partitions without their marker.
     pub fn is_retrying_markers(&self, id: &str) -> bool {
         self.entries.get(id).is_some_and(|entry| entry.is_retrying)

@@ -174,6 +174,7 @@ keys! {
     REQUEST_TIMEOUT_MS: i32 = "request.timeout.ms";
     SASL_MECHANISM_CONTROLLER_PROTOCOL: String = "sasl.mechanism.controller.protocol";
     SASL_MECHANISM_INTER_BROKER_PROTOCOL: String = "sasl.mechanism.inter.broker.protocol";
+    LOG_DIR_HANG_TIMEOUT_MS: i64 = "log.dir.hang.timeout.ms";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
     SKIP_CORRUPT_COORDINATOR_BATCHES: bool = "skip.corrupt.coordinator.batches";
     SOCKET_BUFFERS_MAX_BYTES: i64 = "socket.buffers.max.bytes";

@@ -221,6 +221,7 @@ pub struct LogDir {
     previous_broker_epoch: Option<i64>,
     offline: AtomicBool,
     vanished: AtomicBool,
+    hung: AtomicBool,
     /// Once offline, it does not come back: the controller has moved its leaders for good.
     pub(crate) stays_offline: AtomicBool,
     pub(crate) failed_opens: AtomicU64,
@@ -349,6 +350,7 @@ impl LogDir {
             previous_broker_epoch: None,
             offline: AtomicBool::new(false),
             vanished: AtomicBool::new(false),
+            hung: AtomicBool::new(false),
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
             offline_reason: RwLock::default(),
@@ -369,6 +371,7 @@ impl LogDir {
     /// # Errors
     /// [`StorageError::Io`].
     pub fn space_bytes(&self) -> Result<(u64, u64), StorageError> {
+        self.check_responsive()?;
         let stat = rustix::fs::statvfs(&self.path).map_err(io::Error::from).context("stat", &self.path)?;
         Ok((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
     }
@@ -398,6 +401,28 @@ impl LogDir {
         !self.offline.load(Ordering::Acquire)
     }
 
+    /// Whether its disk has stopped responding. Work on all logs skips it meanwhile.
+    pub fn is_hung(&self) -> bool {
+        self.hung.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::is_hung`], by the result of [`probe_device`](crate::probe_device).
+    pub fn set_hung(&self, is_hung: bool) {
+        self.hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    /// Call it before work that would wait for the disk.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] while the directory is hung.
+    pub fn check_responsive(&self) -> Result<(), StorageError> {
+        if self.is_hung() {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the disk does not respond"))
+                .context("access", &self.path);
+        }
+        Ok(())
+    }
+
     /// How often an I/O error has kept a log in it from being opened or created.
     pub fn failed_opens(&self) -> u64 {
         self.failed_opens.load(Ordering::Relaxed)
@@ -423,6 +448,9 @@ impl LogDir {
     /// Goes offline when the directory has vanished (unmounted, removed, replaced): what is written to files that are
     /// still open would be lost. Comes back when the very same directory is there again.
     pub(crate) fn look_for_it(&self) {
+        if self.is_hung() {
+            return;
+        }
         let Some(expected) = self.lock.lock().as_ref().and_then(|(file, _)| file.metadata().ok()) else {
             return;
         };

@@ -10,6 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::{no_wait, page_cache};
+
 /// Slices that one system call takes: 1 MiB of 16 KiB chunks, and little enough for the stack.
 const SLICES_PER_WRITE: usize = 64;
 
@@ -120,7 +122,7 @@ impl Disk {
     /// Opens an existing file for reading.
     pub fn open_read(&self, path: &Path) -> io::Result<File> {
         self.check(Op::OpenRead, path, 0)?;
-        File::open(path)
+        if no_wait::is_on() { no_wait::open(path) } else { File::open(path) }
     }
 
     pub(crate) fn open_write(&self, path: &Path) -> io::Result<File> {
@@ -139,7 +141,12 @@ impl Disk {
         self.check(Op::Read, path, buffer.len() as u64)?;
         let mut done = 0;
         while done < buffer.len() {
-            match file.read_at(&mut buffer[done..], position + done as u64) {
+            let (rest, at) = (&mut buffer[done..], position + done as u64);
+            let read = match no_wait::is_on() {
+                true => page_cache::read_cached(file, rest, at).ok_or_else(no_wait::miss),
+                false => file.read_at(rest, at),
+            };
+            match read {
                 Ok(0) => break,
                 Ok(count) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

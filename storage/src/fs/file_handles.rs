@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::fs::disk::Disk;
+use crate::fs::no_wait;
 
 /// An open file of a log.
 #[derive(Debug)]
@@ -155,7 +156,7 @@ impl FileHandles {
         path: impl Fn() -> PathBuf,
     ) -> io::Result<Arc<FileHandle>> {
         let handle = {
-            let mut current = slot.current.lock();
+            let mut current = no_wait::lock(&slot.current)?;
             if let Some(handle) = current.as_ref()
                 && (access == Access::Read || handle.writable)
             {

@@ -3,5 +3,8 @@
 pub mod disk;
 pub mod faults;
 pub(crate) mod file_handles;
+pub(crate) mod no_wait;
+pub(crate) mod page_cache;
 pub(crate) mod preallocation;
+pub(crate) mod probe;
 pub(crate) mod spool;

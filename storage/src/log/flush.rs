@@ -81,11 +81,7 @@ impl Log {
             tails
                 .and_then(|()| writer.active.time_index.0.flush_tail(place))
                 .map_err(|error| self.io_error("index", place.base_offset, error))?;
-            self.epochs.lock().write_if_behind(
-                self.shared.handles.disk(),
-                &self.dir,
-                self.log_end_offset().get(),
-            )?;
+            self.checkpoint_epochs(&writer, self.log_end_offset().get())?;
             if writer.active.size_bytes().saturating_sub(self.last_snapshot_position(&writer))
                 > SNAPSHOT_DISTANCE_BYTES
             {
@@ -251,7 +247,7 @@ impl Log {
         }
         self.sync_files(segments)?;
         // Before the recovery point moves past batches of an epoch that the file does not name.
-        self.epochs.lock().write_if_behind(disk, &self.dir, self.log_end_offset().get())?;
+        self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         self.mark_flushed(self.log_end.load(Ordering::Acquire), self.last_flush_ms.load(Ordering::Relaxed));
         if let Some(read_only) = &mut writer.read_only {
             read_only.rewrite_unflushed = false;
@@ -338,11 +334,7 @@ impl Log {
             }
             writer.touched
         };
-        self.epochs.lock().write_if_behind(
-            self.shared.handles.disk(),
-            &self.dir,
-            self.log_end_offset().get(),
-        )?;
+        self.checkpoint_epochs(&self.writer.lock(), self.log_end_offset().get())?;
         if touched || self.flush_due.load(Ordering::Acquire) {
             let target = self.sync(now_ms, wait)?;
             if wait {

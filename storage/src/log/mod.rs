@@ -29,6 +29,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, RecursiveRwLock, RwLock};
 use weir_protocol::wire::Uuid;
@@ -37,6 +38,7 @@ use crate::config::LogConfig;
 use crate::counters::{StorageCounters, count};
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
+use crate::fs::disk::Disk;
 use crate::fs::file_handles::FileHandles;
 use crate::fs::preallocation::{Preallocation, RoomQuota};
 use crate::log::leader_epoch::LeaderEpochs;
@@ -265,6 +267,8 @@ pub struct Log {
     spool_copy: Mutex<()>,
     /// The first offset of an open transaction, `i64::MAX` for none.
     first_unstable: AtomicI64,
+    /// The high watermark moved while the writer waited for the disk, so `first_unstable` may be too low.
+    is_first_unstable_stale: AtomicBool,
     /// Some segment may have a transaction index: readers of committed records must look.
     may_have_aborted: AtomicBool,
     recovery_point: AtomicI64,
@@ -357,6 +361,7 @@ impl Log {
 
     /// The first offset of an open transaction, between the log start and the high watermark.
     pub fn last_stable_offset(&self) -> LastStableOffset {
+        self.refresh_first_unstable();
         let high_watermark = self.high_watermark().get();
         let first_unstable = self.first_unstable.load(Ordering::Acquire);
         LastStableOffset(first_unstable.max(self.log_start_offset().get()).min(high_watermark))
@@ -439,11 +444,27 @@ impl Log {
         if epoch <= writer.current_epoch {
             return Ok(());
         }
-        let mut epochs = self.epochs.lock();
-        if epochs.assign(epoch, offset) {
+        if self.epochs.lock().assign(epoch, offset) {
             writer.current_epoch = epoch;
-            epochs.write_if_missing(self.shared.handles.disk(), &self.dir)?;
+            self.write_epochs(writer, |epochs, disk| epochs.write_if_missing(disk, &self.dir))?;
         }
+        Ok(())
+    }
+
+    /// Writes the leader epoch checkpoint, unless it is current for a log that ends at `log_end`.
+    pub(crate) fn checkpoint_epochs(&self, writer: &Writer, log_end: i64) -> Result<(), StorageError> {
+        self.write_epochs(writer, |epochs, disk| epochs.write_if_behind(disk, &self.dir, log_end))
+    }
+
+    /// Writes from a copy, so that no reader of the epochs waits for the disk. Only the writer changes them.
+    fn write_epochs(
+        &self,
+        _writer: &Writer,
+        write: impl FnOnce(&mut LeaderEpochs, &Disk) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let mut epochs = self.leader_epochs();
+        write(&mut epochs, self.shared.handles.disk())?;
+        *self.epochs.lock() = epochs;
         Ok(())
     }
 
@@ -557,7 +578,12 @@ impl Log {
     /// The log end after the append under way, if there is one: its batch can be read before the log end moves, and
     /// who has read it must not get an out-of-range error for it.
     pub(crate) fn settled_log_end(&self) -> LogEndOffset {
-        let _append_under_way = self.writer.lock();
+        let written_end = self.written_end.load(Ordering::Acquire);
+        // The append may be waiting for the disk with an index entry.
+        let timeout = if self.log_dir.is_hung() { Duration::ZERO } else { Duration::from_millis(100) };
+        if written_end > self.log_end_offset().get() && self.writer.try_lock_for(timeout).is_none() {
+            return LogEndOffset(written_end);
+        }
         self.log_end_offset()
     }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::counters::count;
 use crate::error::StorageError;
 use crate::fs::file_handles::{Access, FileHandle};
+use crate::fs::no_wait;
 use crate::log::{Damage, Log, MAX_CORRUPT_RANGES};
 use crate::offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset};
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, Scanner, StoredBatch};
@@ -101,6 +102,24 @@ struct Located {
 }
 
 impl Log {
+    /// Runs `lookup`, which may call [`Self::read`], [`Self::read_for_follower`] and [`Self::aborted_transactions`] of this
+    /// log. Returns `None` instead of waiting for the disk.
+    pub fn if_cached<T>(&self, lookup: impl FnOnce() -> T) -> Option<T> {
+        let _no_truncation = self.truncations.try_read_for(no_wait::LOCK_TIMEOUT)?;
+        let _no_swap = self.try_pin_files()?;
+        no_wait::attempt(lookup)
+    }
+
+    /// Whether `offset` is in one of the last few batches of a log that is being written.
+    pub fn is_recent(&self, offset: i64) -> bool {
+        self.recent.lock().find(offset).is_some()
+    }
+
+    /// Ends [`Self::if_cached`] before a scan or a repair of `segment`.
+    fn may_block(&self, segment: &Segment) -> Result<(), StorageError> {
+        no_wait::may_block().map_err(|error| self.io_error("read", segment.base_offset, error))
+    }
+
     /// Finds the records from `offset` on: at most `max_bytes`, but with `min_one_batch` at least the first batch.
     ///
     /// # Errors
@@ -350,7 +369,7 @@ impl Log {
             })
         };
         match find()? {
-            Find::Hole { .. } if self.allows_gap(segment)? => find(),
+            Find::Hole { .. } if self.may_block(segment).and_then(|()| self.allows_gap(segment))? => find(),
             found => Ok(found),
         }
     }
@@ -363,6 +382,10 @@ impl Log {
         end: u64,
         mut lookup: impl FnMut() -> Result<T, FindError>,
     ) -> Result<T, StorageError> {
+        if no_wait::is_on() {
+            // The repeat, which may block, repairs or reports it.
+            return lookup().map_err(|_| self.io_error("read", segment.base_offset, no_wait::miss()));
+        }
         let place = self.place(segment.base_offset);
         let seen = segment.rebuild_count();
         let error = match lookup() {
@@ -528,6 +551,7 @@ impl Log {
             };
             match look() {
                 Err(StorageError::CorruptFile { reason, .. }) => {
+                    self.may_block(segment)?;
                     self.rebuild_transaction_index(segment, &reason)?;
                     look()?;
                 }

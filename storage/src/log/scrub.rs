@@ -122,7 +122,8 @@ impl Scrubber {
             if self.cursor.log.as_ref() != Some(log.topic_partition()) {
                 self.cursor = Cursor::before(Some(log));
             }
-            let is_done = self.scrub_log(log, max_bytes, &mut report);
+            let is_done =
+                if log.log_dir().is_hung() { Ok(true) } else { self.scrub_log(log, max_bytes, &mut report) };
             if !matches!(is_done, Ok(false)) {
                 self.cursor = Cursor::before(behind.first());
                 rest = behind;

@@ -264,7 +264,7 @@ impl Log {
     /// [`StorageError::Io`] when the checkpoint cannot be written.
     pub fn restore_epochs(&self, older: &[EpochEntry]) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
-        let mut epochs = self.epochs.lock();
+        let epochs = self.leader_epochs();
         let mut all = LeaderEpochs::default();
         for entry in older.iter().chain(epochs.entries()) {
             all.assign(entry.epoch, entry.start_offset);
@@ -272,7 +272,7 @@ impl Log {
         all.truncate_from_start(self.log_start_offset().get());
         all.write_if_missing(self.shared.handles.disk(), &self.dir)?;
         writer.current_epoch = all.latest().map_or(-1, |entry| entry.epoch);
-        *epochs = all;
+        *self.epochs.lock() = all;
         Ok(())
     }
 

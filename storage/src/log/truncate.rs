@@ -215,10 +215,9 @@ impl Log {
 
     /// Forgets the epochs that begin at `end_offset` or later, in the file too: a recovery only adds newer ones to it.
     pub(super) fn truncate_epochs(&self, writer: &mut Writer, end_offset: i64) -> Result<(), StorageError> {
-        let mut epochs = self.epochs.lock();
-        epochs.truncate_from_end(end_offset);
-        writer.current_epoch = epochs.latest().map_or(-1, |entry| entry.epoch);
-        epochs.write_if_behind(self.shared.handles.disk(), &self.dir, end_offset)
+        self.epochs.lock().truncate_from_end(end_offset);
+        writer.current_epoch = self.latest_epoch().unwrap_or(-1);
+        self.checkpoint_epochs(writer, end_offset)
     }
 
     fn truncate_transaction_index(&self, segment: &Segment, end_offset: i64) -> Result<(), StorageError> {
@@ -289,10 +288,8 @@ impl Log {
         ] {
             place.store(value, Ordering::Release);
         }
-        let mut epochs = self.epochs.lock();
-        epochs.clear();
-        epochs.write_if_behind(self.shared.handles.disk(), &self.dir, offset)?;
-        drop(epochs);
+        self.epochs.lock().clear();
+        self.checkpoint_epochs(writer, offset)?;
         let version = self.note_log_start(writer);
         if offset < old_start { self.log_dir.persist_log_starts(version) } else { Ok(()) }
     }

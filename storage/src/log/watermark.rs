@@ -4,8 +4,12 @@
 //! watermark first. So the last stable offset never passes an open transaction.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::log::{Log, Writer};
+
+/// A writer that holds its lock for longer is waiting for the disk.
+const WRITER_TIMEOUT: Duration = Duration::from_millis(5);
 
 impl Log {
     /// With `manual`, appends leave the high watermark to [`Self::advance_high_watermark`]. Off by default. A log
@@ -14,8 +18,8 @@ impl Log {
         self.manual_high_watermark.store(manual, Ordering::Release);
     }
 
-    /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Waits for an
-    /// append in progress only while a transaction is unstable.
+    /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Waits briefly for
+    /// an append in progress only while a transaction is unstable.
     pub fn advance_high_watermark(&self, offset: i64) -> bool {
         let moved = {
             let _no_truncation = self.watermark_update.lock();
@@ -23,10 +27,22 @@ impl Log {
             self.high_watermark.fetch_max(target, Ordering::AcqRel) < target
         };
         if moved && self.first_unstable.load(Ordering::Acquire) != i64::MAX {
-            let mut writer = self.writer.lock();
-            self.publish_first_unstable(&mut writer, self.high_watermark().get());
+            match self.writer.try_lock_for(WRITER_TIMEOUT) {
+                Some(mut writer) => self.publish_first_unstable(&mut writer, self.high_watermark().get()),
+                None => self.is_first_unstable_stale.store(true, Ordering::Release),
+            }
         }
         moved
+    }
+
+    /// Completes an advance of the high watermark that could not wait for the writer.
+    pub(super) fn refresh_first_unstable(&self) {
+        if self.is_first_unstable_stale.load(Ordering::Acquire)
+            && let Some(mut writer) = self.writer.try_lock()
+            && self.is_first_unstable_stale.swap(false, Ordering::AcqRel)
+        {
+            self.publish_first_unstable(&mut writer, self.high_watermark().get());
+        }
     }
 
     pub(super) fn publish_append(&self, writer: &mut Writer, next_offset: i64) {

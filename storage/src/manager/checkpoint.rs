@@ -24,6 +24,7 @@ impl LogManager {
         let mut first_error = Ok(());
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
             if dir.is_online()
+                && !dir.is_hung()
                 && let Err(error) = self.checkpoint_dir(dir, &mut last.lock())
             {
                 tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
@@ -92,9 +93,9 @@ impl LogManager {
         name: &TopicPartition,
     ) -> Result<(), StorageError> {
         dir.checkpoint_log_starts()?;
-        for (other, last) in self.dirs.iter().zip(&self.last_checkpoints) {
+        for (_, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| Arc::ptr_eq(it, dir)) {
             let mut last = last.lock();
-            if Arc::ptr_eq(other, dir) && last.deleted.contains(name) {
+            if last.deleted.contains(name) {
                 self.checkpoint_dir(dir, &mut last)?;
             }
         }
@@ -104,7 +105,7 @@ impl LogManager {
     /// While the checkpoints speak of a deleted partition, its directory must be there to say that it was deleted: the
     /// next start would take it for one that was lost.
     pub(super) fn forget_deleted(&self) {
-        for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
+        for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| !it.is_hung()) {
             let mut last = last.lock();
             if !last.deleted.is_empty()
                 && let Err(error) = self.checkpoint_dir(dir, &mut last)

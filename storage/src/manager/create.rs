@@ -47,6 +47,7 @@ impl LogManager {
             }
             None => self.home_of(name, home)?,
         };
+        dir.check_responsive()?;
         let new = LogOptions {
             topic_partition: name.clone(),
             topic_id,

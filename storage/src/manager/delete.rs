@@ -48,6 +48,11 @@ impl LogManager {
         self.rename_stray(&path, name)
     }
 
+    /// Drops a log of a failed directory from the table, without touching it or its files.
+    pub fn forget(&self, name: &TopicPartition) {
+        let _log = self.logs.write().remove(name);
+    }
+
     /// Forgets a log. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds `changes`.
     fn take_out(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
         let opened = self.logs.write().remove(name);
@@ -158,16 +163,20 @@ impl LogManager {
     /// Removes the directories of deleted partitions whose time has come. Returns how many are left; one that cannot
     /// be removed is tried again by the next call.
     pub fn run_deletes(&self, now: Instant) -> usize {
-        {
+        let hung: Vec<&Path> = self.dirs.iter().filter(|dir| dir.is_hung()).map(|dir| dir.path()).collect();
+        // The holder of that lock may be waiting for a hung directory.
+        if hung.is_empty() {
             let _turn = self.changes.lock();
             // Said when it was first tried; the next call tries again.
             let _ = self.retry_renames(now, None);
         }
         let due: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
-            let (due, later) = std::mem::take(&mut *deletes)
-                .into_iter()
-                .partition(|delete| delete.named.is_none() && delete.due <= now);
+            let (due, later) = std::mem::take(&mut *deletes).into_iter().partition(|delete| {
+                delete.named.is_none()
+                    && delete.due <= now
+                    && !hung.iter().any(|dir| delete.path.starts_with(dir))
+            });
             *deletes = later;
             due
         };

@@ -1,9 +1,11 @@
 //! Periodic work on all logs: retention, flushes, expiry and the scrub.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::LogManager;
 use crate::error::StorageError;
+use crate::log::Log;
 use crate::log::maintenance::Retained;
 use crate::log::scrub::{ScrubReport, Scrubber, VISIT_BYTES};
 
@@ -13,10 +15,15 @@ const IDLE_MS: i64 = 60_000;
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
 
 impl LogManager {
+    /// All logs but those of hung directories.
+    pub fn responsive_logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
+        self.logs().into_iter().filter(|log| !log.log_dir().is_hung())
+    }
+
     /// Applies retention to all logs. An error of one does not keep the others from it.
     pub fn apply_retention(&self, now_ms: i64) -> Retained {
         let mut total = Retained::default();
-        for log in self.logs() {
+        for log in self.responsive_logs() {
             match log.apply_retention(now_ms) {
                 Ok(retained) => {
                     total.deleted_segments += retained.deleted_segments;
@@ -31,7 +38,7 @@ impl LogManager {
     /// Syncs the logs for which a flush is due: `flush.ms` has passed, or a segment was rolled. Returns how many.
     pub fn flush_due(&self, now_ms: i64) -> usize {
         let mut flushed = 0;
-        for log in self.logs() {
+        for log in self.responsive_logs() {
             if log.is_flush_due(now_ms) {
                 match log.flush(now_ms) {
                     Ok(_) => flushed += 1,
@@ -51,7 +58,7 @@ impl LogManager {
             dir.look_for_it();
         }
         let began = Instant::now();
-        for log in self.logs() {
+        for log in self.responsive_logs() {
             if self.is_replicated() && log.log_dir().is_online() && began.elapsed() < TOPIC_ID_SYNC_TIME {
                 // The first append tries again, and reports the error.
                 let _ = log.sync_topic_id();

@@ -136,7 +136,11 @@ impl LogManager {
                 *count += 1;
             }
         }
-        let emptiest = counts.iter().enumerate().min_by_key(|(_, count)| **count).map(|(index, _)| index);
+        let emptiest = counts
+            .iter()
+            .enumerate()
+            .min_by_key(|(index, count)| (online[*index].is_hung(), **count))
+            .map(|(index, _)| index);
         emptiest
             .and_then(|index| online.get(index))
             .map(|dir| Arc::clone(dir))

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::fs::file_handles::{Access, FileHandle, FileHandles, HandleSlot};
+use crate::fs::no_wait;
 
 /// Entries that gather before they are written.
 const TAIL_ENTRIES: usize = 16;
@@ -117,7 +118,7 @@ impl<const N: usize> IndexFile<N> {
     /// The entry in `slot`, `None` after the last.
     pub(crate) fn entry(&self, place: Place<'_>, slot: u32) -> io::Result<Option<[u8; N]>> {
         let in_file = {
-            let mut state = self.state.lock();
+            let mut state = no_wait::lock(&self.state)?;
             self.load(place, &mut state)?;
             if slot >= state.in_file {
                 return Ok(state.tail.get((slot - state.in_file) as usize).copied());
@@ -130,14 +131,14 @@ impl<const N: usize> IndexFile<N> {
 
     /// True when the file is longer than its entries: zeros, or a part of an entry, follow.
     pub(crate) fn has_rest(&self, place: Place<'_>) -> io::Result<bool> {
-        let mut state = self.state.lock();
+        let mut state = no_wait::lock(&self.state)?;
         self.load(place, &mut state)?;
         Ok(state.needs_trim)
     }
 
     /// The number of entries. [`io::ErrorKind::NotFound`] when the file is missing.
     pub(crate) fn entries(&self, place: Place<'_>) -> io::Result<u32> {
-        let mut state = self.state.lock();
+        let mut state = no_wait::lock(&self.state)?;
         self.load(place, &mut state)?;
         Ok(state.in_file + state.tail.len() as u32)
     }
@@ -145,7 +146,7 @@ impl<const N: usize> IndexFile<N> {
     /// The last entry.
     pub(crate) fn last(&self, place: Place<'_>) -> io::Result<Option<[u8; N]>> {
         let in_file = {
-            let mut state = self.state.lock();
+            let mut state = no_wait::lock(&self.state)?;
             self.load(place, &mut state)?;
             if let Some(last) = state.tail.last().or(state.last.as_ref()) {
                 return Ok(Some(*last));
@@ -163,7 +164,7 @@ impl<const N: usize> IndexFile<N> {
 
     /// Adds an entry; every [`TAIL_ENTRIES`]th writes the tail.
     pub(crate) fn append(&self, place: Place<'_>, entry: [u8; N]) -> io::Result<()> {
-        let mut state = self.state.lock();
+        let mut state = no_wait::lock(&self.state)?;
         self.load(place, &mut state)?;
         state.tail.push(entry);
         if state.tail.len() >= TAIL_ENTRIES { self.write_tail(place, &mut state) } else { Ok(()) }
@@ -258,7 +259,7 @@ impl<const N: usize> IndexFile<N> {
         at_most: impl Fn(&[u8; N]) -> bool,
     ) -> io::Result<Option<(u32, [u8; N])>> {
         let in_file = {
-            let mut state = self.state.lock();
+            let mut state = no_wait::lock(&self.state)?;
             self.load(place, &mut state)?;
             let matching = state.tail.partition_point(&at_most);
             if let Some(index) = matching.checked_sub(1)
@@ -298,7 +299,7 @@ impl<const N: usize> IndexFile<N> {
         mut visit: impl FnMut(u32, &[u8; N]) -> bool,
     ) -> io::Result<()> {
         let (in_file, tail) = {
-            let mut state = self.state.lock();
+            let mut state = no_wait::lock(&self.state)?;
             self.load(place, &mut state)?;
             (state.in_file, state.tail.clone())
         };

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use weir_protocol::records::BatchHeader;
 
 use crate::fs::file_handles::{Access, FileHandle, HandleSlot};
+use crate::fs::no_wait;
 use crate::segment::index_file::Place;
 use crate::segment::offset_index::{OffsetIndex, OffsetPosition};
 use crate::segment::quota::Counted;
@@ -223,7 +224,7 @@ impl Segment {
             if last >= target {
                 return Ok(Find::Found(batch));
             }
-            if batch.position - start > LONGEST_WALK_BYTES && *self.rebuilt.lock() == 0 {
+            if batch.position - start > LONGEST_WALK_BYTES && *no_wait::lock(&self.rebuilt)? == 0 {
                 return Err(FindError::BadIndex(format!(
                     "it has no entry between bytes {start} and {}",
                     batch.position

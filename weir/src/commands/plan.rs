@@ -72,6 +72,7 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             "pool_bytes": layout.pool_bytes,
             "socket_buffer_bytes": layout.socket_buffer_bytes,
             "container_bytes": layout.container_bytes(),
+            "page_cache_bytes": layout.page_cache_bytes(),
             "terms": terms,
             "uses": uses.collect::<Vec<_>>(),
             "counts": {
@@ -93,6 +94,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             layout.plan,
             mib(layout.container_bytes()),
             mib(layout.socket_buffer_bytes)
+        ))?;
+        print(&format!(
+            "Page cache: add {} MiB to that limit, or 30 s of peak writes if that is more. Without it, consumers and\n\
+             followers read from the disk even when they are caught up, and producers wait for write-back.\n",
+            mib(layout.page_cache_bytes())
         ))?;
     }
     Ok(ExitCode::SUCCESS)

@@ -121,7 +121,7 @@ fn to_text(report: &Report, is_running: Option<bool>) -> String {
     if let Some(budget) = &report.budget {
         text += &format!(
             "Budget    {} MiB configured, {} MiB minimum\n\
-             Advice    memory.budget.bytes={}MiB, in a container of at least {} MiB\n",
+             Advice    memory.budget.bytes={}MiB, in a container of at least {} MiB, plus page cache (see `weir plan`)\n",
             mib(budget.configured_bytes),
             mib(budget.minimum_bytes),
             mib(budget.recommended_bytes),

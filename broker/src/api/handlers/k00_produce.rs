@@ -27,6 +27,7 @@ use crate::broker::Broker;
 use crate::net::Holding;
 use crate::replica::Topic;
 use crate::replica::append::{PartitionResponse, PendingBatch};
+use crate::runtime::watchdog::yield_now;
 use crate::telemetry::metrics::Traffic;
 
 /// The request loop writes the delay of a quota over it.
@@ -97,7 +98,7 @@ pub(in crate::api) async fn stream(
             }
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
-                tokio::task::yield_now().await;
+                yield_now().await;
             }
             if let Some(delayed) = delayed.as_mut().filter(|delayed| delayed.is_full()) {
                 Box::pin(delayed.grow(responses.replies)).await?;

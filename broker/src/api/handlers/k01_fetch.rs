@@ -109,7 +109,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Err(error) => return Err(error.into()),
         };
         request.park();
-        let plan = make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
+        let mut plan = make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
+        if plan.has_deferred {
+            Box::pin(plan.read_deferred(sources(&broker), &params, false)).await;
+        }
         let is_due = plan.is_due(&params) || Instant::now() >= params.deadline;
         if !is_due && waiting.is_none() {
             waiting = may_wait(&request, needs);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::OptionFuture;
 use weir_budget::Holder;
 use weir_metadata::acl::{Operation, Resource};
 use weir_metadata::properties::tiering;
@@ -20,6 +21,7 @@ use crate::api::response::Response;
 use crate::broker::Broker;
 use crate::plan::WAITING_BYTES;
 use crate::replica::Partition;
+use crate::replica::disk::DiskQueues;
 use crate::replica::errors::storage_code;
 use crate::security::authorizer::Access;
 
@@ -42,8 +44,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     request.lease_more(bytes).await?;
     let timeout = Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let broker = Arc::clone(&request.broker);
+    let disk = first_disk(&broker, &asked);
+    // Without a permit the directory is hung, and its partitions get that error.
+    let permit = OptionFuture::from(disk.as_ref().map(|disk| disk.syncs.admit())).await.and_then(Result::ok);
     let access = request.access();
     let mut response = request.block(move || delete(&broker, &access, &asked)).await?;
+    drop(permit);
     let waiting_lease;
     if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
         // Without memory to wait, the request times out at once.
@@ -83,6 +89,17 @@ fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed
         }
     }
     all
+}
+
+/// The directory in whose turn the request runs.
+fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQueues>> {
+    let mut named = asked
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index)));
+    named
+        .find_map(|(name, index)| broker.topics.led_partition(name, index, -1).ok())
+        .map(|it| Arc::clone(&it.disk))
 }
 
 fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {

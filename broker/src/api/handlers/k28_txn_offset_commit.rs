@@ -153,7 +153,7 @@ async fn commit(
         retention_time_ms: -1,
         topics,
     };
-    broker.groups.commit_in_transaction(&slot, producer, &guard, commit).await
+    broker.groups.commit_in_transaction(&slot, producer, guard, commit).await
 }
 
 fn for_version(code: ErrorCode, version: i16) -> ErrorCode {

@@ -14,6 +14,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
+use crate::runtime::watchdog::yield_now;
 
 /// The result of a filter with its message.
 const FILTER_BYTES: usize = 128;
@@ -51,7 +52,7 @@ async fn count_matches(request: &Request, asked: &DeleteAclsRequest) -> usize {
     let mut matches = 0;
     for filter in asked.filters.iter().map(AclFilter::from) {
         matches += index.iter().filter(|acl| filter.matches(acl)).count();
-        tokio::task::yield_now().await;
+        yield_now().await;
     }
     matches
 }

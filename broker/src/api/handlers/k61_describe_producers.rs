@@ -13,6 +13,8 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::Broker;
+use crate::replica::Partition;
+use crate::replica::errors::storage_code;
 use crate::security::authorizer::denial_message;
 
 /// A producer while it is copied out of the log and described.
@@ -40,38 +42,35 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 messages.saturating_add(error.message.len().saturating_mul(topic.partition_indexes.len()));
         }
         for index in &topic.partition_indexes {
-            let partition = request.broker.topics.led_partition(&topic.name, *index, -1);
-            counts.push(partition.map_or(0, |partition| partition.producer_count()));
+            counts.push(
+                look(&request.broker, &topic.name, *index, Partition::producer_count).await.unwrap_or(0),
+            );
         }
     }
     let producers = counts.iter().fold(0, |sum: usize, count| sum.saturating_add(*count));
     request.lease_more(producers.saturating_mul(PRODUCER_BYTES).saturating_add(messages)).await?;
     let mut counts = counts.into_iter();
-    let access = request.access();
-    let topics = asked.topics.iter().map(|topic| {
+    request.authorized();
+    let mut topics = Vec::with_capacity(asked.topics.len());
+    for topic in &asked.topics {
         let invalid = validate_topic_name(&topic.name).err().map(|error| (error.code, Some(error.message)));
         let invalid = invalid.or_else(|| {
-            access
+            request
+                .access()
                 .check(Operation::Read, Resource::Topic(&topic.name))
                 .err()
                 .map(|code| (code, denial_message(code)))
         });
-        TopicResponse {
-            name: topic.name.clone(),
-            partitions: topic
-                .partition_indexes
-                .iter()
-                .zip(&mut counts)
-                .map(|(index, most)| match &invalid {
-                    Some((code, message)) => refused(*index, *code, message.clone()),
-                    None => describe(&request.broker, &topic.name, *index, most),
-                })
-                .collect(),
-            ..TopicResponse::default()
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for (index, most) in topic.partition_indexes.iter().zip(&mut counts) {
+            partitions.push(match &invalid {
+                Some((code, message)) => refused(*index, *code, message.clone()),
+                None => describe(&request.broker, &topic.name, *index, most).await,
+            });
         }
-    });
-    let response =
-        DescribeProducersResponse { topics: topics.collect(), ..DescribeProducersResponse::default() };
+        topics.push(TopicResponse { name: topic.name.clone(), partitions, ..TopicResponse::default() });
+    }
+    let response = DescribeProducersResponse { topics, ..DescribeProducersResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
@@ -79,9 +78,20 @@ fn refused(partition_index: i32, error_code: ErrorCode, error_message: Option<St
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usize) -> PartitionResponse {
-    let partition = match broker.topics.led_partition(topic, partition_index, -1) {
-        Ok(partition) => partition,
+/// The producers are under the lock of the log's writer.
+async fn look<R>(
+    broker: &Broker,
+    topic: &str,
+    index: i32,
+    look: impl FnOnce(&Partition) -> R,
+) -> Result<R, ErrorCode> {
+    let partition = broker.topics.led_partition(topic, index, -1)?;
+    partition.disk.write(|| Ok(look(&partition))).await.map_err(|error| storage_code(&error))
+}
+
+async fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usize) -> PartitionResponse {
+    let producers = match look(broker, topic, partition_index, |it| it.active_producers_at_most(most)).await {
+        Ok(producers) => producers,
         Err(code) => {
             let unknown = broker.topics.by_name(topic).is_none();
             let message = unknown.then(|| NOT_HOSTED.to_string());
@@ -98,7 +108,7 @@ fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usize) -> 
         ..ProducerState::default()
     };
     PartitionResponse {
-        active_producers: partition.active_producers_at_most(most).into_iter().map(state).collect(),
+        active_producers: producers.into_iter().map(state).collect(),
         ..refused(partition_index, ErrorCode::NONE, None)
     }
 }

@@ -1,12 +1,9 @@
 //! A response that is ready to be sent.
 
-use std::os::fd::AsFd;
-
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 use weir_net::{Receiver, SMALL_BYTES};
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{EncodeError, Sink};
-use weir_tier::segment::SendTurns;
 
 use super::header::ResponseHeader;
 use super::memory::SEND_BYTES;
@@ -193,21 +190,7 @@ impl Response {
         for (before, records) in &self.files {
             receiver.transport.send_bytes(&receiver.state, &self.bytes[sent..*before], true).await?;
             sent = *before;
-            for range in records.ranges() {
-                let (mut position, end) = (range.position, range.position + u64::from(range.length));
-                while position < end {
-                    let mut length = end - position;
-                    if let RecordSource::Remote(remote) = records {
-                        remote.turns.wait().await;
-                        length = length.min(SendTurns::TURN_BYTES);
-                    }
-                    receiver
-                        .transport
-                        .send_file(&receiver.state, range.file.as_fd(), position, length)
-                        .await?;
-                    position += length;
-                }
-            }
+            super::records::send(records, receiver).await?;
         }
         Ok(receiver.transport.send_bytes(&receiver.state, &self.bytes[sent..], false).await?)
     }

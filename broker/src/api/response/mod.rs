@@ -5,6 +5,7 @@ mod growing;
 mod header;
 mod memory;
 mod parts;
+mod records;
 mod sinks;
 mod snapshot;
 mod throttle_time;

@@ -15,6 +15,7 @@ use crate::api::error::ConnectionError;
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::runtime::lease_or_retry;
+use crate::runtime::watchdog::yield_now;
 
 /// A part of a response that is encoded part by part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,7 @@ impl Turn {
         self.0 += PART_BYTES + bytes;
         if self.0 >= TURN_BYTES {
             self.0 = 0;
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
     }
 }

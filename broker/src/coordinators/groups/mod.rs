@@ -194,7 +194,7 @@ impl Groups {
         slot: &'a Slot,
         run: impl FnOnce(&mut Shard, i64, Token) -> Effects,
     ) -> Submitted<'a, GroupCoordinator> {
-        self.request(slot, BatchKind::Plain, run).0
+        self.request(slot, BatchKind::Plain, run)
     }
 
     pub(crate) fn consumers(&self) -> &Consumers {

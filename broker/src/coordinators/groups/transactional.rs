@@ -15,17 +15,14 @@ impl Groups {
         &self,
         slot: &Slot,
         producer: Producer,
-        guard: &VerificationGuard,
+        guard: VerificationGuard,
         commit: OffsetCommit,
     ) -> Result<Reply, ErrorCode> {
-        let (submitted, refusal) =
+        let submitted =
             self.request(slot, BatchKind::Transactional(producer, guard), |shard, now_ms, token| {
                 shard.commit_in_transaction(now_ms, token, producer.id, commit)
             });
-        match refusal {
-            Some(code @ (ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::INVALID_TXN_STATE)) => Err(code),
-            _ => response(submitted).await,
-        }
+        response(submitted).await
     }
 
     /// Writes a marker to a partition of the offsets topic, and applies or drops the producer's pending offsets.
@@ -36,15 +33,20 @@ impl Groups {
         coordinator_epoch: i32,
     ) -> Result<(), ErrorCode> {
         let slot = self.slot(index).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let (submitted, refusal) =
+        let submitted =
             self.request(&slot, BatchKind::Marker { marker, coordinator_epoch }, |shard, _, token| {
                 shard.end_transaction(token, marker.producer.id, marker.commit)
             });
-        refusal.map_or(Ok(()), Err)?;
         match response(submitted).await {
             Ok(Reply::OffsetDelete(Ok(_))) => Ok(()),
             Ok(Reply::OffsetDelete(Err(error))) if !GroupError::is_retriable(&error) => {
                 Err(group_code(&error))
+            }
+            // The log refused the marker.
+            Err(code)
+                if !matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE) =>
+            {
+                Err(code)
             }
             // The code that Kafka's coordinators retry.
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),

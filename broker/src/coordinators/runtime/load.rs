@@ -19,7 +19,7 @@ use weir_coordinator::{ReplayError as ShardError, UncommittedIds};
 use weir_metadata::properties::keys;
 use weir_storage::StorageError;
 
-use super::{BatchKind, Coordinator, Runtime, Slot, SlotState};
+use super::{Coordinator, Runtime, Slot, SlotState};
 use crate::replica::Partition;
 use crate::replica::replay::{ReplayError, StoredBatch};
 
@@ -104,12 +104,19 @@ impl<C: Coordinator> Runtime<C> {
             let state = SlotState {
                 shard: self.coordinator.new_shard(),
                 waiting: Default::default(),
+                unwritten: Default::default(),
                 uncommitted: Default::default(),
                 load: Load::Wanted,
                 failure: None,
             };
-            let slot = Slot { partition: Arc::clone(partition), epoch, state: state.into() };
-            self.slots.write().insert(index, Arc::new(slot));
+            let slot = Arc::new_cyclic(|this| Slot {
+                this: this.clone(),
+                partition: Arc::clone(partition),
+                epoch,
+                state: state.into(),
+                wrote: Default::default(),
+            });
+            self.slots.write().insert(index, slot);
         }
     }
 
@@ -225,7 +232,7 @@ impl<C: Coordinator> Runtime<C> {
                 state.load = Load::Done;
                 for effects in self.coordinator.loaded(&mut state.shard, partition, self.now_ms()) {
                     if state.load == Load::Done {
-                        self.carry_out(slot, &mut state, effects, BatchKind::Plain);
+                        self.carry_out(slot, &mut state, effects, None);
                     }
                 }
             }

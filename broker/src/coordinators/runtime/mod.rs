@@ -1,12 +1,13 @@
 //! Runs a coordinator's pure shards: one per led partition of its internal topic, each behind its own lock.
 //!
-//! A command runs under the lock, and its batches are appended under it, so the log has them in the shard's order. The
+//! A command runs under the lock, and its batches are queued under it, so the log has them in the shard's order. The
 //! shard learns of an append, and so responds, only once the high watermark has passed it. A shard belongs to one leader
 //! epoch; another epoch replays the log into a new one. No lock is held across an await, and no shard's lock is taken
 //! under another's.
 //!
 //! While the high watermark stands still, a shard stays loaded and keeps its appends; only their requests time out.
 
+mod append;
 mod load;
 mod stuck;
 #[cfg(test)]
@@ -15,11 +16,12 @@ mod write;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use weir_budget::Budget;
 use weir_coordinator::{
@@ -29,9 +31,10 @@ use weir_metadata::image::MetadataImage;
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::BatchHeader;
 
+pub(crate) use self::append::BatchKind;
+use self::append::Unwritten;
 use self::load::Load;
 pub(super) use self::load::offset_after_corruption;
-pub(crate) use self::write::BatchKind;
 use self::write::Uncommitted;
 use crate::replica::{Partition, Watch};
 use crate::runtime::now_ms;
@@ -109,15 +112,19 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
 
 /// One partition of the internal topic under one leader epoch, and its shard.
 pub(crate) struct Slot<C: Coordinator> {
+    this: Weak<Self>,
     partition: Arc<Partition>,
     epoch: i32,
     state: Mutex<SlotState<C>>,
+    /// An append or an update has ended.
+    wrote: Notify,
 }
 
 struct SlotState<C: Coordinator> {
     shard: C::Shard,
     /// Each with the time at which it was submitted.
-    waiting: HashMap<Token, (oneshot::Sender<C::Response>, i64)>,
+    waiting: HashMap<Token, (oneshot::Sender<Outcome<C>>, i64)>,
+    unwritten: Unwritten,
     /// Appends above the high watermark, oldest first. The shard charges them.
     uncommitted: VecDeque<Uncommitted>,
     load: Load,
@@ -149,7 +156,7 @@ impl<C: Coordinator> Slot<C> {
         !self.is_below_min_isr() && self.lock().load == Load::Done
     }
 
-    /// Where records must be durable, another request may hold the lock for as long as a sync takes.
+    /// Another request may hold the lock for as long as a large assignment takes.
     fn lock(&self) -> MutexGuard<'_, SlotState<C>> {
         lock(&self.state)
     }
@@ -187,6 +194,11 @@ pub(crate) struct Services {
 
 /// All shards of one coordinator on this broker.
 pub(crate) struct Runtime<C: Coordinator> {
+    this: Weak<Self>,
+    /// Runs the tasks that append; commands also come from other threads.
+    executor: Handle,
+    /// Each of those tasks holds a clone.
+    writers: Arc<()>,
     pub(super) coordinator: C,
     pub(super) services: Services,
     slots: RwLock<HashMap<i32, Arc<Slot<C>>>>,
@@ -199,13 +211,19 @@ pub(crate) struct Runtime<C: Coordinator> {
     began: (Instant, i64),
 }
 
+/// A response, or why the log refused the request's batch.
+type Outcome<C> = Result<<C as Coordinator>::Response, ErrorCode>;
+
 /// A response, or a handle to wait for it.
 pub(crate) type Submitted<'a, C> = Result<<C as Coordinator>::Response, Waiting<'a, C>>;
 
 impl<C: Coordinator> Runtime<C> {
     /// No shards yet.
-    pub(crate) fn new(coordinator: C, services: Services) -> Self {
-        Runtime {
+    pub(crate) fn new(coordinator: C, services: Services) -> Arc<Self> {
+        Arc::new_cyclic(|this| Runtime {
+            this: this.clone(),
+            executor: Handle::current(),
+            writers: Arc::default(),
             coordinator,
             services,
             slots: RwLock::default(),
@@ -216,7 +234,7 @@ impl<C: Coordinator> Runtime<C> {
             loaded: Notify::new(),
             is_stopping: AtomicBool::new(false),
             began: (Instant::now(), now_ms()),
-        }
+        })
     }
 
     /// The shards' clock: the wall clock's time at startup, and what has passed since.
@@ -256,32 +274,39 @@ impl<C: Coordinator> Runtime<C> {
         self.slot(partition_for(id, i32::try_from(count).unwrap_or(i32::MAX)))
     }
 
-    /// Runs a request on a shard. Its last append is written as `kind`; the second result is why the log refused that.
+    /// Runs a request on a shard. Its last append is written as `kind`.
     pub(super) fn request<'a>(
         &'a self,
         slot: &'a Slot<C>,
-        kind: BatchKind<'_>,
+        kind: BatchKind,
         handle: impl FnOnce(&mut C::Shard, i64, Token) -> C::Effects,
-    ) -> (Submitted<'a, C>, Option<ErrorCode>) {
+    ) -> Submitted<'a, C> {
         let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
         let (sender, mut receiver) = oneshot::channel();
         let mut state = slot.lock();
         let now_ms = self.now_ms();
         state.waiting.insert(token, (sender, now_ms));
         let effects = handle(&mut state.shard, now_ms, token);
-        let refusal = self.carry_out(slot, &mut state, effects, kind);
+        self.carry_out(slot, &mut state, effects, Some((token, kind)));
         drop(state);
-        (
-            receiver.try_recv().map_err(|_| Waiting { runtime: self, slot, receiver, token: Some(token) }),
-            refusal,
-        )
+        match receiver.try_recv() {
+            Ok(Ok(response)) => Ok(response),
+            refused => Err(Waiting {
+                runtime: self,
+                slot,
+                receiver,
+                token: Some(token),
+                refusal: refused.ok().and_then(Result::err),
+            }),
+        }
     }
 
     /// Changes a shard without a request.
     pub(super) fn update(&self, slot: &Slot<C>, change: impl FnOnce(&mut C::Shard, i64) -> C::Effects) {
         let mut state = slot.lock();
         let effects = change(&mut state.shard, self.now_ms());
-        self.carry_out(slot, &mut state, effects, BatchKind::Plain);
+        self.carry_out(slot, &mut state, effects, None);
+        slot.wrote.notify_waiters();
     }
 
     /// Calls a shard under its lock, for what has no effects.
@@ -338,6 +363,8 @@ impl<C: Coordinator> Runtime<C> {
     fn unload(&self, slot: &Slot<C>, state: &mut SlotState<C>, next: Load) {
         state.load = next;
         state.uncommitted = VecDeque::new();
+        drop(state.unwritten.take_queued());
+        slot.wrote.notify_waiters();
         let step = self.coordinator.step(C::unload(&mut state.shard), slot.index());
         state.respond(step.replies);
         state.waiting = HashMap::new();
@@ -357,6 +384,7 @@ impl<C: Coordinator> Runtime<C> {
             let (mut next_ms, mut watch) = (i64::MAX, Watch::default());
             for slot in self.all() {
                 let mut state = slot.lock();
+                self.time_out_appends(&slot, &mut state, now_ms);
                 if !state.uncommitted.is_empty() {
                     watch.add(Arc::clone(&slot.partition));
                     self.commit(&slot, &mut state, now_ms);
@@ -364,7 +392,7 @@ impl<C: Coordinator> Runtime<C> {
                 if C::next_deadline_ms(&state.shard).is_some_and(|due_ms| due_ms.max(grace_end_ms) <= now_ms)
                 {
                     let effects = self.coordinator.tick(&mut state.shard, now_ms);
-                    self.carry_out(&slot, &mut state, effects, BatchKind::Plain);
+                    self.carry_out(&slot, &mut state, effects, None);
                 }
                 next_ms = next_ms.min(C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX));
             }
@@ -396,7 +424,7 @@ impl<C: Coordinator> SlotState<C> {
         for (token, response) in replies {
             if let Some((sender, _)) = self.waiting.remove(&token) {
                 // A client that has gone needs no response.
-                let _ = sender.send(response);
+                let _ = sender.send(Ok(response));
             }
         }
         if self.waiting.capacity() > 4 * KEPT_WAITING && self.waiting.len() < self.waiting.capacity() / 4 {
@@ -407,22 +435,28 @@ impl<C: Coordinator> SlotState<C> {
 
 /// A request that waits for its response; withdrawn when its connection goes before that.
 pub(crate) struct Waiting<'a, C: Coordinator> {
-    receiver: oneshot::Receiver<C::Response>,
+    receiver: oneshot::Receiver<Outcome<C>>,
     runtime: &'a Runtime<C>,
     slot: &'a Slot<C>,
     /// `None` once it has its response.
     token: Option<Token>,
+    /// Its batch was refused at once.
+    refusal: Option<ErrorCode>,
 }
 
 impl<C: Coordinator> Waiting<'_, C> {
-    /// The response. NOT_COORDINATOR if the shard is unloaded first, COORDINATOR_NOT_AVAILABLE if replication takes too long.
+    /// The response. NOT_COORDINATOR if the shard is unloaded first, COORDINATOR_NOT_AVAILABLE if the disk or
+    /// replication takes too long, and the log's code if it refuses a transactional batch or a marker.
     pub(crate) async fn response(mut self) -> Result<C::Response, ErrorCode> {
-        let response = (&mut self.receiver).await;
+        let response = match self.refusal {
+            Some(code) => Ok(Err(code)),
+            None => (&mut self.receiver).await,
+        };
         self.token = None;
         response.map_err(|_| match self.slot.lock().load {
             Load::Done => ErrorCode::COORDINATOR_NOT_AVAILABLE,
             _ => ErrorCode::NOT_COORDINATOR,
-        })
+        })?
     }
 }
 
@@ -432,7 +466,7 @@ impl<C: Coordinator> Drop for Waiting<'_, C> {
         let mut state = self.slot.lock();
         state.waiting.remove(&token);
         let effects = C::cancel(&mut state.shard, self.runtime.now_ms(), token);
-        self.runtime.carry_out(self.slot, &mut state, effects, BatchKind::Plain);
+        self.runtime.carry_out(self.slot, &mut state, effects, None);
     }
 }
 

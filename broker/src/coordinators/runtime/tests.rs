@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 
 use weir_coordinator::CoordinatorRecord;
+use weir_coordinator::transaction::{Marker, Producer};
 use weir_replication::leader::PartitionState;
 use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
@@ -70,6 +71,12 @@ fn count(_: &mut u64, _: i64, token: Token) -> Step<u64> {
     Step { appends: vec![Append { id: AppendId(token.0), records }], ..nothing() }
 }
 
+async fn written(runtime: &Runtime<Counting>) {
+    while runtime.is_writing() {
+        tokio::task::yield_now().await;
+    }
+}
+
 async fn active(runtime: &Runtime<Counting>) -> Arc<Slot<Counting>> {
     runtime.start_loading();
     while runtime.partitions_by_state() != [1, 0, 0] {
@@ -84,7 +91,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     let logs =
         LogManager::lock(&Disk::new(), &[root.path().to_path_buf()], &LogManagerConfig::default()).unwrap();
     let log = logs.get_or_create(&TopicPartition::new("counts", 0), None, None, Arc::default(), 0).unwrap();
-    let partition = Arc::new(Partition::replica(Arc::clone(&log), Arc::default()));
+    let partition = Arc::new(Partition::test_replica(Arc::clone(&log)));
     let elect = |is_leader, epoch| {
         let (replicas, is_recovering) = (&[1, 2], false);
         let state = PartitionState {
@@ -110,19 +117,21 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
         skips_corrupt_batches: false,
         free_memory: Arc::default(),
     };
-    let runtime = Arc::new(Runtime::new(Counting(Usage::default()), services));
+    let runtime = Runtime::new(Counting(Usage::default()), services);
     let ticking = Arc::clone(&runtime);
     tokio::spawn(async move { ticking.tick().await });
     tokio::spawn(Arc::clone(&runtime).load_all());
     runtime.follow(&partition);
 
     let slot = active(&runtime).await;
-    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).expect_err("it is not committed");
+    written(&runtime).await;
     assert_eq!((log.log_end_offset().get(), runtime.look(&slot, |shard| *shard)), (1, 0));
     replicate();
     assert_eq!(waiting.response().await, Ok(1));
 
-    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).expect_err("it is not committed");
+    written(&runtime).await;
     elect(false, 1);
     replicate();
     assert!(!partition.is_committed(1, 0), "a follower's high watermark confirms nothing");
@@ -132,16 +141,20 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
 
     elect(true, 2);
     runtime.follow(&partition);
-    assert_eq!(runtime.request(&slot, BatchKind::Plain, count).1, Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    let marker = Marker { producer: Producer { id: 1, epoch: 0 }, commit: true, bumps_epoch: false };
+    let refused = runtime.request(&slot, BatchKind::Marker { marker, coordinator_epoch: 0 }, count);
+    assert_eq!(response(refused).await, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     let slot = active(&runtime).await;
     assert_eq!((slot.epoch(), runtime.look(&slot, |shard| *shard)), (2, 2));
 
     // A request times out, but its append stays and takes effect when it is committed.
-    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).expect_err("it is not committed");
+    written(&runtime).await;
     runtime.commit(&slot, &mut slot.lock(), runtime.now_ms() + COMMIT_TIMEOUT.as_millis() as i64);
     assert_eq!(waiting.response().await, Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
     assert_eq!((runtime.partitions_by_state(), runtime.look(&slot, |shard| *shard)), ([1, 0, 0], 2));
-    let waiting = runtime.request(&slot, BatchKind::Plain, count).0.expect_err("it is not committed");
+    let waiting = runtime.request(&slot, BatchKind::Plain, count).expect_err("it is not committed");
+    written(&runtime).await;
     replicate();
     assert_eq!(waiting.response().await, Ok(4));
 
@@ -149,6 +162,9 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     for _ in 0..2 {
         drop(runtime.request(&slot, BatchKind::Plain, count));
     }
+    written(&runtime).await;
+    // One that is still queued ends with its epoch.
+    drop(runtime.request(&slot, BatchKind::Plain, count));
     elect(true, 3);
     runtime.follow(&partition);
     runtime.start_loading();

@@ -7,6 +7,7 @@ use weir_coordinator::transaction::{Markers, Partitions};
 
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
+use crate::runtime::watchdog::yield_now;
 
 /// How soon markers that could not be written are tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -83,7 +84,7 @@ impl Transactions {
                     if !self.deliver(&slot, &id).await {
                         after = Some(id);
                     }
-                    tokio::task::yield_now().await;
+                    yield_now().await;
                 }
             }
             self.abort_orphans().await;

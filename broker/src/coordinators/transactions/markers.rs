@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use weir_coordinator::transaction::{Marker, Markers, Partitions};
 use weir_protocol::messages::ErrorCode;
@@ -58,27 +59,30 @@ impl LocalMarkers {
 
     /// Appends the markers in order, and waits for their replication side by side.
     pub(crate) async fn write_all(&self, writes: &mut [MarkerWrite<'_>]) {
+        let appending = Mutex::new(());
         let (mut running, deadline) = (FuturesUnordered::new(), Instant::now() + WRITE_TIMEOUT);
         for write in writes {
             if running.len() == CONCURRENT_WRITES {
                 running.next().await;
             }
-            running.push(self.write_until(deadline, write));
+            running.push(self.write_until(&appending, deadline, write));
             tokio::task::coop::consume_budget().await;
         }
         while running.next().await.is_some() {}
     }
 
-    async fn write_until(&self, deadline: Instant, write: &mut MarkerWrite<'_>) {
-        let written = self.write(write.topic, write.index, write.marker, write.coordinator_epoch);
+    async fn write_until(&self, appending: &Mutex<()>, deadline: Instant, write: &mut MarkerWrite<'_>) {
+        let written = self.write(appending, write.topic, write.index, write.marker, write.coordinator_epoch);
         if let Ok(result) = timeout_at(deadline, written).await {
             write.code = result.err().unwrap_or(ErrorCode::NONE);
         }
     }
 
-    /// Returns once the marker is committed.
+    /// Returns once the marker is committed. The writes of one task share `appending`: while one of them blocks, the others
+    /// are not polled, and must not be given the permits of a disk.
     async fn write(
         &self,
+        appending: &Mutex<()>,
         topic: &str,
         index: i32,
         marker: Marker,
@@ -93,13 +97,20 @@ impl LocalMarkers {
             return self.groups.end_transaction(index, marker, coordinator_epoch).await;
         }
         let (leader_epoch, now_ms) = (partition.leader_epoch(), now_ms());
-        let appended = partition
-            .append_marker(marker, coordinator_epoch, now_ms)
-            .and_then(|appended| partition.sync_if_needed(&appended, now_ms).map(|()| appended))
-            .map_err(|error| {
-                self.telemetry.storage_failed("append a transaction marker", partition.name(), &error);
-                storage_code(&error)
-            })?;
+        let append = async {
+            let _alone = appending.lock().await;
+            let no_copy = partition.wait_for_copy().await?;
+            let appended = partition
+                .disk
+                .write(|| partition.append_marker(marker, coordinator_epoch, leader_epoch, now_ms))
+                .await?;
+            drop(no_copy);
+            partition.sync_if_needed(&appended, now_ms).await.map(|()| appended)
+        };
+        let appended = append.await.map_err(|error| {
+            self.telemetry.storage_failed("append a transaction marker", partition.name(), &error);
+            storage_code(&error)
+        })?;
         partition.committed(appended.last_offset, leader_epoch).await
     }
 
@@ -109,7 +120,7 @@ impl LocalMarkers {
         for (topic, indexes) in markers.partitions.by_topic() {
             let mut failed = Vec::new();
             for index in indexes {
-                match self.write(topic, *index, markers.marker, coordinator_epoch).await {
+                match self.write(&Mutex::new(()), topic, *index, markers.marker, coordinator_epoch).await {
                     // An unknown topic is a deleted one.
                     Err(code) if !is_settled(code) && code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                         failed.push(*index)

@@ -207,13 +207,17 @@ impl Transactions {
             self.evict_idle();
         }
         let may_end = !matches!(command, TransactionCommand::Add { .. });
-        let (submitted, _) = self.request(&slot, BatchKind::Plain, |shard, now_ms, token| {
+        let submitted = self.request(&slot, BatchKind::Plain, |shard, now_ms, token| {
             self.coordinator.follow_feature_level(shard);
             shard.handle(now_ms, token, id, command, unused_producer_id)
         });
         let response = response(submitted).await.unwrap_or_else(TransactionReply::Refused);
         if may_end {
             self.deliver(&slot, id).await;
+            if self.coordinator.remote.is_none() {
+                // The background delivery may have taken the markers first.
+                slot.wait_for_writes(|shard| !shard.is_writing(id)).await;
+            }
         }
         response
     }
@@ -298,7 +302,7 @@ impl Transactions {
         loop {
             let guard = VerificationGuard::new(partition, producer, adds);
             let verified = match self.home(id) {
-                _ if guard.continues_transaction() => return Ok(guard),
+                _ if guard.continues_transaction().await => return Ok(guard),
                 Ok(_) => self.verify_or_add(id, producer, name, adds).await,
                 Err(_) => remote.verify(id, producer, name, adds).await,
             };

@@ -2,17 +2,18 @@
 
 use std::io::IoSlice;
 
+use tokio::sync::SemaphorePermit;
 use weir_budget::{ChunkChain, Holder, Lease};
 use weir_net::{Frame, FrameError};
 use weir_protocol::records::{
-    BatchError, BatchSummary, BatchValidator, Body, Codec, HEADER_SIZE_BYTES, Scratch,
+    BatchError, BatchHeader, BatchSummary, BatchValidator, Body, Codec, HEADER_SIZE_BYTES, Scratch,
     compressor_memory_bytes, max_working_memory_bytes,
 };
 
 use super::pending::Appended;
 use super::{FUTURE_BYTES, MAX_IN_MEMORY_BYTES, PendingBatch};
 use crate::net::Holding;
-use crate::replica::jobs::{JobError, Turn};
+use crate::replica::jobs::JobError;
 use crate::runtime::task::block_in_place;
 
 /// Bytes of records that any codec compresses within a few milliseconds.
@@ -22,7 +23,7 @@ const MAX_SCRATCH_BYTES: usize = 9 << 20;
 /// The compression ratio that the first lease assumes.
 const TYPICAL_RATIO: usize = 8;
 
-/// Why an attempt appended nothing.
+/// Why a batch is not ready to be appended.
 enum Stopped {
     Failed(JobError),
     /// The work is long, and the threads for long work are busy.
@@ -54,12 +55,13 @@ impl<'a> PendingBatch<'a> {
         if self.target_compression().is_some() || self.partition.is_copying() {
             return None;
         }
-        let appended = self.validator().map_err(Stopped::from).and_then(|mut validator| {
+        let prepared = self.validator().map_err(Stopped::from).and_then(|mut validator| {
             validator.update(body);
-            self.attempt(&validator, &[IoSlice::new(body)], None, None)
+            self.prepare(&validator, &[IoSlice::new(body)], None, None)
         });
-        match appended {
-            Ok(appended) => Some(Ok(appended)),
+        match prepared {
+            // Without a lease, nothing is recompressed.
+            Ok((header, _)) => self.partition.disk.try_write(|| self.append(&header, &[IoSlice::new(body)])),
             Err(Stopped::Failed(error)) => Some(Err(error)),
             Err(Stopped::NeedsTurn | Stopped::NeedsMemory) => None,
         }
@@ -114,28 +116,36 @@ impl<'a> PendingBatch<'a> {
         frame.receiver().release_if_empty();
         let mut turn = None;
         loop {
-            let no_copy = self.partition.wait_for_copy().await;
-            match self.attempt(&validator, &chain.slices(0), Some(&mut lease), turn.take()) {
-                Ok(appended) => return Ok(Ok(appended)),
+            let prepared = self.prepare(&validator, &chain.slices(0), Some(&mut lease), turn.take());
+            match prepared {
+                Ok((ref header, ref output)) => {
+                    return Ok(self.append_in_turn(header, output.as_ref().unwrap_or(&chain)).await);
+                }
                 Err(Stopped::Failed(error)) => return Ok(Err(error)),
                 Err(Stopped::NeedsMemory) => break,
-                Err(Stopped::NeedsTurn) => drop(no_copy),
+                Err(Stopped::NeedsTurn) => {}
             }
-            turn = Some(self.appender.in_memory_jobs.turn().await);
+            turn = self.appender.in_memory_jobs.acquire().await.ok();
         }
         lease.shrink_to(FUTURE_BYTES);
         let holder = Holder::new("spooled batch", frame.receiver().state.id);
         Ok(self.move_to_spool(&validator, chain, holder).await)
     }
 
-    /// Validates, recompresses and appends without waiting. `lease` covers [`FUTURE_BYTES`], and the codecs with the rest.
-    fn attempt(
+    async fn append_in_turn(&self, header: &BatchHeader, body: &ChunkChain) -> Result<Appended, JobError> {
+        let _no_copy = self.partition.wait_for_copy().await?;
+        self.partition.disk.write(|| self.append(header, &body.slices(0))).await
+    }
+
+    /// Validates and recompresses without waiting. Returns the header to append, and the body if it has changed.
+    /// `lease` covers [`FUTURE_BYTES`], and the codecs with the rest.
+    fn prepare(
         &self,
         validator: &BatchValidator,
         body: &[IoSlice<'_>],
         mut lease: Option<&mut Lease>,
-        mut turn: Option<Turn<'a>>,
-    ) -> Result<Appended, Stopped> {
+        mut turn: Option<SemaphorePermit<'a>>,
+    ) -> Result<(BatchHeader, Option<ChunkChain>), Stopped> {
         // Validation reports a corrupt stream, unless the CRC is wrong too.
         let scratch_bytes = Body::from_slices(body)
             .working_memory_bytes(&self.header, &self.appender.limits)
@@ -154,7 +164,7 @@ impl<'a> PendingBatch<'a> {
             validate(&mut Scratch::with_limit((lease.bytes() - FUTURE_BYTES) as usize))
         }?;
         let Some(rewrite) = self.rewrite(&summary) else {
-            return self.append(&self.stamped(&summary, self.received_ms), body).map_err(Stopped::Failed);
+            return Ok((self.stamped(&summary, self.received_ms), None));
         };
 
         let lease = lease.ok_or(Stopped::NeedsMemory)?;
@@ -178,7 +188,7 @@ impl<'a> PendingBatch<'a> {
             })
         };
         let header = if is_long { block_in_place(recompress) } else { recompress() }?;
-        self.append(&header, &output.slices(0)).map_err(Stopped::Failed)
+        Ok((header, Some(output)))
     }
 
     fn validate(
@@ -186,7 +196,7 @@ impl<'a> PendingBatch<'a> {
         validator: &BatchValidator,
         body: &[IoSlice<'_>],
         scratch: &mut Scratch,
-        turn: &mut Option<Turn<'a>>,
+        turn: &mut Option<SemaphorePermit<'a>>,
     ) -> Result<BatchSummary, Stopped> {
         let mut abandoned = false;
         let summary = validator.clone().finish_with(body, scratch, |rest| {
@@ -195,8 +205,8 @@ impl<'a> PendingBatch<'a> {
         if abandoned { Err(Stopped::NeedsTurn) } else { Ok(summary?) }
     }
 
-    fn has_turn(&self, turn: &mut Option<Turn<'a>>) -> bool {
-        *turn = turn.take().or_else(|| self.appender.in_memory_jobs.try_turn());
+    fn has_turn(&self, turn: &mut Option<SemaphorePermit<'a>>) -> bool {
+        *turn = turn.take().or_else(|| self.appender.in_memory_jobs.try_acquire().ok());
         turn.is_some()
     }
 }

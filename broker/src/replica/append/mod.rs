@@ -18,6 +18,7 @@ mod uncommitted;
 
 use std::sync::Arc;
 
+use tokio::sync::Semaphore;
 use weir_budget::{Budget, ChunkPool};
 use weir_metadata::properties::{BrokerConfig, keys};
 use weir_protocol::records::InflateLimits;
@@ -28,7 +29,7 @@ pub(crate) use self::response::PartitionResponse;
 use self::scratch_cache::ScratchCache;
 pub(crate) use self::spool_space::SpoolSpace;
 pub(crate) use self::uncommitted::Uncommitted;
-use super::jobs::{JobQueue, UNLIMITED};
+use super::jobs::UNLIMITED;
 use crate::plan::Memory;
 use crate::telemetry::Telemetry;
 
@@ -37,7 +38,7 @@ pub(super) const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
 /// Memory of a batch beside its bytes: the future that receives it.
 const FUTURE_BYTES: u64 = 3072;
 
-/// What all appends share. Its queues and that of timestamp lookups use at most seven of the eight blocking threads.
+/// What all appends share.
 pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,
@@ -48,11 +49,7 @@ pub(crate) struct Appender {
     logs: Arc<LogShared>,
     limits: InflateLimits,
     /// Long decompression and recompression of batches in memory.
-    in_memory_jobs: JobQueue,
-    /// Copies from sockets to spools, which the kernel may throttle.
-    spool_writes: JobQueue,
-    /// Decompression, recompression and append of spooled batches.
-    spooled_jobs: JobQueue,
+    in_memory_jobs: Semaphore,
 }
 
 impl Appender {
@@ -75,9 +72,7 @@ impl Appender {
             telemetry,
             logs,
             limits: InflateLimits { max_inflated_bytes, ..UNLIMITED },
-            in_memory_jobs: JobQueue::new(2, &budgets.receive),
-            spool_writes: JobQueue::new(1, &budgets.receive),
-            spooled_jobs: JobQueue::new(2, &budgets.receive),
+            in_memory_jobs: Semaphore::new(2),
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use weir_budget::Holder;
+use weir_budget::{Holder, Lease};
 use weir_metadata::properties::{CompressionType, TimestampType};
-use weir_net::{Frame, FrameError};
+use weir_net::{ConnectionState, Frame, FrameError};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{
     BatchError, BatchErrorKind, BatchHeader, BatchSummary, BatchValidator, Body, Codec, Compression,
@@ -73,7 +73,7 @@ impl<'a> PendingBatch<'a> {
                 Ok(_lease) => {
                     self.partition.sync_in_turn(&appended.info, now_ms(), &self.appender.logs.counters).await
                 }
-                Err(_) => self.partition.sync_if_needed(&appended.info, now_ms()),
+                Err(_) => self.partition.sync_if_needed(&appended.info, now_ms()).await,
             };
             if let Err(error) = synced {
                 return Ok(self.reject(&error.into()));
@@ -95,21 +95,28 @@ impl<'a> PendingBatch<'a> {
             // Bytes that have arrived are read at once, and need their memory only for that moment.
             frame.receiver().await_arrival(size).await;
         }
-        let lease = {
-            let state = &frame.receiver().state;
-            let (_waiting, holder) = (state.waits_for_memory(), Holder::new("produce batch", state.id));
-            if is_large {
-                lease_with_timeout(&self.appender.streams, FUTURE_BYTES, holder).await
-            } else {
-                lease_or_retry(&self.appender.receive, self.lease_bytes(), holder).await
-            }
-        };
+        let lease = self.lease(&frame.receiver().state, is_large).await;
         let result = match lease {
             Ok(lease) if is_large => Box::pin(self.receive_spooled(frame, lease)).await?,
             Ok(lease) => Box::pin(self.receive_in_memory(frame, lease)).await?,
-            Err(error) => frame.skip(size).await.map(|()| Err(error.into()))?,
+            Err(error) => frame.skip(size).await.map(|()| Err(error))?,
         };
         Ok(result)
+    }
+
+    async fn lease(&self, state: &Arc<ConnectionState>, is_large: bool) -> Result<Lease, JobError> {
+        let (_waiting, holder) = (state.waits_for_memory(), Holder::new("produce batch", state.id));
+        // Batches for a slow disk wait in their sockets, and leave the memory to those for other disks.
+        if self.partition.disk.has_waiting_writes()
+            && let Ok(_future) = self.appender.streams.try_lease(FUTURE_BYTES, holder)
+        {
+            self.partition.disk.wait_for_writes().await?;
+        }
+        Ok(if is_large {
+            lease_with_timeout(&self.appender.streams, FUTURE_BYTES, holder).await?
+        } else {
+            lease_or_retry(&self.appender.receive, self.lease_bytes(), holder).await?
+        })
     }
 
     pub(super) fn codec(&self) -> Codec {
@@ -194,7 +201,7 @@ impl<'a> PendingBatch<'a> {
     pub(super) fn append(&self, header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Appended, JobError> {
         let leader_epoch = self.epoch_to_commit();
         let info = VerificationGuard::protect(self.guard.as_ref(), header, || {
-            self.partition.append(header, body, AppendOrigin::Client, self.received_ms)
+            self.partition.append(header, body, (AppendOrigin::Client, -1), self.received_ms)
         })?;
         Ok(Appended { info, size_bytes: header.size_bytes(), leader_epoch })
     }

@@ -13,7 +13,7 @@ use super::PendingBatch;
 use super::pending::Appended;
 use crate::net::Holding;
 use crate::replica::VerificationGuard;
-use crate::replica::jobs::JobError;
+use crate::replica::jobs::{JobError, Turn};
 use crate::runtime::task::block_in_place;
 use crate::runtime::{lease_or_retry, now_ms};
 
@@ -54,17 +54,15 @@ impl PendingBatch<'_> {
         frame.peek("records", 1).await?;
         let mut claim = self.appender.spool_space.claim().await;
         let _owes_progress = frame.receiver().state.holds(Holding::Spool);
-        let mut spool = {
-            let _turn = self.appender.spool_writes.turn().await;
-            block_in_place(|| self.partition.spool()).map_err(JobError::from)?
-        };
+        let writes = &self.partition.disk.spool_writes;
+        let mut spool = writes.run(|| self.partition.spool()).await.map_err(JobError::from)?;
         let mut left_at_progress = *left;
         while *left > 0 {
             frame.receiver().await_arrival(WINDOW_BYTES.min(*left)).await;
             frame.peek("records", 1).await?;
             let (before, stop) = (*left, left.saturating_sub(TURN_BYTES));
             claim.reserve((before - stop) as u64, before as u64).await;
-            let _turn = self.appender.spool_writes.turn().await;
+            let _turn = writes.admit().await.map_err(JobError::from)?;
             let _lease = lease_or_retry(&self.appender.receive, WINDOW_BYTES as u64, holder)
                 .await
                 .map_err(JobError::from)?;
@@ -95,8 +93,11 @@ impl PendingBatch<'_> {
     ) -> Result<Appended, JobError> {
         let bytes = body.len() as u64;
         let _claim = self.appender.spool_space.try_claim(bytes).ok_or(JobError::SpoolFull)?;
-        let mut spool = self.partition.spool()?;
-        spool.write(&body.slices(0))?;
+        let write = || {
+            let mut spool = self.partition.spool()?;
+            spool.write(&body.slices(0)).map(|()| spool)
+        };
+        let spool = self.partition.disk.write(write).await?;
         drop(body);
         self.append_spooled(validator, spool, holder).await
     }
@@ -113,7 +114,7 @@ impl PendingBatch<'_> {
         };
         let body = Body::from_reader(&read, self.header.body_size_bytes());
         // The turn also limits recompressed copies, which cannot wait for spool space.
-        let turn = self.appender.spooled_jobs.turn().await;
+        let turn = Turn::take(&self.partition.disk.spooled_batches, &self.appender.receive).await?;
         let summary = turn
             .run(holder, 0, |scratch| Ok(validator.try_finish(body, &self.appender.limits, scratch)?))
             .await?;

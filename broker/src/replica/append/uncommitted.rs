@@ -55,7 +55,7 @@ mod tests {
         let logs =
             LogManager::lock(&Disk::new(), &[root.to_path_buf()], &LogManagerConfig::default()).unwrap();
         let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
-        let partition = Arc::new(Partition::replica(log, Arc::default()));
+        let partition = Arc::new(Partition::test_replica(log));
         let batch = Uncommitted { partition, last_offset: 0, leader_epoch: 1, min_insync_replicas };
         apply(&batch, true, 1, &[1, 2]);
         append(&batch.partition);
@@ -80,7 +80,7 @@ mod tests {
         let bytes = builder.build().unwrap();
         let header = BatchHeader::parse(bytes.first_chunk().unwrap()).unwrap();
         partition
-            .append(&header, &[IoSlice::new(&bytes[HEADER_SIZE_BYTES..])], AppendOrigin::Client, 0)
+            .append(&header, &[IoSlice::new(&bytes[HEADER_SIZE_BYTES..])], (AppendOrigin::Client, -1), 0)
             .unwrap();
     }
 

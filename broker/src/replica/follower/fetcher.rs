@@ -319,16 +319,21 @@ pub(super) async fn apply(
     let diverging = stream.end_partition(frame, watchdog).await?.diverging_epoch;
     let RecordReader { mut target, appended_bytes, needs_flush, .. } = reader;
     if needs_flush {
-        let (_stopped, log) = (watchdog.stop(), target.assignment.partition.log());
-        let flushed = intake.blocking(|| log.flush(now_ms())).await;
-        read = read.and(flushed.map(drop).map_err(Halt::from));
+        let _stopped = watchdog.stop();
+        read = read.and(target.blocking(|log| log.flush(now_ms())).await.map(drop));
     }
     let outcome = match (header.error, read, diverging) {
         (ErrorCode::NONE, Err(halt), _) => Err(halt.into()),
+        // Moving the log start takes the writer's lock.
+        (ErrorCode::NONE, Ok(()), None)
+            if header.log_start_offset > target.assignment.partition.log_start_offset().get() =>
+        {
+            target.write(|log| follow(log, header)).await.map_err(Failure::from)
+        }
         (ErrorCode::NONE, Ok(()), None) => target.change(|log| follow(log, header)).map_err(Failure::from),
         (ErrorCode::NONE, Ok(()), Some((epoch, end_offset))) => {
             let _stopped = watchdog.stop();
-            intake.blocking(|| diverge(&mut target, EpochEnd { epoch, end_offset })).await
+            diverge(&mut target, EpochEnd { epoch, end_offset }).await
         }
         (ErrorCode::OFFSET_OUT_OF_RANGE, ..) => Ok(Outcome::NeedsReset(false)),
         (ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, ..) => Ok(Outcome::NeedsReset(true)),
@@ -350,14 +355,17 @@ fn follow(log: &Log, leader: &PartitionHeader) -> Result<Outcome, StorageError> 
     Ok(Outcome::Followed(leader.high_watermark.saturating_sub(log_end).max(0) as u64))
 }
 
-fn diverge(target: &mut Target<'_>, leader: EpochEnd) -> Result<Outcome, Failure> {
+async fn diverge(target: &mut Target<'_>, leader: EpochEnd) -> Result<Outcome, Failure> {
     let log_end = target.log_end;
-    target.change(|log| {
-        let own =
-            log.end_offset_for_epoch(leader.epoch).map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
-        let offset = follower::truncation_offset(leader, own, log_end, log.high_watermark().get());
-        truncate(log, offset, "it diverges from the leader's log")
-    })?;
+    target
+        .blocking(|log| {
+            let own = log
+                .end_offset_for_epoch(leader.epoch)
+                .map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
+            let offset = follower::truncation_offset(leader, own, log_end, log.high_watermark().get());
+            truncate(log, offset, "it diverges from the leader's log")
+        })
+        .await?;
     if target.log_end == log_end {
         let EpochEnd { epoch, end_offset } = leader;
         return Err(Failure::Other(format!(

@@ -23,6 +23,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use weir_budget::{Budget, Holder, Lease};
@@ -66,6 +67,8 @@ pub(crate) trait Membership: Send + Sync {
     fn broker_epoch(&self) -> i64;
     fn metadata_version(&self) -> i16;
     fn fetchers_per_leader(&self) -> usize;
+    /// How many log directories are hung.
+    fn hung_dirs(&self) -> usize;
     /// How many followed partitions were charged with their logs. The fetchers pay for any further one.
     fn prepaid_followers(&self) -> usize;
 }
@@ -153,6 +156,7 @@ impl Followers {
             per_leader: context.membership.fetchers_per_leader(),
             context: Arc::new(context),
             prepaid: 0,
+            hung_dirs: 0,
             assigned: HashMap::new(),
             fetchers: HashMap::new(),
             lease: state.empty_lease(Holder::new("replica fetchers", 0)),
@@ -169,7 +173,7 @@ impl Followers {
                 }
             }
             assert!(table.fetchers.values().all(|it| !it.task.is_finished()), "a replica fetcher panicked");
-            refused.extend(table.resize().await);
+            refused.extend(table.restart().await);
             refused.extend(self.0.take());
             refused = table.apply(refused);
             table.report(refused.len());
@@ -177,10 +181,14 @@ impl Followers {
     }
 }
 
+/// While a directory is hung, a fetcher that has not ended after this time is stuck there.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Which fetcher has which partition.
 struct Table {
     context: Arc<Context>,
     per_leader: usize,
+    hung_dirs: usize,
     /// See [`Membership::prepaid_followers`].
     prepaid: usize,
     /// With the number of its fetcher.
@@ -199,17 +207,21 @@ struct Handle {
 }
 
 impl Table {
-    /// If `num.replica.fetchers` has changed, stops all fetchers and returns their partitions.
-    async fn resize(&mut self) -> Vec<(Key, Option<Assignment>)> {
+    /// If `num.replica.fetchers` has changed, or a fetcher may be stuck in a newly hung directory, stops all fetchers and
+    /// returns their partitions.
+    async fn restart(&mut self) -> Vec<(Key, Option<Assignment>)> {
         let per_leader = self.context.membership.fetchers_per_leader();
-        if std::mem::replace(&mut self.per_leader, per_leader) == per_leader {
+        let hung_dirs = self.context.membership.hung_dirs();
+        let is_newly_hung = std::mem::replace(&mut self.hung_dirs, hung_dirs) < hung_dirs;
+        if std::mem::replace(&mut self.per_leader, per_leader) == per_leader && !is_newly_hung {
             return Vec::new();
         }
         tracing::info!(per_leader, "restarting the replica fetchers");
-        for (_, fetcher) in self.fetchers.drain() {
-            // Its last truncation must not come after its successor's first append.
-            fetcher.task.cancel().await;
-        }
+        // A fetcher's last truncation must not come after its successor's first append.
+        let mut cancelled = join_all(self.fetchers.drain().map(|(_, fetcher)| fetcher.task.cancel()));
+        while tokio::time::timeout(CANCEL_TIMEOUT, &mut cancelled).await.is_err()
+            && self.context.membership.hung_dirs() == 0
+        {}
         self.assigned.drain().map(|(key, (assignment, _))| (key, Some(assignment))).collect()
     }
 

@@ -11,7 +11,6 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use weir_budget::{Budget, Chunk, ChunkPool, Holder, Lease, Pool};
 use weir_net::{Frame, FrameError, SMALL_BYTES};
 use weir_protocol::messages::ErrorCode;
@@ -21,8 +20,9 @@ use weir_storage::{Log, Replicated, Spool, StorageError, batch_size_bytes};
 
 use super::Assignment;
 use crate::replica::append::{MAX_IN_MEMORY_BYTES, SpoolSpace};
+use crate::replica::disk::DiskQueues;
 use crate::runtime::now_ms;
-use crate::runtime::task::block_in_place;
+use crate::runtime::watchdog::yield_now;
 
 /// Small enough to stay in the processor's cache from the read to the write.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -31,15 +31,13 @@ const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
 /// Other tasks run after this much.
 const TURN_BYTES: usize = 1 << 20;
 const SPOOL_FILES: usize = 32;
-const BLOCKING_THREADS: usize = 2;
 
-/// The windows, spool space and threads of replication. No client request uses them.
+/// The windows and spool space of replication. No client request uses them.
 pub(crate) struct Intake {
     budget: Budget,
     /// Smallest first.
     windows: [ChunkPool; 2],
     spool_space: SpoolSpace,
-    threads: Semaphore,
 }
 
 struct Window {
@@ -55,18 +53,11 @@ impl Intake {
             budget: budget.clone(),
             windows: [WINDOW_BYTES, MAX_IN_MEMORY_BYTES].map(|bytes| ChunkPool::cached(bytes, pool, cache)),
             spool_space: SpoolSpace::new(spool_bytes, SPOOL_FILES),
-            threads: Semaphore::new(BLOCKING_THREADS),
         }
     }
 
     pub(super) fn trim(&self) {
         self.windows.iter().for_each(ChunkPool::trim);
-    }
-
-    /// Runs `work`, which may wait for the disk for long.
-    pub(super) async fn blocking<R>(&self, work: impl FnOnce() -> R) -> R {
-        let _thread = self.threads.acquire().await;
-        block_in_place(work)
     }
 
     fn window(&self, least_bytes: usize, leader: i32) -> Option<Window> {
@@ -107,7 +98,31 @@ pub(super) struct Target<'a> {
     pub(super) log_end: i64,
 }
 
-impl Target<'_> {
+impl<'a> Target<'a> {
+    /// A fetcher stays out of a hung directory, because it also serves the partitions of others.
+    fn disk(&self) -> Result<&'a DiskQueues, StorageError> {
+        let disk = &*self.assignment.partition.disk;
+        disk.dir().check_responsive().map(|()| disk)
+    }
+
+    /// [`Target::change`] for a write into the page cache.
+    pub(super) async fn write<R>(
+        &mut self,
+        change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
+    ) -> Result<R, Halt> {
+        self.disk()?.write(|| self.change(change)).await
+    }
+
+    /// [`Target::change`] for work that may wait for the disk for long.
+    pub(super) async fn blocking<R>(
+        &mut self,
+        change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
+    ) -> Result<R, Halt> {
+        // A fetcher that was replaced while it hung ends here, before it can truncate what its successor has appended.
+        yield_now().await;
+        self.disk()?.replication.run(|| self.change(change)).await
+    }
+
     /// Runs `change` if nothing else has changed the role or the log end.
     pub(super) fn change<R>(
         &mut self,
@@ -164,17 +179,17 @@ impl<'a> RecordReader<'a> {
             let Some(size) = batch_size_bytes(prefix).filter(|size| *size <= left) else { return Ok(()) };
             if self.appended_bytes - turn_began >= TURN_BYTES {
                 turn_began = self.appended_bytes;
-                tokio::task::yield_now().await;
+                yield_now().await;
             }
             if self.filled == 0 && frame.arrived(left).is_some() {
-                self.append_in_place(frame, left)?;
+                self.append_in_place(frame, left).await?;
             } else if self.grow_window(size) {
                 self.fill(frame, if size > SINGLE_BYTES { size } else { left.min(WINDOW_BYTES) }).await?;
-                self.append_window()?;
+                self.append_window().await?;
             } else if self.window.is_none() && (size <= SMALL_BYTES || frame.arrived(size).is_some()) {
                 frame.peek("batch", size.min(SMALL_BYTES)).await?;
                 let arrived = frame.receiver().available().len();
-                self.append_in_place(frame, arrived.min(left))?;
+                self.append_in_place(frame, arrived.min(left)).await?;
             } else {
                 // Without even a small window, the batch goes through the connection's own buffer.
                 self.grow_window(0);
@@ -219,16 +234,16 @@ impl<'a> RecordReader<'a> {
         Ok(())
     }
 
-    fn append_in_place(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), Halt> {
-        let appended = append(&mut self.target, frame.arrived(count).unwrap_or_default())?;
+    async fn append_in_place(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), Halt> {
+        let appended = append(&mut self.target, frame.arrived(count).unwrap_or_default()).await?;
         frame.take_arrived(appended.size_bytes);
         self.count(appended);
         Ok(())
     }
 
-    fn append_window(&mut self) -> Result<(), Halt> {
+    async fn append_window(&mut self) -> Result<(), Halt> {
         let Some(window) = &mut self.window else { return Ok(()) };
-        let appended = append(&mut self.target, &window.bytes[..self.filled])?;
+        let appended = append(&mut self.target, &window.bytes[..self.filled]).await?;
         window.bytes.copy_within(appended.size_bytes..self.filled, 0);
         self.filled -= appended.size_bytes;
         self.count(appended);
@@ -254,7 +269,7 @@ impl<'a> RecordReader<'a> {
         let stopped = watchdog.stop();
         let mut claim = intake.spool_space.claim().await;
         drop(stopped);
-        let mut spool = self.target.change(|log| log.spool())?;
+        let mut spool = self.target.write(|log| log.spool()).await?;
         let size = header.body_size_bytes();
         while let left @ 1.. = size - spool.len() as usize {
             let (before, turn_bytes) = (spool.len(), left.min(TURN_BYTES));
@@ -265,16 +280,16 @@ impl<'a> RecordReader<'a> {
                 self.spool_some(frame, (&mut spool, &mut crc), std::mem::take(&mut start), missing).await?;
             }
             claim.wrote(turn_bytes as u64);
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
         self.window = None;
         let _stopped = watchdog.stop();
         let (epoch, target) = (self.target.assignment.leader_epoch, &mut self.target);
         // Closing a large file blocks too.
-        let copy = move || {
-            target.change(|log| log.append_replicated_spool(&header, (&spool, crc.value()), epoch, now_ms()))
+        let copy = move |log: &Arc<Log>| {
+            log.append_replicated_spool(&header, (&spool, crc.value()), epoch, now_ms())
         };
-        let appended = intake.blocking(copy).await?;
+        let appended = target.blocking(copy).await?;
         self.count(appended);
         Ok(())
     }
@@ -287,17 +302,18 @@ impl<'a> RecordReader<'a> {
         start: usize,
         most: usize,
     ) -> Result<(), Halt> {
+        let disk = self.target.disk()?;
         let mut write = |bytes: &[u8]| {
             crc.update(bytes);
             spool.write(&[IoSlice::new(bytes)])
         };
         self.fill(frame, (start + most).min(WINDOW_BYTES)).await?;
         if let Some(window) = &self.window {
-            write(&window.bytes[start..std::mem::take(&mut self.filled)])?;
+            disk.write(|| write(&window.bytes[start..std::mem::take(&mut self.filled)])).await?;
         } else {
             frame.peek("records", 1).await?;
             let count = frame.receiver().available().len().min(most);
-            write(frame.arrived(count).unwrap_or_default())?;
+            disk.write(|| write(frame.arrived(count).unwrap_or_default())).await?;
             frame.take_arrived(count);
             self.watchdog.progress();
         }
@@ -305,7 +321,7 @@ impl<'a> RecordReader<'a> {
     }
 }
 
-fn append(target: &mut Target<'_>, batches: &[u8]) -> Result<Replicated, Halt> {
+async fn append(target: &mut Target<'_>, batches: &[u8]) -> Result<Replicated, Halt> {
     let leader_epoch = target.assignment.leader_epoch;
-    target.change(|log| log.append_replicated(batches, leader_epoch, now_ms()))
+    target.write(|log| log.append_replicated(batches, leader_epoch, now_ms())).await
 }

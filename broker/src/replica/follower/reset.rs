@@ -179,11 +179,10 @@ impl Reset {
             let start = self.list(context, EARLIEST).await?;
             if start < offset {
                 tracing::info!(partition = %partition.name(), offset, start, "restarting an empty log at the leader's log start");
-                let restart = || target.change(|log| log.truncate_fully_and_start_at(start, now_ms()));
-                return Ok(context.intake.blocking(restart).await?);
+                return Ok(target.blocking(|log| log.truncate_fully_and_start_at(start, now_ms())).await?);
             }
         }
-        Ok(context.intake.blocking(|| target.change(|log| truncate(log, offset, why))).await?)
+        Ok(target.blocking(|log| truncate(log, offset, why)).await?)
     }
 
     async fn list(&self, context: &Context, timestamp: i64) -> Result<i64, Failure> {

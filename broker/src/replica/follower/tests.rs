@@ -48,7 +48,7 @@ impl Follower {
     fn follow(&self, index: i32) -> Assignment {
         let log =
             self.logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
-        let partition = Arc::new(Partition::replica(log, Arc::default()));
+        let partition = Arc::new(Partition::test_replica(log));
         partition.set_leadership(Leadership { is_leader: false, epoch: EPOCH });
         Assignment { partition, leader: 1, leader_epoch: EPOCH, is_electable: false }
     }

@@ -104,8 +104,8 @@ impl FollowerFetch<'_> {
                 Err(result) => (*result, false),
             };
             let is_included = !is_incremental || result.is_news_to(cached);
-            cached.is_due = (is_included || has_more) && result.records.is_none();
-            if result.records.is_some() {
+            cached.is_due = (is_included || has_more) && !result.has_records();
+            if result.has_records() {
                 // To the end of the queue: only the first partition may exceed the limits with a large batch.
                 inbox.post(*slot, News::None);
             }
@@ -149,8 +149,8 @@ impl FollowerFetch<'_> {
         // What this leader has written cannot diverge. That spares the usual fetch the lock of the log's writer.
         let is_checked = cached.is_checked || (wanted.last_fetched_epoch == epoch && offset <= at.log_end);
         if !is_checked {
-            if let diverging @ Some(_) = diverging(wanted, &partition).map_err(refuse)? {
-                return Err(Box::new(PartitionFetch { diverging, ..PartitionFetch::of(wanted, &partition) }));
+            if let Some(end) = diverging(wanted, &partition).map_err(refuse)? {
+                return Err(Box::new(PartitionFetch::diverged(wanted, &partition, end)));
             }
             if offset > partition.log_end_offset().get() {
                 return Err(refuse(ErrorCode::OFFSET_OUT_OF_RANGE));
@@ -192,8 +192,8 @@ impl FollowerFetch<'_> {
         {
             return PartitionFetch::of(wanted, partition);
         }
-        let result = plan.read(self.sources, wanted, partition, params, Isolation::LogEnd);
-        plan.throttled_bytes += if is_throttled { result.record_bytes() } else { 0 };
+        let mut result = plan.read(self.sources, wanted, partition, params, Isolation::LogEnd);
+        result.is_throttled = is_throttled;
         result
     }
 
@@ -204,6 +204,7 @@ impl FollowerFetch<'_> {
             metrics.fetched(result.traffic.as_deref(), 0, result.error_code != ErrorCode::NONE);
         }
         metrics.replication.bytes_out.inc_by(plan.record_bytes);
-        self.throttle.record(plan.throttled_bytes);
+        let throttled = plan.results.iter().filter(|result| result.is_throttled);
+        self.throttle.record(throttled.map(PartitionFetch::record_bytes).sum());
     }
 }

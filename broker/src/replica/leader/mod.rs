@@ -128,17 +128,22 @@ impl Partition {
         min_insync_replicas: i32,
     ) {
         let Some(replication) = &self.replication else { return self.set_leadership(leadership) };
-        let is_new = *self.leadership.read() != leadership;
-        let mut role = is_new.then(|| self.leadership.write());
+        let is_new = self.leadership.get() != leadership;
+        let no_append = is_new.then(|| self.leadership.fence(self.disk.dir())).flatten();
+        if is_new && no_append.is_none() {
+            return self.resign();
+        }
+        if is_new && leadership.is_leader {
+            self.begin_leader_epoch(leadership.epoch);
+        }
         let mut state = replication.0.lock();
         let count = |ids: &[i32]| u16::try_from(ids.len()).unwrap_or(u16::MAX);
         (state.replica_count, state.isr_size) = (count(new.replicas), count(new.isr));
         (state.is_in_isr, state.min_insync_replicas) = (new.isr.contains(&node_id), min_insync_replicas);
-        if let Some(role) = &mut role {
-            **role = leadership;
+        if is_new {
+            self.leadership.set(leadership);
             state.dismiss_followers();
             state.leader = leadership.is_leader.then(|| {
-                self.begin_leader_epoch(leadership.epoch);
                 let (log_end, high_watermark) = (self.log_end_offset().get(), self.high_watermark().get());
                 Leader::new(node_id, new, min_insync_replicas, log_end, high_watermark, clock_ms())
             });
@@ -148,19 +153,19 @@ impl Partition {
             state.subscriptions.retain(|it| new.replicas.contains(&it.replica_id));
         }
         self.advance(&mut state);
-        drop((state, role));
+        drop((state, no_append));
         self.watchers.wake();
     }
 
     /// Ends both roles of a replica that leaves this broker, so that nothing waits for it any longer.
     pub(crate) fn resign(&self) {
-        let mut role = self.leadership.write();
-        role.is_leader = false;
+        let no_append = self.leadership.fence(self.disk.dir());
+        self.leadership.set(Leadership { is_leader: false, ..self.leadership.get() });
         if let Some(mut state) = self.state() {
             state.dismiss_followers();
             (state.leader, state.is_in_isr) = (None, false);
         }
-        drop(role);
+        drop(no_append);
         self.watchers.wake();
     }
 
@@ -235,7 +240,7 @@ impl Partition {
 
     pub(crate) fn replication_status(&self) -> ReplicationStatus {
         let Some(state) = self.state() else {
-            let is_leader = self.leadership.read().is_leader;
+            let is_leader = self.leadership.get().is_leader;
             return ReplicationStatus { is_leader, isr_size: 1, replica_count: 1, min_isr: 1 };
         };
         let replica_count = state.replica_count.into();

@@ -59,7 +59,7 @@ impl Fixture {
         for index in 0..PARTITIONS {
             let log =
                 logs.get_or_create(&TopicPartition::new("t", index), None, None, Arc::default(), 0).unwrap();
-            let partition = Partition::replica(log, Arc::default());
+            let partition = Partition::test_replica(log);
             elect(&partition, true, 0);
             topic.put(index as usize, Some(Arc::new(partition)));
         }
@@ -90,7 +90,7 @@ impl Fixture {
     fn append(&self, index: i32) {
         let mut batch = BatchBuilder::new(Codec::None);
         batch.append(0, None, Some(b"value"), &[]).unwrap();
-        self.partition(index).append_built(batch.build(), None, 0).unwrap();
+        self.partition(index).append_built(batch.build(), None, -1, 0).unwrap();
     }
 
     /// Sends these partitions and offsets, and takes the plan for the response.

@@ -256,7 +256,7 @@ impl RemoteReads {
         };
         if let Some(ready) = self.take_or_start(remote, partition, fetch)? {
             let Ready { records, aborted, .. } = *ready;
-            let records = RecordSource::Remote(Box::new(records));
+            let records = RecordSource::Remote(Box::new(records), Arc::clone(&partition.disk));
             self.quota.take(records.size_bytes());
             self.counters.fetch_bytes.inc_by(records.size_bytes());
             (read.records, read.aborted) = (Some(records), aborted);
@@ -356,7 +356,7 @@ impl RemoteReads {
                 break not_available();
             }
             let attempted = Instant::now();
-            let error = match self.read(remote, log, reader, fetch, cursor).await {
+            let error = match self.read(remote, partition, reader, fetch, cursor).await {
                 Ok(Some(ready)) => break Progress::Ready(Box::new(ready)),
                 // Nothing follows a gap in the offsets yet.
                 Ok(None) => None,
@@ -388,13 +388,13 @@ impl RemoteReads {
     async fn read(
         &self,
         remote: &RemoteLog,
-        log: &Log,
+        partition: &Partition,
         reader: u64,
         fetch: RemoteFetch,
         cursor: Option<Cursor>,
     ) -> Result<Option<Ready>, ReadError> {
         let mut lease = self.memory.empty_lease(Holder::new("remote records", fetch.connection));
-        let mut offset = fetch.offset;
+        let (log, mut offset) = (partition.log(), fetch.offset);
         // A log that was compacted once may have no batch from the offset to the end of a segment.
         while offset < log.local_start_offset() {
             let Some(found) = remote.find(log, offset) else {
@@ -430,7 +430,7 @@ impl RemoteReads {
             }
             let ranges_bytes = batches.ranges.capacity() * size_of::<FileRange>();
             lease.try_cover((size_of::<Ready>() + ranges_bytes) as u64 + batches.aborted.memory_bytes())?;
-            self.find_aborted(remote, log, &mut batches.aborted).await?;
+            self.find_aborted(remote, partition, &mut batches.aborted).await?;
             self.failures.succeeded(|| layout::segment_prefix(&remote.id, &found.segment));
             let next = Cursor {
                 offset: batches.next_offset,
@@ -446,7 +446,7 @@ impl RemoteReads {
         }
         // One local batch takes the consumer past the gap.
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
-        let local = log.read(offset, 0, true, isolation)?;
+        let local = partition.look_up(|| log.read(offset, 0, true, isolation)).await?;
         let Some(range) = local.range else { return Ok(None) };
         let first_batch_bytes = range.length.into();
         let mut records = RemoteRecords { ranges: vec![range], turns: self.turns.clone(), lease };
@@ -458,10 +458,10 @@ impl RemoteReads {
     async fn find_aborted(
         &self,
         remote: &RemoteLog,
-        log: &Log,
+        partition: &Partition,
         search: &mut AbortedSearch,
     ) -> Result<(), ReadError> {
-        let offsets = search.offsets();
+        let (log, offsets) = (partition.log(), search.offsets());
         let mut from = offsets.start;
         while !search.is_complete() {
             let (local_start, chain) = (log.local_start_offset(), log.leader_epochs());
@@ -478,7 +478,7 @@ impl RemoteReads {
                 from = found.end;
                 continue;
             }
-            let local = log.aborted_transactions(offsets.start, offsets.end)?;
+            let local = partition.look_up(|| log.aborted_transactions(offsets.start, offsets.end)).await?;
             // Otherwise retention may have deleted an index before it was read.
             if log.local_start_offset() == local_start {
                 local.iter().for_each(|entry| search.offer(entry));

@@ -131,7 +131,11 @@ impl Search<'_> {
                 )));
             }
             let ranges = segment.read(reader, &batch, 0, false).await.map_err(failed)?.ranges;
-            match self.lookups.find_in_batch(&header, &ranges, timestamp, from, self.connection).await {
+            match self
+                .lookups
+                .find_in_batch(self.partition, &header, &ranges, timestamp, from, self.connection)
+                .await
+            {
                 Ok(Some(record)) => {
                     reads.failures.succeeded(|| layout::segment_prefix(&self.remote.id, &found.segment));
                     return Ok(Some((record, header.partition_leader_epoch)));

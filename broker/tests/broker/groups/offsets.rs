@@ -121,7 +121,9 @@ fn the_offsets_of_a_deleted_topic_go_with_it() {
     }
     assert_eq!(commit_as_administrator(&mut client, "g", "other", &[(0, 3)]), ErrorCode::NONE);
     drop_topic(&mut client, "orders");
-    wait_until("the offsets are gone", || all_offsets(&mut client, "h").is_empty());
+    for (group, left) in [("g", 1), ("h", 0), ("i", 0)] {
+        wait_until("the offsets are gone", || all_offsets(&mut client, group).len() == left);
+    }
     assert_eq!(all_offsets(&mut client, "g"), [("other".to_string(), 0, 3)]);
     assert!(all_offsets(&mut client, "i").is_empty());
 }

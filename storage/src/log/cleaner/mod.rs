@@ -21,6 +21,7 @@ use weir_budget::BudgetError;
 
 pub use self::backlog::CleanerBacklog;
 use crate::error::StorageError;
+use crate::fs::no_wait;
 use crate::log::Log;
 
 /// The settings of a compacted topic, and the cleaner's own.
@@ -141,6 +142,11 @@ impl Log {
     /// While the guard lives, segments and their indexes are not replaced. May be nested.
     pub(crate) fn pin_files(&self) -> RecursiveRwLockReadGuard<'_, ()> {
         self.cleaning.files.read()
+    }
+
+    /// [`Self::pin_files`], unless a swap is in progress.
+    pub(crate) fn try_pin_files(&self) -> Option<RecursiveRwLockReadGuard<'_, ()>> {
+        self.cleaning.files.try_read_for(no_wait::LOCK_TIMEOUT)
     }
 
     /// Call before a truncation to `offset`, and keep the guard during it: interrupts the pass in progress.

@@ -130,6 +130,7 @@ impl Log {
             log_start: AtomicI64::new(loaded.log_start),
             tier: TierState::new(is_tiered, first_base),
             log_end: AtomicI64::new(loaded.log_end),
+            is_first_unstable_stale: AtomicBool::new(false),
             written_end: AtomicI64::new(loaded.log_end),
             manual_high_watermark: AtomicBool::new(is_replicated),
             watermark_update: Mutex::default(),

@@ -80,8 +80,11 @@ pub(super) async fn serve(
     let (mut now, mut is_first) = (arrived, true);
     loop {
         lease.shrink_to(resting_bytes);
-        let (plan, inbox) =
+        let (mut plan, inbox) =
             follower.plan(&context, &params, lease, std::mem::take(&mut is_first).then_some(now));
+        if plan.has_deferred {
+            Box::pin(plan.read_deferred(follower.sources, &params, true)).await;
+        }
         let reports_offsets = match context {
             Context::Incremental(_) => {
                 now >= lingers_until && plan.results.iter().any(|result| result.records.is_none())

@@ -232,10 +232,14 @@ impl Encoder<'_> {
         }
         put_bytes_len(bytes, flexible, Some(result.record_bytes() as usize))?;
         match result.records.take() {
-            Some(RecordSource::Local(range)) if takes_copy(&mut self.copy_bytes, range.length.into()) => {
+            Some(ref records @ RecordSource::Local(_))
+                if let [range] = records.ranges()
+                    && takes_copy(&mut self.copy_bytes, range.length.into())
+                    && records.is_cached(range, range.position, range.length.into()) =>
+            {
                 let start = bytes.len();
                 bytes.resize(start + range.length as usize, 0);
-                read_exact_at(&range, &mut bytes[start..], 0)?;
+                read_exact_at(range, &mut bytes[start..], 0)?;
             }
             records => self.files.extend(records.map(|records| (bytes.len(), records))),
         }

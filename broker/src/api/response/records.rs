@@ -1,0 +1,74 @@
+//! Sends the records of a fetch response: cached ones from the worker, the others in their directory's turn.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use weir_net::Receiver;
+use weir_storage::FileRange;
+use weir_tier::segment::SendTurns;
+
+use crate::replica::RecordSource;
+use crate::runtime::task::block_in_place;
+
+/// The page cache is asked about this much at a time.
+const WINDOW_BYTES: u64 = 1 << 20;
+/// After a longer wait for the reader, the pages may have been evicted.
+const CACHED_FOR: Duration = Duration::from_millis(100);
+
+/// Not cancel-safe: a cancelled send must end the connection.
+pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Result<()> {
+    let window_bytes = if records.is_remote() { SendTurns::TURN_BYTES } else { WINDOW_BYTES };
+    for range in records.ranges() {
+        let end = range.position + u64::from(range.length);
+        for start in (range.position..end).step_by(window_bytes as usize) {
+            if let RecordSource::Remote(remote, _) = records {
+                remote.turns.wait().await;
+            }
+            send_window(records, range, start, end.min(start + window_bytes), receiver).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn send_window(
+    records: &RecordSource,
+    range: &FileRange,
+    mut position: u64,
+    end: u64,
+    receiver: &Receiver,
+) -> io::Result<()> {
+    let mut is_cached = false;
+    while position < end {
+        is_cached = is_cached || records.is_cached(range, position, end - position);
+        let send = || receiver.transport.try_send_file(range.file.as_fd(), position, end - position);
+        let sent = if is_cached {
+            send()
+        } else {
+            let _peer_is_not_stalled = receiver.state.waits_for_memory();
+            let _permit = records.disk().reads.admit().await.map_err(io::Error::other)?;
+            block_in_place(|| {
+                range.file.read_ahead(position);
+                // Readers share the files of the remote cache.
+                if !records.is_remote() {
+                    range.file.evict_before(position);
+                }
+                send()
+            })
+        };
+        match sent {
+            Ok(count) => {
+                position += count;
+                receiver.state.progressed_if_holding();
+                tokio::task::coop::consume_budget().await;
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let began = Instant::now();
+                receiver.transport.writable().await?;
+                is_cached &= began.elapsed() < CACHED_FOR;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,272 @@
+//! Writes a shard's batches to its log, in order and outside its lock, so that heartbeats and reads never wait for the disk.
+//!
+//! A shard has one task while it has batches to write. Tokio runs that task next on the worker that queued the batch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_budget::{Holder, Lease};
+use weir_coordinator::transaction::{Marker, Producer};
+use weir_coordinator::{Append, AppendError, AppendId, CoordinatorRecord, Token};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::{BatchBuilder, BatchError, Codec};
+use weir_storage::{AppendInfo, StorageError};
+
+use super::{Coordinator, Load, MAX_SLEEP_MS, Runtime, Slot, SlotState};
+use crate::replica::errors::storage_code;
+use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
+use crate::runtime::now_ms;
+use crate::runtime::watchdog::yield_now;
+
+/// Smaller records are covered by the fixed terms of the plan.
+const LARGE_RECORD_BYTES: usize = 128 * 1024;
+
+/// After one batch has waited this long for the disk, the shard's requests get a retriable error. A member's heartbeats queue
+/// after its commit, so this and a sleep of the ticker must be well within the shortest session timeout, 6 s.
+const DISK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How an append is written.
+pub(crate) enum BatchKind {
+    Plain,
+    /// As part of the producer's transaction.
+    Transactional(Producer, VerificationGuard),
+    /// As a marker, in place of the records.
+    Marker {
+        marker: Marker,
+        coordinator_epoch: i32,
+    },
+}
+
+/// Why a batch is not in the log: for the shard, and for a transactional request.
+type Refusal = (AppendError, ErrorCode);
+
+const UNAVAILABLE: Refusal = (AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+
+/// An append on its way to the log.
+pub(super) struct Queued {
+    id: AppendId,
+    records: Vec<CoordinatorRecord>,
+    /// Set for the last append of a request.
+    request: Option<(Token, BatchKind)>,
+    lease: Option<Lease>,
+}
+
+/// A shard's appends that are not in the log yet.
+#[derive(Default)]
+pub(super) struct Unwritten {
+    queue: VecDeque<Queued>,
+    /// When the append in progress began. Set while the shard's task exists.
+    writing_since_ms: Option<i64>,
+    /// When the requests after a stalled append were last ended.
+    swept_ms: i64,
+}
+
+impl Unwritten {
+    fn is_stalled(&self, now_ms: i64) -> bool {
+        self.writing_since_ms.is_some_and(|since_ms| now_ms - since_ms >= DISK_TIMEOUT.as_millis() as i64)
+    }
+
+    /// Removes all but the append in progress.
+    pub(super) fn take_queued(&mut self) -> VecDeque<Queued> {
+        std::mem::take(&mut self.queue)
+    }
+}
+
+impl<C: Coordinator> Slot<C> {
+    /// Waits until appends or updates have made `is_done` true, at most [`DISK_TIMEOUT`].
+    pub(in crate::coordinators) async fn wait_for_writes(&self, is_done: impl Fn(&C::Shard) -> bool) {
+        let wait = async {
+            loop {
+                let wrote = self.wrote.notified();
+                if is_done(&self.lock().shard) {
+                    return;
+                }
+                wrote.await;
+            }
+        };
+        let _ = Box::pin(tokio::time::timeout(DISK_TIMEOUT, wait)).await;
+    }
+}
+
+impl<C: Coordinator> Runtime<C> {
+    /// Whether an append is in progress, also of a shard that has been unloaded.
+    pub(crate) fn is_writing(&self) -> bool {
+        Arc::strong_count(&self.writers) > 1
+    }
+
+    /// Queues an append. If it is refused instead, returns what follows from that.
+    pub(super) fn enqueue(
+        &self,
+        slot: &Slot<C>,
+        state: &mut SlotState<C>,
+        Append { id, records }: Append,
+        request: Option<(Token, BatchKind)>,
+    ) -> Option<C::Effects> {
+        let (mut queued, now_ms) = (Queued { id, records, request, lease: None }, self.now_ms());
+        match self.admit_append(slot, state, &queued.records, now_ms) {
+            Ok(lease) => queued.lease = lease,
+            Err(refusal) => return Some(self.refuse(state, queued, refusal)),
+        }
+        state.unwritten.queue.push_back(queued);
+        if state.unwritten.writing_since_ms.is_none()
+            && let Some((this, slot)) = self.this.upgrade().zip(slot.this.upgrade())
+        {
+            state.unwritten.writing_since_ms = Some(now_ms);
+            self.executor.spawn(this.write_queued(slot, Arc::clone(&self.writers)));
+        }
+        None
+    }
+
+    fn admit_append(
+        &self,
+        slot: &Slot<C>,
+        state: &SlotState<C>,
+        records: &[CoordinatorRecord],
+        now_ms: i64,
+    ) -> Result<Option<Lease>, Refusal> {
+        // Pending appends hold memory, and their requests no longer limit them once those time out.
+        if state.has_waited(now_ms, COMMIT_TIMEOUT) {
+            return Err((AppendError::NotAvailable, ErrorCode::NOT_ENOUGH_REPLICAS));
+        } else if state.unwritten.is_stalled(now_ms) {
+            return Err(UNAVAILABLE);
+        }
+        let partition = &slot.partition;
+        if partition.check_leader(slot.epoch).is_err() {
+            return Err((AppendError::NotLeader, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        if let Err(code) = partition.check_min_isr(partition.replication_status().min_isr as i32) {
+            return Err((AppendError::NotAvailable, code));
+        }
+        // Requests lease the records that they cause. A record that holds all of a group or transaction is in memory as
+        // the record, in the builder and in the batch.
+        let sizes = records.iter().map(|record| record.value.as_ref().map_or(0, Vec::len));
+        let large_bytes = 3 * sizes.filter(|size| *size > LARGE_RECORD_BYTES).sum::<usize>() as u64;
+        let lease = || self.services.work.try_lease(large_bytes, Holder::new("coordinator record", 0));
+        (large_bytes > 0).then(lease).transpose().map_err(|_| UNAVAILABLE)
+    }
+
+    fn refuse(&self, state: &mut SlotState<C>, queued: Queued, (error, code): Refusal) -> C::Effects {
+        let is_fenced = matches!(code, ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::INVALID_TXN_STATE);
+        // These requests need the log's own code, which the shard does not know.
+        let token = match queued.request {
+            Some((token, BatchKind::Marker { .. })) => Some(token),
+            Some((token, BatchKind::Transactional(..))) if is_fenced => Some(token),
+            _ => None,
+        };
+        if let Some((sender, _)) = token.and_then(|token| state.waiting.remove(&token)) {
+            // A client that has gone needs no response.
+            let _ = sender.send(Err(code));
+        }
+        C::append_done(&mut state.shard, self.now_ms(), queued.id, Err(error))
+    }
+
+    /// Refuses the appends that are queued after a stalled one, and ends the requests that wait for that.
+    pub(super) fn time_out_appends(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
+        // The effects wake the ticker, which calls this again at once.
+        if !state.unwritten.is_stalled(now_ms) || now_ms - state.unwritten.swept_ms < MAX_SLEEP_MS {
+            return;
+        }
+        state.unwritten.swept_ms = now_ms;
+        for queued in state.unwritten.take_queued() {
+            let effects = self.refuse(state, queued, UNAVAILABLE);
+            self.carry_out(slot, state, effects, None);
+        }
+        self.cancel_requests(slot, state, now_ms, DISK_TIMEOUT);
+        if let Some(effects) = C::fail_held_responses(&mut state.shard) {
+            self.carry_out(slot, state, effects, None);
+        }
+    }
+
+    async fn write_queued(self: Arc<Self>, slot: Arc<Slot<C>>, _counted: Arc<()>) {
+        let mut next = self.next_queued(&mut slot.lock());
+        while let Some(mut queued) = next {
+            let appended = slot.partition.disk.write(|| slot.append(&mut queued)).await;
+            let synced = match &appended {
+                Ok(appended) => slot.partition.sync_if_needed(appended, now_ms()).await,
+                Err(_) => Ok(()),
+            };
+            next = self.finish(&slot, queued, appended, synced);
+            slot.wrote.notify_waiters();
+            if next.is_some() {
+                // The request that was just woken must not wait for the next write.
+                yield_now().await;
+            }
+        }
+    }
+
+    fn next_queued(&self, state: &mut SlotState<C>) -> Option<Queued> {
+        let next = state.unwritten.queue.pop_front();
+        state.unwritten.writing_since_ms = next.as_ref().map(|_| self.now_ms());
+        if next.is_none() {
+            state.unwritten.queue = VecDeque::new();
+        }
+        next
+    }
+
+    /// Reports an append to its shard, and takes the next one.
+    fn finish(
+        &self,
+        slot: &Slot<C>,
+        queued: Queued,
+        appended: Result<AppendInfo, StorageError>,
+        synced: Result<(), StorageError>,
+    ) -> Option<Queued> {
+        if let Some(error) = appended.as_ref().err().or(synced.as_ref().err()) {
+            self.services.telemetry.storage_failed("append", slot.partition.name(), error);
+        }
+        let state = &mut *slot.lock();
+        // The disk has responded, so the appends that follow from this one are admitted.
+        state.unwritten.writing_since_ms = Some(self.now_ms());
+        match appended {
+            _ if state.load == Load::GivenUp => {}
+            // What is in the log is known only once it is read again.
+            Ok(_) if synced.is_err() => self.unload(slot, state, Load::Wanted),
+            Ok(appended) => self.appended(slot, state, queued.id, &appended),
+            Err(error) => {
+                let kind = match error {
+                    StorageError::BatchTooLarge { .. } | StorageError::InvalidBatch { .. } => {
+                        AppendError::TooLarge
+                    }
+                    StorageError::Closed { .. } | StorageError::UnknownLog { .. } => AppendError::NotLeader,
+                    _ => AppendError::NotAvailable,
+                };
+                let effects = self.refuse(state, queued, (kind, storage_code(&error)));
+                self.carry_out(slot, state, effects, None);
+            }
+        }
+        self.next_queued(state)
+    }
+}
+
+impl<C: Coordinator> Slot<C> {
+    /// After an error, nothing of the batch is in the log, unless its directory has failed.
+    fn append(&self, queued: &mut Queued) -> Result<AppendInfo, StorageError> {
+        let (_lease, records) = (queued.lease.take(), std::mem::take(&mut queued.records));
+        let (partition, batch, now_ms) = (&self.partition, BatchBuilder::new(Codec::None), now_ms());
+        match queued.request.as_ref().map_or(&BatchKind::Plain, |(_, kind)| kind) {
+            BatchKind::Plain => {
+                partition.append_built(build(batch, records, now_ms), None, self.epoch, now_ms)
+            }
+            BatchKind::Transactional(producer, guard) => {
+                let batch = batch.producer(producer.id, producer.epoch, 0).transactional();
+                partition.append_built(build(batch, records, now_ms), Some(guard), self.epoch, now_ms)
+            }
+            BatchKind::Marker { marker, coordinator_epoch } => {
+                partition.append_marker(*marker, *coordinator_epoch, self.epoch, now_ms)
+            }
+        }
+    }
+}
+
+fn build(
+    mut batch: BatchBuilder,
+    records: Vec<CoordinatorRecord>,
+    now_ms: i64,
+) -> Result<Vec<u8>, BatchError> {
+    // Each record is freed as soon as it is in the batch.
+    for record in records {
+        batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[])?;
+    }
+    batch.build()
+}

@@ -1,0 +1,252 @@
+//! Admits disk calls per log directory, so that a slow disk blocks a bounded number of threads.
+//!
+//! Appends run on the worker that received them, and the runtime has more workers than are admitted. Other calls take a
+//! blocking thread. Further callers wait without a thread, and get an error once the directory is hung.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use weir_storage::{LogDir, StorageError};
+
+use crate::plan::CallLimit;
+use crate::runtime::task::block_in_place;
+use crate::runtime::watchdog::yield_now;
+
+/// How often a waiting caller checks whether the directory is hung.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The queues of each log directory.
+#[derive(Debug)]
+pub(crate) struct Disks(Vec<Arc<DiskQueues>>);
+
+impl Disks {
+    pub(crate) fn new(dirs: &[Arc<LogDir>], inline: CallLimit, blocking: CallLimit) -> Self {
+        let limit = |count| Arc::new(Semaphore::new(count));
+        let (all_workers, all_threads) = (limit(inline.total), limit(blocking.total));
+        let queues = |dir: &Arc<LogDir>| {
+            let queue = |limits| Queue { dir: Arc::clone(dir), limits, waiting: AtomicU64::new(0) };
+            let threads = limit(blocking.per_dir);
+            let on_threads =
+                |count| queue(vec![limit(count), Arc::clone(&threads), Arc::clone(&all_threads)]);
+            let shared_workers = (inline.total > inline.per_dir).then(|| Arc::clone(&all_workers));
+            Arc::new(DiskQueues {
+                writes: queue([limit(inline.per_dir)].into_iter().chain(shared_workers).collect()),
+                reads: on_threads(blocking.per_dir * 3 / 4),
+                syncs: on_threads(blocking.per_dir * 3 / 4),
+                spool_writes: on_threads(1),
+                spooled_batches: on_threads(2),
+                timestamp_lookups: on_threads(2),
+                replication: on_threads(2),
+            })
+        };
+        Self(dirs.iter().map(queues).collect())
+    }
+
+    pub(crate) fn of(&self, dir: &Arc<LogDir>) -> Arc<DiskQueues> {
+        Arc::clone(
+            self.0.iter().find(|it| Arc::ptr_eq(it.dir(), dir)).expect("the log directories are fixed"),
+        )
+    }
+
+    pub(crate) fn hung_count(&self) -> usize {
+        self.0.iter().filter(|it| it.dir().is_hung()).count()
+    }
+
+    pub(crate) fn all(&self) -> &[Arc<DiskQueues>] {
+        &self.0
+    }
+}
+
+/// One directory's queues. Each kind of call has its own, so that a backlog of one kind does not delay the others.
+#[derive(Debug)]
+pub(crate) struct DiskQueues {
+    writes: Queue,
+    /// Lookups and sends that miss the page cache.
+    pub(crate) reads: Queue,
+    pub(crate) syncs: Queue,
+    /// Copies from sockets to spools, which the kernel may throttle.
+    pub(super) spool_writes: Queue,
+    /// Decompression, recompression and append of spooled batches.
+    pub(super) spooled_batches: Queue,
+    pub(super) timestamp_lookups: Queue,
+    /// A follower's truncations, syncs and copies of spools.
+    pub(super) replication: Queue,
+}
+
+impl DiskQueues {
+    #[cfg(test)]
+    pub(crate) fn for_test(dir: &Arc<LogDir>) -> Arc<Self> {
+        let limit = CallLimit { per_dir: 4, total: 4 };
+        Disks::new(std::slice::from_ref(dir), limit, limit).of(dir)
+    }
+
+    pub(crate) fn dir(&self) -> &Arc<LogDir> {
+        &self.writes.dir
+    }
+
+    /// Callers that wait to be admitted.
+    pub(crate) fn waiting(&self) -> u64 {
+        let Self { writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication } =
+            self;
+        let all = [writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication];
+        all.iter().map(|queue| queue.waiting.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Runs, on this worker, a write into the page cache or anything else that takes a log's writer lock.
+    pub(crate) async fn write<T, E: From<StorageError>>(
+        &self,
+        write: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let _permit = self.writes.admit().await?;
+        self.release_woken_task();
+        write()
+    }
+
+    /// As [`DiskQueues::write`], unless it would have to wait.
+    pub(super) fn try_write<R>(&self, write: impl FnOnce() -> R) -> Option<R> {
+        let _permit = self.writes.try_admit()?;
+        self.release_woken_task();
+        Some(write())
+    }
+
+    pub(super) fn has_waiting_writes(&self) -> bool {
+        self.writes.waiting.load(Ordering::Relaxed) > 0
+    }
+
+    /// Waits until the writes that are queued now have been admitted.
+    pub(super) async fn wait_for_writes(&self) -> Result<(), StorageError> {
+        self.writes.admit().await.map(drop)
+    }
+
+    /// Waits for a lock that is held across a disk call, until the directory is hung.
+    pub(super) fn unless_hung<T>(
+        &self,
+        lock: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, StorageError>> {
+        Box::pin(unless_hung(self.dir(), lock))
+    }
+
+    /// Tokio keeps the task that a worker woke last for that worker alone. If an append to another directory woke it, it
+    /// must not hang with this one. A newer task moves it to where other workers can take it.
+    fn release_woken_task(&self) {
+        thread_local! {
+            static LAST_WRITTEN: Cell<*const DiskQueues> = const { Cell::new(std::ptr::null()) };
+        }
+        if !std::ptr::eq(LAST_WRITTEN.replace(self), self) {
+            tokio::spawn(async {});
+        }
+    }
+}
+
+/// A first-in, first-out queue for one kind of call.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    dir: Arc<LogDir>,
+    /// A call needs a permit of each, narrowest first.
+    limits: Vec<Arc<Semaphore>>,
+    waiting: AtomicU64,
+}
+
+/// The right to block a thread.
+pub(crate) struct Permit<'a>(&'a [Arc<Semaphore>]);
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|limit| limit.add_permits(1));
+    }
+}
+
+struct Waiting<'a>(&'a AtomicU64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Queue {
+    /// Runs `call` while this worker's other tasks go on elsewhere, unless the directory is hung.
+    pub(crate) async fn run<T, E: From<StorageError>>(
+        &self,
+        call: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.dir.check_responsive()?;
+        let _permit = self.admit().await?;
+        block_in_place(call)
+    }
+
+    /// # Errors
+    /// It has to wait, and the directory is hung.
+    pub(crate) async fn admit(&self) -> Result<Permit<'_>, StorageError> {
+        if let Some(permit) = self.try_admit() {
+            return Ok(permit);
+        }
+        // Boxed, to keep the timer out of the future of every request.
+        Box::pin(self.wait()).await
+    }
+
+    fn try_admit(&self) -> Option<Permit<'_>> {
+        let mut permit = Permit(&[]);
+        for (index, limit) in self.limits.iter().enumerate() {
+            limit.try_acquire().ok()?.forget();
+            permit.0 = &self.limits[..=index];
+        }
+        Some(permit)
+    }
+
+    async fn wait(&self) -> Result<Permit<'_>, StorageError> {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Waiting(&self.waiting);
+        // A permit goes to the first waiter before that runs. If callers queued at once, the queue would never empty.
+        yield_now().await;
+        let mut permit = Permit(&[]);
+        for (index, limit) in self.limits.iter().enumerate() {
+            unless_hung(&self.dir, limit.acquire()).await?.expect("it is never closed").forget();
+            permit.0 = &self.limits[..=index];
+        }
+        Ok(permit)
+    }
+}
+
+async fn unless_hung<T>(dir: &LogDir, wait: impl Future<Output = T>) -> Result<T, StorageError> {
+    let mut wait = std::pin::pin!(wait);
+    loop {
+        dir.check_responsive()?;
+        if let Ok(done) = tokio::time::timeout(CHECK_EVERY, &mut wait).await {
+            return Ok(done);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_storage::disk::Disk;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_directory_delays_only_its_own_calls_and_refuses_them_once_it_is_hung() {
+        let root = tempfile::tempdir().unwrap();
+        let dirs = ["a", "b", "c"]
+            .map(|name| Arc::new(LogDir::lock(&Disk::new(), &root.path().join(name)).unwrap()));
+        let disks = Disks::new(&dirs, CallLimit { per_dir: 1, total: 2 }, CallLimit { per_dir: 4, total: 8 });
+        let [a, b, c] = dirs.each_ref().map(|dir| disks.of(dir));
+        let stuck = a.writes.try_admit().unwrap();
+        let reads: Vec<_> = std::iter::from_fn(|| a.reads.try_admit()).collect();
+        let _sync = a.syncs.try_admit().expect("reads leave a thread");
+        assert!(reads.len() == 3 && a.replication.try_admit().is_none() && b.reads.try_admit().is_some());
+        assert_eq!(b.try_write(|| c.try_write(|| ())), Some(None), "the total holds too");
+        assert_eq!(c.try_write(|| ()), Some(()));
+
+        let mut waiting = std::pin::pin!(a.wait_for_writes());
+        assert!(tokio::time::timeout(Duration::from_secs(60), &mut waiting).await.is_err());
+        assert_eq!(a.waiting(), 1);
+        dirs[0].set_hung(true);
+        assert!(waiting.await.unwrap_err().is_disk_failure());
+        drop(stuck);
+        assert_eq!((a.waiting(), a.try_write(|| ())), (0, Some(())));
+    }
+}

@@ -1,0 +1,59 @@
+//! This broker's role for a partition. A change waits for the appends in progress, but a reader waits for nothing.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use weir_storage::LogDir;
+
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// This broker's role for a partition, according to the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Leadership {
+    pub(crate) is_leader: bool,
+    pub(crate) epoch: i32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LeadershipCell {
+    /// The epoch, and in the lowest bit whether this broker leads.
+    value: AtomicI64,
+    /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
+    appends: RwLock<()>,
+}
+
+impl LeadershipCell {
+    pub(super) fn new(role: Leadership) -> Self {
+        let cell = Self::default();
+        cell.set(role);
+        cell
+    }
+
+    pub(super) fn get(&self) -> Leadership {
+        let value = self.value.load(Ordering::Acquire);
+        Leadership { is_leader: value & 1 == 1, epoch: (value >> 1) as i32 }
+    }
+
+    /// Call it after [`LeadershipCell::fence`].
+    pub(super) fn set(&self, role: Leadership) {
+        self.value.store(i64::from(role.epoch) << 1 | i64::from(role.is_leader), Ordering::Release);
+    }
+
+    /// The role, which stays while the guard lives, unless the log directory fails.
+    pub(super) fn hold(&self) -> (Leadership, RwLockReadGuard<'_, ()>) {
+        let guard = self.appends.read();
+        (self.get(), guard)
+    }
+
+    /// Waits for the appends in progress, and holds off others. `None` if they may never end, because `dir` has failed; its
+    /// logs then accept no further append.
+    pub(super) fn fence(&self, dir: &LogDir) -> Option<RwLockWriteGuard<'_, ()>> {
+        while dir.is_online() || !dir.is_hung() {
+            if let Some(guard) = self.appends.try_write_for(CHECK_EVERY) {
+                return Some(guard);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the log directories whose disk does not respond, reports them, and fails them on a cluster member.
+//!
+//! Each has a thread that probes it. The duration of other calls would not do: a large sync or an index rebuild takes long
+//! on a healthy disk too.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::Duration;
+
+use weir_metadata::properties::keys;
+use weir_storage::{LogDir, probe_device};
+
+use crate::broker::Broker;
+
+const PROBLEM: &str = "hung_log_dir";
+const TICK: Duration = Duration::from_millis(250);
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+const HUNG_AFTER: Duration = Duration::from_secs(10);
+
+/// Its thread ends when this is dropped.
+pub(super) struct Probe {
+    begin: SyncSender<()>,
+    ended: Receiver<()>,
+    is_running: bool,
+    /// Since the last probe began. It is counted in ticks, so that a pause of the process is not taken for the disk's.
+    age: Duration,
+}
+
+impl Probe {
+    fn start(probe: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let ((begin, begun), (end, ended)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
+        std::thread::Builder::new().name("weir-probe".to_owned()).spawn(move || {
+            begun.iter().try_for_each(|()| {
+                probe();
+                end.send(())
+            })
+        })?;
+        Ok(Self { begin, ended, is_running: false, age: Duration::ZERO })
+    }
+
+    /// Returns for how long the disk has not responded.
+    fn tick(&mut self) -> Duration {
+        self.age += TICK;
+        self.is_running &= self.ended.try_recv().is_err();
+        if !self.is_running && self.age >= PROBE_EVERY {
+            (self.is_running, self.age) = (self.begin.try_send(()).is_ok(), Duration::ZERO);
+        }
+        if self.is_running { self.age } else { Duration::ZERO }
+    }
+}
+
+pub(super) fn start_probes(dirs: &[Arc<LogDir>]) -> io::Result<Vec<Probe>> {
+    dirs.iter()
+        .map(|dir| dir.path().to_owned())
+        .map(|path| Probe::start(move || probe_device(&path)))
+        .collect()
+}
+
+/// Runs until it is aborted. `probes` are in the order of the directories.
+pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
+    let timeout_ms = broker.config.load().get(keys::LOG_DIR_HANG_TIMEOUT_MS);
+    let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
+    loop {
+        tokio::time::sleep(TICK).await;
+        let mut hung = Vec::new();
+        for (dir, probe) in broker.logs.dirs().iter().zip(&mut probes) {
+            let (silence, path) = (probe.tick(), dir.path().display());
+            let (is_hung, seconds) = (silence >= HUNG_AFTER.min(timeout / 2), silence.as_secs());
+            match (dir.is_hung(), is_hung) {
+                (false, true) => {
+                    tracing::warn!(dir = %path, seconds, "the disk of a log directory does not respond")
+                }
+                (true, false) => tracing::info!(dir = %path, "the disk of a log directory responds again"),
+                _ => {}
+            }
+            dir.set_hung(is_hung);
+            hung.extend(is_hung.then(|| format!("the disk of {path} has not responded for {seconds} s")));
+            if silence >= timeout && dir.is_online() && broker.role.is_member() {
+                let property = keys::LOG_DIR_HANG_TIMEOUT_MS.name;
+                dir.mark_offline(format!("its disk has not responded within {property}={timeout_ms}"));
+            }
+        }
+        match hung.is_empty() {
+            true => broker.telemetry.problems.clear(PROBLEM),
+            false => broker.telemetry.problems.set(PROBLEM, hung.join("; ")),
+        };
+    }
+}
+
+/// Waits for `round`, which works on all directories, until one of them becomes hung. The round may be stuck there, and
+/// the next one skips that directory.
+pub(super) async fn unless_one_hangs<T>(broker: &Broker, round: impl Future<Output = T>) -> Option<T> {
+    let (mut round, before) = (std::pin::pin!(round), broker.disks.hung_count());
+    while broker.disks.hung_count() <= before || broker.disks.hung_count() == broker.disks.all().len() {
+        if let Ok(done) = tokio::time::timeout(TICK, &mut round).await {
+            return Some(done);
+        }
+    }
+    None
+}
