@@ -8,6 +8,7 @@ receives, checks, appends and answers and does nothing else: what a broker could
     run.py --check                                    exit code 1 where a gate of gates.py is missed
     run.py --gates                                    --check in a few minutes: only the peer that each gate needs, five pieces
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
+    run.py --against BINARY                           also another build of weir, as a peer
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
@@ -49,7 +50,7 @@ LOADS = {
     **{f"{codec}, 4 producers, JSON of 1 KiB": dict(producers=4, size=1024, acks=1, codec=codec, payload="json") for codec in ("lz4", "zstd")},
 }
 QUICK = ("paced", "lz4", "zstd", "1 producer, 1 KiB, acks=1", "16 producers, 1 KiB, acks=1", "16 producers, 100 B, acks=1")
-BARE = "bare"
+BARE, EARLIER = "bare", "earlier"
 CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"
 
@@ -57,13 +58,15 @@ FETCH = "fetch, 1 KiB, cached (raw reader)"
 class Contender:
     """A broker on a fresh directory, and what was measured of it: by load and figure, a value for each piece."""
 
-    def __init__(self, kind, directory, budget):
-        self.kind, self.figures = kind, {}
+    def __init__(self, kind, directory, budget, binary=None):
+        self.kind, self.figures, self.binary = kind, {}, binary
         self.broker = self.start(directory, budget)
         self.note("start", {"rss": rss_anon(self.broker.pid), "seconds": self.broker.start_seconds})
 
     def start(self, directory, budget):
         settings = {"log.segment.delete.delay.ms": "500", "num.partitions": str(PARTITIONS)}
+        if self.kind == EARLIER:
+            return measure.brokers.Broker("weir", directory, settings, budget=budget, binary=self.binary)
         return measure.brokers.Broker(self.kind, directory, settings, budget=budget if self.kind == "weir" else None)
 
     def note(self, load, values):
@@ -207,7 +210,7 @@ def one_round(kinds, directory, loads, options):
     contenders = []
     try:
         for kind in kinds:
-            contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget))
+            contenders.append((Bare if kind == BARE else Contender)(kind, directory / kind, options.budget, options.against))
         for name, load in loads.items():
             # The bare server does not decompress, so Kafka is the only peer of a compressed load.
             absent = (BARE,) if "codec" in load else ("kafka",) if options.gates else ()
@@ -242,6 +245,7 @@ def main():
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--gates", action="store_true")
+    parser.add_argument("--against", type=lambda path: Path(path).absolute(), metavar="BINARY")
     parser.add_argument("--report")
     options = parser.parse_args()
     options.check |= options.gates
@@ -251,7 +255,8 @@ def main():
     for only in options.only:
         if not any(only in name for name in [*loads, "consume fetch"]):
             parser.error(f"--only {only} matches no load")
-    contenders = options.contenders.split(",")
+    earlier = EARLIER if options.against else None
+    contenders = options.contenders.split(",") + ([earlier] if earlier else [])
     peer = next((c for c in contenders if c.startswith("kafka")), None)
     ours = "weir" if "weir" in contenders else None
     bare = BARE if BARE in contenders else None
@@ -285,7 +290,7 @@ def main():
     for c in contenders:
         heading += [f"{c}: records/s", "per broker-CPU-s", "p50 / p99 / p99.9, ms", "peak RssAnon, MiB"]
     rows = [heading]
-    ratios = [["load", "weir × Kafka", "weir × bare", "bare × Kafka", "weir × Kafka, lower p99"]]
+    ratios = [["load", "weir × Kafka", "weir × bare", "bare × Kafka", "weir × earlier", "weir × Kafka, lower p99"]]
     for n in [n for n in [*loads, CONSUME] if any(values(c, n, "records_per_second") for c in contenders)]:
         row = [n]
         for c in contenders:
@@ -295,7 +300,7 @@ def main():
             latency = " / ".join(f"{median(c, n, k):.1f}" if values(c, n, k) else "-" for k in ("p50_ms", "p99_ms", "p999_ms"))
             row += [f"{median(c, n, 'records_per_second'):,.0f}", f"{median(c, n, 'records_per_cpu_second'):,.0f}", latency, mib(max(values(c, n, "peak")))]
         rows.append(row)
-        ratios.append([n, *(ratio(n, "records_per_cpu_second", *pair) for pair in ((ours, peer), (ours, bare), (bare, peer))),
+        ratios.append([n, *(ratio(n, "records_per_cpu_second", *pair) for pair in ((ours, peer), (ours, bare), (bare, peer), (ours, earlier))),
                        ratio(n, "p99_ms", peer, ours) if n.startswith("paced") else "-"])
     measure.print_table(rows)
     print("\nRatios of records per broker-CPU-second in neighbouring pieces: their median, the least and the most")

@@ -9,6 +9,7 @@ from weirtest import frames, jvm, wire
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
+from weirtest.slow_disk import Volume
 from weirtest.weir import Mount
 
 pytestmark = pytest.mark.jvm
@@ -101,6 +102,39 @@ def test_a_failed_directory_moves_its_leaders(test):
         first.rename(away)
         wait_exit(node, "the log directory of the metadata log")
         test.prove("the broker exits when the metadata directory fails")
+
+
+@pytest.mark.root
+@pytest.mark.seconds(25)
+def test_a_hung_directory_is_failed_and_the_other_one_goes_on(test):
+    test.expect_errors(*DIRECTORY_ERRORS, "the disk does not respond", "its disk has not responded")
+    hanging = {"log.dirs": f"{test.scratch / 'healthy'},{test.scratch / 'volume' / 'logs'}", "log.dir.hang.timeout.ms": 10_000}
+    with Volume(test.scratch / "volume") as volume, \
+            Cluster(test, [WEIR, WEIR], overrides={1: hanging}, controller_properties=LONG_SESSION) as cluster:
+        node, topic = cluster[1], cluster.create_topic([[1, 2], [1, 2], [2, 1], [2, 1]])
+        load = IdempotentProducer(cluster, topic, 4).start()
+        cluster.wait_serving(topic)
+        wait_assigned(node)
+        load.grows()
+        lost = [index for index in range(4) if node.partition(topic, index).is_relative_to(volume.path)]
+        equal([index // 2 for index in lost], [0, 1], "a leader and a follower are on the volume")
+
+        def has_moved(view):
+            return all((it["leader"], sorted(it["isr"])) == ((2, [2]) if index in lost else (1 + index // 2, [1, 2]))
+                       for (_, index), it in view.items())
+        with volume.frozen():
+            node.said_soon("replicas are offline")
+            cluster.wait_partitions([topic], has_moved, "only the hung directory's replicas leave the ISR")
+            equal(node.health(), 503, "/health")
+            later = cluster.create_topic([[1, 2], [2, 1]], {"min.insync.replicas": 2})
+            for index in range(2):
+                client = cluster[1 + index].wire()
+                wait_until(lambda c=client, i=index: c.produce(later, i, wire.batch([b"x"]))[0] == 0, "a write to both replicas")
+            test.prove("while its writes still hang, the broker follows the metadata, leads and replicates in its other directory")
+        load.grows()
+        load.stop()
+        test.prove(f"{len(load.verify())} records are intact")
+        node.kill()
 
 
 @pytest.mark.full

@@ -134,7 +134,7 @@ class Broker:
     """A running broker. `bootstrap` is its address, `pid` the process to measure."""
 
     def __init__(self, kind, directory, overrides=None, heap="1g", budget=None, java_options=(), nofile=None,
-                 prefix=(), format_options=(), ports=None, dynamic_quorum=False, wait=True):
+                 prefix=(), format_options=(), ports=None, dynamic_quorum=False, wait=True, binary=None):
         """`prefix`: a command that runs the one behind it. `ports`: the broker's and the controller's.
         Without `wait`, the caller calls wait_ready, so that several brokers can start side by side."""
         self.kind, self.dir = kind, Path(directory)
@@ -175,9 +175,10 @@ class Broker:
         file = self.dir / "server.properties"
         file.write_text("".join(f"{k}={v}\n" for k, v in self.properties.items()))
         if kind == "weir":
-            if not BINARY.exists():
-                raise SystemExit(f"{BINARY} is missing: build it, or set WEIR_BIN")
-            command = [str(BINARY), "server", str(file)]
+            binary = binary or BINARY
+            if not binary.exists():
+                raise SystemExit(f"{binary} is missing: build it, or set WEIR_BIN")
+            command = [str(binary), "server", str(file)]
         elif kind.startswith("kafka-") and kind[6:] in KAFKA_VERSIONS:
             version = kind[6:]
             # A directory that another server left is taken as it is.

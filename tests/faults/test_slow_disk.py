@@ -1,0 +1,156 @@
+"""A slow, frozen or hung disk stalls only the requests that need it. bench/slow_disk.py has the latencies."""
+
+import contextlib
+import json
+import subprocess
+import urllib.request
+
+import pytest
+
+from weirtest import wire
+from weirtest.kit import check, equal, wait_until
+from weirtest.slow_disk import Volume
+from weirtest.weir import Weir, preloaded
+
+pytestmark = [pytest.mark.root, pytest.mark.external]
+
+MIB = 1 << 20
+# More than the server has threads.
+CLIENTS = 60
+SMALL, MEDIUM, SPOOLED = (wire.batch([bytes(size)]) for size in (100, 200_000, 3 * MIB))
+REPORTS_64_CPUS = r"""
+#include <string.h>
+int sched_getaffinity(int pid, size_t size, void *set) { memset(set, 0, size); memset(set, 255, 8); return 0; }
+"""
+
+
+@contextlib.contextmanager
+def two_directories(test, read_ms=0, prefix=()):
+    """A server whose topic `slow` and offsets are on the volume, and whose topic `fast` and metadata are not."""
+    with Volume(test.scratch / "volume", read_ms=read_ms) as volume, contextlib.ExitStack() as cleanup:
+        slow = volume.path / "logs"
+        server = Weir(test, prefix=prefix, overrides={
+            "log.dirs": f"{slow},{test.scratch / 'fast'}", "metadata.log.dir": test.scratch / "metadata", "log.dir.hang.timeout.ms": 8000,
+            "offsets.topic.num.partitions": 1, "message.max.bytes": 4 * MIB, "scrub.bytes.per.second": 0,
+            "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 200})
+        cleanup.callback(server.kill)
+        client = server.wire()
+        equal([client.create_topic("slow"), client.create_topic("fast")], [0, 0], "CreateTopics")
+        wait_until(lambda: client.find_coordinator("g") == 0 and client.commit("g", "slow", 0, 1) == 0, "the first commit")
+        equal(sorted(it.name for it in slow.glob("*-0")), ["__consumer_offsets-0", "slow-0"], "the partitions on the volume")
+        yield server, volume
+
+
+def sent(server, api, partition, **fields):
+    client = server.wire()
+    client.send(api, topics=[{"name": "slow", "partitions": [{"index": 0, **partition}]}], **fields)
+    return client
+
+
+def result(client, api):
+    return client.receive(api)["topics"][0]["partitions"][0]
+
+
+def fetch_request(max_bytes):
+    return {"replica": -1, "max_wait_ms": 0, "min_bytes": 0, "max_bytes": max_bytes, "isolation": 0, "session": 0, "epoch": -1,
+            "forgotten": [], "rack": ""}
+
+
+def wanted(offset, max_bytes=MIB):
+    return {"leader_epoch": -1, "offset": offset, "log_start": -1, "max_bytes": max_bytes}
+
+
+def problems(server):
+    with urllib.request.urlopen(f"http://{server.http}/health", timeout=60) as page:
+        return json.load(page)["problems"]
+
+
+def use_the_other_directory(server):
+    client = server.wire()
+    for batch in (SMALL, MEDIUM, SPOOLED):
+        error, offset = client.produce("fast", 0, batch)
+        equal((error, len(client.fetch("fast", 0, offset)[4])), (0, len(batch)), "a batch in the other directory")
+    urllib.request.urlopen(f"http://{server.http}/livez", timeout=60).close()
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize("cpus", ["own", "64"])
+def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
+    test.expect_errors("the disk does not respond")
+    with two_directories(test, prefix=preloaded(test, REPORTS_64_CPUS) if cpus == "64" else ()) as (server, volume):
+        client = server.wire()
+        equal(client.produce("slow", 0, SMALL), (0, 0), "Produce")
+        joined = client.call("JoinGroup", group="members", session_ms=300_000, rebalance_ms=60_000, member="", type="consumer",
+                             protocols=[{"name": "range", "metadata": b""}])
+        member = {"group": "members", "generation": joined["generation"], "member": joined["member"]}
+        equal(client.call("SyncGroup", assignments=[], **member)["error"], 0, "SyncGroup")
+        with volume.frozen():
+            commit = {"offset": 2, "leader_epoch": -1, "metadata": ""}
+            commits = [sent(server, "OffsetCommit", commit, group="g", generation=-1, member="") for _ in range(CLIENTS)]
+            producers = [sent(server, "Produce", {"records": SMALL}, transactional_id=None, acks=-1, timeout_ms=60_000) for _ in range(CLIENTS)]
+            use_the_other_directory(server)
+            equal(client.call("Heartbeat", **member)["error"], 0, "a heartbeat to the shard that cannot write")
+            equal(client.committed("g", "slow", 0), (0, 1), "the committed offset")
+            equal((len(client.fetch("slow", 0, 0)[4]), client.offset_for("slow", 0, -1)), (len(SMALL), (0, 1)), "reads of the frozen log")
+            test.prove("heartbeats, cached reads and the other directory work beside 120 blocked requests")
+
+            equal({result(it, "OffsetCommit")["error"] for it in commits}, {wire.NOT_COORDINATOR_YET}, "the commits")
+            wait_until(lambda: str(volume.path) in problems(server).get("hung_log_dir", ""), "/health names the directory")
+            equal(server.metric("weir_storage_hung"), 1, "hung directories")
+            equal(client.produce("slow", 0, MEDIUM)[0], wire.STORAGE, "Produce to a hung directory")
+            wait_until(lambda: server.metric("weir_storage_waiting_calls") == 0, "no request waits any longer")
+            equal(client.alter("fast", {"retention.ms": 1})[0], 0, "IncrementalAlterConfigs")
+            wait_until(lambda: client.offset_for("fast", 0, -2) == (0, 3), "retention in the other directory")
+            test.prove("the directory is reported, its requests get retriable errors, and retention goes on elsewhere")
+        results = [result(it, "Produce") for it in producers]
+        equal({it["error"] for it in results}, {0, wire.STORAGE}, "the blocked appends")
+        wait_until(lambda: not problems(server), "/health recovers")
+        equal(client.produce("slow", 0, SMALL), (0, 1 + sum(it["error"] == 0 for it in results)), "the next append")
+        wait_until(lambda: client.commit("g", "slow", 0, 3) == 0, "a commit")
+        test.prove("after the thaw, the log has exactly the acknowledged batches")
+
+
+@pytest.mark.seconds(10)
+def test_a_hung_device_stalls_only_uncached_reads(test):
+    test.expect_errors("the disk does not respond")
+    with two_directories(test, read_ms=1) as (server, volume):
+        client = server.wire()
+        for offset in range(2 * CLIENTS):
+            equal(client.produce("slow", 0, MEDIUM), (0, offset), "Produce")
+        volume.evict("*.log")
+        _, tail = client.produce("slow", 0, SMALL)
+        with volume.hung():
+            readers = [sent(server, "Fetch", wanted(offset, 1), **fetch_request(MIB)) for offset in range(CLIENTS)]
+            use_the_other_directory(server)
+            equal(len(client.fetch("slow", 0, tail)[4]), len(SMALL), "the tail of the log")
+            wait_until(lambda: str(volume.path) in problems(server).get("hung_log_dir", ""), "/health names the directory")
+            equal(client.fetch("slow", 0, CLIENTS)[0], wire.STORAGE, "an uncached read of a hung directory")
+        for reader in readers:
+            reader.close()
+        wait_until(lambda: not problems(server), "/health recovers")
+        equal(client.fetch("slow", 0, CLIENTS, 1)[4][16:], MEDIUM[16:], "the batch")
+        test.prove("the tail and the other directory are served beside 60 reads of a device that does not respond")
+
+
+def test_an_uncached_fetch_keeps_its_limits_and_leaves_no_backlog_cached(test):
+    with two_directories(test) as (server, volume):
+        client, count = server.wire(), 400
+        for offset in range(count):
+            equal(client.produce("slow", 0, MEDIUM), (0, offset), "Produce")
+        equal(client.produce("fast", 0, SMALL), (0, 0), "Produce")
+        for order in (("slow", "fast"), ("fast", "slow")):
+            for each, total in ((1000, 2000), (1000, MIB), (MIB, 4 * MIB), (0, 0)):
+                topics = [{"name": name, "partitions": [{"index": 0, **wanted(0, each)}]} for name in order]
+                volume.evict("*.log")
+                uncached, cached = (client.call("Fetch", topics=topics, **fetch_request(total)) for _ in range(2))
+                equal(uncached, cached, f"the response for {order} with the limits {each} and {total}")
+        test.prove("a fetch has the same response from the disk as from the page cache")
+
+        volume.evict("*.log")
+        offset = 0
+        while offset < count:
+            offset += len(wire.batches(client.fetch("slow", 0, offset)[4]))
+        segment = next(volume.path.glob("logs/slow-0/*.log"))
+        resident = int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output", "RES", segment]))
+        check(resident < count * len(MEDIUM) / 3, resident, "bytes of the backlog are still cached")
+        test.prove(f"a reader of 76 MiB leaves {resident / MIB:.0f} MiB in the page cache")
