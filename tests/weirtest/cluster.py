@@ -208,9 +208,8 @@ class Cluster:
 
     def reachable(self):
         """The brokers whose metadata can be current: running, not paused and not cut off from all controllers."""
-        blocked = self.network.blocked if self.network else ()
         return [node for node in self.brokers.values()
-                if node.running and not node.paused and not all(frozenset((node.id, other)) in blocked for other in self.controllers)]
+                if node.running and not node.paused and not all(self.network and self.network.is_cut(node.id, other) for other in self.controllers)]
 
     # --- requests to the active controller ---------------------------------------------------------------
 

@@ -28,7 +28,17 @@ class Network:
     def cut(self, these, those):
         """Blocks the traffic between two sets of node ids."""
         with self.changed:
-            self.blocked |= {frozenset((a, b)) for a in these for b in those if a != b}
+            self.cut_one_way(these, those)
+            self.cut_one_way(those, these)
+
+    def cut_one_way(self, senders, receivers):
+        """Blocks the senders' requests and responses. What the receivers send still arrives."""
+        with self.changed:
+            self.blocked |= {(a, b) for a in senders for b in receivers if a != b}
+
+    def is_cut(self, a, b):
+        """Whether either direction is blocked."""
+        return (a, b) in self.blocked or (b, a) in self.blocked
 
     def heal(self):
         with self.changed:
@@ -41,10 +51,10 @@ class Network:
 
     def _serve(self, caller, address, node_id, port):
         with contextlib.suppress(OSError), caller:
-            link = frozenset((self._owner(address[1], caller.getsockname()[1]), node_id))
+            link = (self._owner(address[1], caller.getsockname()[1]), node_id)
             self._wait_until_open(link)
             with socket.create_connection(("127.0.0.1", port)) as callee:
-                back = threading.Thread(target=self._forward, args=(callee, caller, link), daemon=True)
+                back = threading.Thread(target=self._forward, args=(callee, caller, link[::-1]), daemon=True)
                 back.start()
                 self._forward(caller, callee, link)
                 back.join()
