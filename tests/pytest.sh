@@ -2,20 +2,5 @@
 # Runs pytest with these arguments on the process tests, in a virtual environment that it keeps up to date. Tests WEIR_BIN.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-source "$root/tests/environment.sh"
-
-venv=$WEIR_INTEROP_DIR/venv
-mkdir -p "$WEIR_INTEROP_DIR"
-(
-  flock 9
-  if ! cmp -s "$root/tests/requirements.txt" "$venv/requirements.txt"; then
-    echo "installing the Python packages of the tests in $venv" >&2
-    python3 -m venv "$venv"
-    "$venv/bin/pip" -q --disable-pip-version-check install -r "$root/tests/requirements.txt"
-    cp "$root/tests/requirements.txt" "$venv/"
-  fi
-) 9>"$venv.lock"
-
-# A JVM prints a line for each of the first three, and weir takes properties from the last two.
-unset JAVA_TOOL_OPTIONS _JAVA_OPTIONS JDK_JAVA_OPTIONS CLASSPATH CLUSTER_ID "${!KAFKA_@}"
-PYTHONPATH=$root/tests exec "$venv/bin/python" -P -m pytest -c "$root/tests/pytest.ini" "$@"
+source "$root/tests/venv.sh"
+run_module pytest -c "$root/tests/pytest.ini" "$@"
