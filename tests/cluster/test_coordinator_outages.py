@@ -6,7 +6,6 @@ import urllib.request
 import pytest
 
 from cluster.test_coordinators import NOT_AVAILABLE, OFFSETS, ONE_PARTITION, TRANSACTIONS, Producer, create_internal_topics, lead, settled
-from weirtest import frames
 from weirtest.budgeted import each_partition
 from weirtest.cluster import WEIR, Cluster, errors_in
 from weirtest.kit import WAIT, check, equal, wait_until
@@ -15,7 +14,6 @@ from weirtest.session import UNSTABLE_OFFSET_COMMIT, ask, stable_offset
 pytestmark = pytest.mark.jvm
 
 GROUP_BYTES = "weir_group_state_bytes"
-frames.APIS["DeleteGroups"] = (42, 1, False, (("groups", ["str"]),), (("throttle_ms", "i32"), ("results", [(("group", "str"), ("error", "i16"))])))
 
 
 def problems(node):

@@ -1,12 +1,11 @@
 """Loading `__consumer_offsets`: memory, corruption and the batch limit."""
 
-from weirtest import frames, wire
+from weirtest import wire
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import PROPERTIES, ask
 from weirtest.weir import Weir, topic_of
 
 NOT_AVAILABLE, INVALID_COMMIT_OFFSET_SIZE = 15, 28
-frames.APIS["DeleteGroups"] = (42, 1, False, (("groups", ["str"]),), (("throttle_ms", "i32"), ("results", [(("group", "str"), ("error", "i16"))])))
 
 
 def connect(server):

@@ -100,6 +100,7 @@ APIS = {
                          (("topics", [(("name", "str"), ("count", "i32"), ("assignments", [(("brokers", ["i32"]),)]))]),
                           ("timeout_ms", "i32"), ("validate", "bool")),
                          (("throttle_ms", "i32"), ("topics", [(("name", "str"), ("error", "i16"), ("message", "str"))]))),
+    "DeleteGroups": (42, 1, False, (("groups", ["str"]),), (("throttle_ms", "i32"), ("results", [(("group", "str"), ("error", "i16"))]))),
     "IncrementalAlterConfigs": (44, 0, False,
                                 (("resources", [(("type", "i8"), ("name", "str"),
                                                  ("configs", [(("name", "str"), ("op", "i8"), ("value", "str"))]))]),
@@ -322,11 +323,11 @@ def _varint(n):
     return _uvarint((n << 1) ^ (n >> 63))
 
 
-def batch(values, timestamp_ms, producer=(-1, -1, -1), base_offset=0, epoch=-1, step_ms=0, codec=0, compress=bytes):
+def batch(values, timestamp_ms, producer=(-1, -1, -1), base_offset=0, epoch=-1, step_ms=0, codec=0, compress=bytes, key=None):
     """A batch v2. `producer`: id, epoch, first sequence; `epoch`: the leader's; `step_ms`: between the records' timestamps."""
-    records = bytearray()
+    records, key_field = bytearray(), _varint(-1) if key is None else _varint(len(key)) + key
     for delta, value in enumerate(values):
-        record = b"\0" + _varint(delta * step_ms) + _varint(delta) + _varint(-1) + _varint(len(value)) + value + _varint(0)
+        record = b"\0" + _varint(delta * step_ms) + _varint(delta) + key_field + _varint(len(value)) + value + _varint(0)
         records += _varint(len(record)) + record
     last = len(values) - 1
     covered = struct.pack(">hiqqqhii", codec, last, timestamp_ms, timestamp_ms + last * step_ms, *producer, len(values)) + compress(bytes(records))
