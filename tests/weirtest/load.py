@@ -59,7 +59,8 @@ class Worker:
     pause = 0.02
 
     def start(self):
-        self.stopping, self.failure = threading.Event(), None
+        # Whoever holds `turn` suspends the worker between two steps.
+        self.stopping, self.failure, self.turn = threading.Event(), None, threading.Lock()
         self.thread = threading.Thread(target=self._run, daemon=True)
         self.thread.start()
         return self
@@ -67,7 +68,8 @@ class Worker:
     def _run(self):
         try:
             while not self.stopping.wait(self.pause):
-                self.step()
+                with self.turn:
+                    self.step()
         except (AssertionError, KafkaException, SystemError, OSError, LookupError, TypeError, ValueError):
             self.failure = traceback.format_exc()
 

@@ -3,17 +3,24 @@
 import contextlib
 import hashlib
 
-from weirtest import wire
+from weirtest import frames, wire
+
+
+def _segments(directory):
+    for segment in sorted(directory.glob("*.log")):
+        with contextlib.suppress(FileNotFoundError):
+            yield segment.read_bytes()
 
 
 def stored(directory):
     """[(base offset, last offset, digest)] of a partition's directory. The digest covers the whole batch, with its leader epoch."""
-    found = []
-    for segment in sorted(directory.glob("*.log")):
-        with contextlib.suppress(FileNotFoundError):
-            data = memoryview(segment.read_bytes())
-            found += [(base, last, hashlib.sha1(data[at:at + size]).hexdigest()) for at, base, last, size in wire.batches(data)]
-    return found
+    return [(base, last, hashlib.sha1(data[at:at + size]).hexdigest())
+            for data in map(memoryview, _segments(directory)) for at, base, last, size in wire.batches(data)]
+
+
+def records(directory):
+    """[(offset, value)] of a partition's directory, whose batches are not compressed."""
+    return [record for data in _segments(directory) for at, _, _, size in wire.batches(data) for record in frames.values_of(data[at:at + size])]
 
 
 def difference(logs, start=0):
