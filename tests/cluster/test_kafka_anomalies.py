@@ -1,0 +1,57 @@
+"""Anomalies of Apache Kafka that the randomized operator found, each reduced to its cause."""
+
+import pytest
+
+from cluster.test_coordinators import ONE_PARTITION, TRANSACTIONS
+from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
+from weirtest.kit import Test as Context
+from weirtest.kit import equal, wait_until
+from weirtest.logins import weir
+from weirtest.session import Session
+from weirtest.weir import read_all
+
+pytestmark = [pytest.mark.jvm, pytest.mark.full, pytest.mark.seconds(30)]
+
+
+@pytest.mark.parametrize("kind, version", [(WEIR, KAFKA_4), (JVM, KAFKA_3), (JVM, KAFKA_4)])
+def test_an_abort_while_a_partition_has_no_leader(test: Context, kind: str, version: str) -> None:
+    with Cluster(test, [kind, kind], version, properties=ONE_PARTITION) as cluster:
+        cluster.create_topic([[1]], {"cleanup.policy": "compact"}, TRANSACTIONS)
+        topic, session = cluster.create_topic([[2]]), Session(cluster[1], "id")
+
+        def write(value: bytes) -> None:
+            wait_until(lambda: session.add(topic) == 0, "the partition in the transaction")
+            response = cluster.wait_leader(topic).wire().call("Produce", **session.produce_fields(topic, value))
+            equal(response["topics"][0]["partitions"][0]["error"], 0, "Produce")
+            session.sequences[topic, 0] = 1
+
+        write(b"aborted")
+        cluster[2].stop()
+        cluster.wait_partition(topic, 0, lambda it: it["leader"] == -1, "no leader")
+        equal(session.end(commit=False), 0, "the abort")
+        cluster[2].start()
+        write(b"committed")
+        equal(session.end(commit=True), 0, "the commit")
+        values = [value for _, value in wait_until(lambda: read_all(cluster, topic, committed=True), "committed records")]
+        equal(values, [b"aborted", b"committed"] if (kind, version) == (JVM, KAFKA_4) else [b"committed"], "read_committed")
+        test.prove(f"with {kind} brokers, read_committed returns {values}")
+
+
+@pytest.mark.parametrize("change", ["min.insync.replicas", "eligible.leader.replicas.version"])
+def test_a_change_leaves_a_partition_without_a_leader(test: Context, change: str) -> None:
+    is_upgrade = change.endswith("version")
+    with Cluster(test, [JVM], features={change: 0} if is_upgrade else None) as cluster:
+        topic, other = (cluster.create_topic([[1]], {"min.insync.replicas": 2}) for _ in range(2))
+        cluster[1].kill()
+        cluster.start(cluster.add_broker(JVM).id)
+        cluster.wait_partition(other, 0, lambda it: it["leader"] == -1, "no leader")
+        if is_upgrade:
+            weir("features", "-b", cluster[2].bootstrap, "--upgrade", "--feature", f"{change}=1")
+        else:
+            cluster.alter(topic, {change: 1})
+        cluster[1].start()
+        cluster.create_topic([[1]])
+        equal([cluster.wait_partition(it)["leader"] for it in (topic, other)], [-1, -1 if is_upgrade else 1], "the leaders")
+        equal(cluster.elect(topic, unclean=True), [], "the unclean election")
+        cluster.wait_leader(topic)
+        test.prove(f"after a change of {change}, the last leader returns and needs an unclean election")
