@@ -1,0 +1,31 @@
+"""The randomized operator on fixed seeds and, with --full, on WEIR_SEED. tests/randomized.sh runs campaigns."""
+
+from dataclasses import replace
+
+import pytest
+
+from weirtest.cluster import KAFKA_3, KAFKA_4, WEIR
+from weirtest.kit import Test as Context
+from weirtest.kit import check
+from weirtest.randomized.run import Case, run
+
+pytestmark = [pytest.mark.jvm, pytest.mark.root]
+
+
+def expect_no_anomaly(test: Context, case: Case) -> None:
+    outcome = run(test, case)
+    check(not outcome.failure, f"{outcome.failure}\n{replace(case, only=tuple(outcome.applied))}")
+    test.prove(f"seed {case.seed}: no anomaly after {dict(outcome.counts)}; recovery took {outcome.recovery_s} s")
+
+
+@pytest.mark.seconds(30)
+@pytest.mark.parametrize("seed, version", [(7, KAFKA_4), (85, KAFKA_3)])
+def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
+    expect_no_anomaly(test, Case(seed, WEIR, version, rounds=1))
+
+
+@pytest.mark.full
+@pytest.mark.seconds(300)
+@pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
+def test_a_long_schedule(test: Context, version: str) -> None:
+    expect_no_anomaly(test, Case(test.seed, WEIR, version, rounds=6))
