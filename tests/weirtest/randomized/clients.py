@@ -18,8 +18,8 @@ from weirtest.randomized.views import Router, Watcher
 class Clients:
     """`router` is for the operator's thread."""
 
-    def __init__(self, cluster: Deployment, seed: int) -> None:
-        self.cluster, self.history, chance = cluster, History(), random.Random(seed)
+    def __init__(self, cluster: Deployment, seed: int, has_members: bool) -> None:
+        self.cluster, self.has_members, self.history, chance = cluster, has_members, History(), random.Random(seed)
         self.watchers = [Watcher(node).start() for node in cluster.brokers.values()]
         self.router, self.producer = Router(self.watchers), Producer(self._producer_id(), self.history, chance)
         self.transactor, self.committer = Transactor(Router(self.watchers), self.history, chance), Committer(cluster, PLAIN)
@@ -40,7 +40,7 @@ class Clients:
         """Call it when all brokers know the feature levels."""
         self.transactor.version = 2 if self.cluster.has_feature("transaction.version") else 1
         for protocol in ("classic", "consumer") if self.cluster.has_feature("group.version") else ("classic",):
-            if protocol not in self.members:
+            if self.has_members and protocol not in self.members:
                 member = self.members[protocol] = GroupMember(self.cluster, PLAIN, protocol)
                 member.pause = 1.5
                 member.start()

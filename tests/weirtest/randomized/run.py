@@ -29,6 +29,7 @@ class Case:
     rounds: int
     only: tuple[int, ...] | None = None
     limit_s: int = WAIT
+    has_members: bool = True
 
     def steps(self) -> list[Step]:
         return [it for it in generate(self.seed, self.rounds)[1] if self.only is None or it.number in self.only]
@@ -36,6 +37,7 @@ class Case:
     def __str__(self) -> str:
         steps = self.steps()
         command = f"tests/randomized.sh --seed {self.seed} --brokers {self.brokers} --version {self.version} --rounds {self.rounds}"
+        command += "" if self.has_members else " --no-members"
         return "\n".join([f"{command} --steps {','.join(str(it.number) for it in steps)}", *map(str, steps)])
 
 
@@ -64,7 +66,7 @@ def run(test: Test, case: Case) -> Outcome:
 
 class Operator:
     def __init__(self, cluster: Deployment, case: Case, outcome: Outcome) -> None:
-        self.cluster, self.case, self.outcome, self.clients = cluster, case, outcome, Clients(cluster, case.seed)
+        self.cluster, self.case, self.outcome, self.clients = cluster, case, outcome, Clients(cluster, case.seed, case.has_members)
         self.faults, self.actions = Faults(cluster), Actions(cluster, self.clients)
 
     def run(self) -> None:
