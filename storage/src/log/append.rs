@@ -207,6 +207,7 @@ impl Log {
         let segment = Arc::clone(&writer.active);
         self.write_at_end(writer, &segment, &header.to_bytes(), body, config)
             .map_err(|error| self.note_failure(writer, "append", error, now_ms))?;
+        self.index_abort(writer, header, marker, now_ms)?;
         self.publish_batch(writer, header, size_bytes, marker, now_ms, config);
         let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
         Ok(AppendInfo {
@@ -216,6 +217,27 @@ impl Log {
             log_start_offset: self.log_start_offset(),
             duplicate: false,
             needs_flush: self.is_flush_needed(config),
+        })
+    }
+
+    /// Indexes the transaction that a written marker aborts. If that fails, the marker and all after it are truncated:
+    /// without the entry, `read_committed` would return the aborted records.
+    pub(super) fn index_abort(
+        &self,
+        writer: &mut Writer,
+        header: &BatchHeader,
+        marker: Option<&ControlMarker>,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        let Some(aborted) = marker.and_then(|marker| writer.producers.aborted_by(header, marker)) else {
+            return Ok(());
+        };
+        self.may_have_aborted.store(true, Ordering::Release);
+        transaction_index::append(self.place(writer.active.base_offset), &aborted).map_err(|error| {
+            writer.torn = true;
+            // If this fails too, the next append tries again.
+            let _ = self.cut_behind_end(writer);
+            self.note_failure(writer, "index an aborted transaction of", error, now_ms)
         })
     }
 
@@ -250,13 +272,8 @@ impl Log {
             writer.index.add(segment, place, header, position, size_bytes, config.index_interval_bytes);
         segment.set_max_timestamp(writer.index.largest);
         let was_read_only = writer.read_only.take().is_some();
-        if let Some(completed) = writer.producers.apply(header, marker, now_ms)
-            && let Some(aborted) = writer.producers.complete(&completed)
-        {
-            self.may_have_aborted.store(true, Ordering::Release);
-            if let Err(error) = transaction_index::append(place, &aborted) {
-                self.note_failure(writer, "index an aborted transaction of", error, now_ms);
-            }
+        if let Some(completed) = writer.producers.apply(header, marker, now_ms) {
+            writer.producers.complete(&completed);
         }
         if header.partition_leader_epoch > writer.current_epoch
             && let Err(error) = self.assign_epoch(writer, header.partition_leader_epoch, first_offset)

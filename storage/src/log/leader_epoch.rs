@@ -211,14 +211,18 @@ impl LeaderEpochs {
         dir: &Path,
         log_end: i64,
     ) -> Result<(), StorageError> {
-        let has_batch = self.latest().is_some_and(|latest| latest.start_offset < log_end);
-        if self.dirty || (self.is_last_unwritten && (has_batch || !self.has_file)) {
+        if self.is_file_behind(log_end) {
             let path = dir.join(LEADER_EPOCH_CHECKPOINT);
             disk.replace(&path, &self.format(), false).context("write", &path)?;
             (self.dirty, self.is_last_unwritten, self.has_file) = (false, false, true);
             self.taken_back = None;
         }
         Ok(())
+    }
+
+    pub(crate) fn is_file_behind(&self, log_end: i64) -> bool {
+        let has_batch = self.latest().is_some_and(|latest| latest.start_offset < log_end);
+        self.dirty || (self.is_last_unwritten && (has_batch || !self.has_file))
     }
 
     /// Writes the file if there is none that can be read. An older one will do until the next flush: the check after a

@@ -453,6 +453,9 @@ impl Log {
 
     /// Writes the leader epoch checkpoint, unless it is current for a log that ends at `log_end`.
     pub(crate) fn checkpoint_epochs(&self, writer: &Writer, log_end: i64) -> Result<(), StorageError> {
+        if !self.epochs.lock().is_file_behind(log_end) {
+            return Ok(());
+        }
         self.write_epochs(writer, |epochs, disk| epochs.write_if_behind(disk, &self.dir, log_end))
     }
 

@@ -200,6 +200,7 @@ impl Log {
         for (header, batch) in parsed(run) {
             let body = [IoSlice::new(batch.get(HEADER_SIZE_BYTES..).unwrap_or_default())];
             let marker = Body::Memory(&body).marker(&header)?;
+            self.index_abort(writer, &header, marker.as_ref(), now_ms)?;
             self.note_gap(&header);
             self.publish_batch(writer, &header, batch.len() as u64, marker.as_ref(), now_ms, config);
         }

@@ -318,14 +318,31 @@ impl ProducerState {
 
     /// Ends a transaction; returns what the transaction index has to remember when it was aborted.
     pub(crate) fn complete(&mut self, txn: &CompletedTxn) -> Option<AbortedTxn> {
-        let last_stable_offset = self.last_stable_offset(txn);
+        let aborted = self.index_entry(txn);
         self.ongoing.remove(&txn.first_offset);
         self.unreplicated.insert(txn.first_offset, txn.last_offset);
-        txn.aborted.then_some(AbortedTxn {
+        aborted
+    }
+
+    /// What [`Self::complete`] will return for a marker that is not applied yet.
+    pub(crate) fn aborted_by(&self, header: &BatchHeader, marker: &ControlMarker) -> Option<AbortedTxn> {
+        let (producer_id, last_offset) = (header.producer_id, header.base_offset);
+        let first_offset =
+            self.get(producer_id).filter(|it| it.has_open_transaction())?.current_txn_first_offset;
+        self.index_entry(&CompletedTxn {
+            producer_id,
+            first_offset,
+            last_offset,
+            aborted: marker.kind == MarkerType::Abort,
+        })
+    }
+
+    fn index_entry(&self, txn: &CompletedTxn) -> Option<AbortedTxn> {
+        txn.aborted.then(|| AbortedTxn {
             producer_id: txn.producer_id,
             first_offset: txn.first_offset,
             last_offset: txn.last_offset,
-            last_stable_offset,
+            last_stable_offset: self.last_stable_offset(txn),
         })
     }
 

@@ -146,7 +146,10 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     let file = disk.open_write(&path).context("open", &path)?;
     let length = file.metadata().context("stat", &path)?.len();
     let end = length - length % TXN_ENTRY_BYTES as u64;
-    disk.write_all_at(&file, &path, &txn.encode(), end).context("write", &path)
+    disk.write_all_at(&file, &path, &txn.encode(), end).context("write", &path).inspect_err(|_| {
+        // If this fails too, the next entry overwrites the part.
+        let _ = disk.set_length(&file, &path, end);
+    })
 }
 
 /// Makes the file hold exactly `entries`; without entries there is no file.

@@ -645,3 +645,28 @@ fn the_recovery_point_does_not_pass_records_that_were_lost_while_their_file_was_
         assert_eq!(log.recovery_point().get(), if is_lost { 0 } else { 100 });
     }
 }
+
+#[test]
+fn an_abort_marker_that_cannot_be_indexed_is_not_in_the_log() {
+    for (is_follower, bytes_through) in [(false, 0), (false, 10), (true, 0), (true, 10)] {
+        let home = Home::small_segments(3000);
+        let log = home.open(false);
+        Batch::transactional(2, 5, 0, 0).append(&log).unwrap();
+        let (size, marker) = (log.size_bytes(), Batch::marker(5, 0, false, 0));
+        let abort = || match is_follower {
+            true => log.append_replicated(&marker.stored(2, 0), 0, NOW).map(drop),
+            false => marker.append(&log).map(drop),
+        };
+        home.faults.fail(&[Op::Write], ".txnindex", ENOSPC, bytes_through);
+        assert!(abort().unwrap_err().is_disk_failure());
+        assert!(log.read(0, u32::MAX, true, Isolation::Committed).unwrap().range.is_none());
+        assert_eq!(log.aborted_transactions(0, 2).unwrap(), []);
+        assert_eq!(std::fs::metadata(home.file(0, ".log")).unwrap().len(), size);
+
+        home.faults.lift();
+        assert!(log.probe(NOW + 60_000));
+        abort().unwrap();
+        let aborted = log.aborted_transactions(0, 3).unwrap();
+        assert_eq!(Vec::from_iter(aborted.iter().map(|it| (it.first_offset, it.last_offset))), [(0, 2)]);
+    }
+}
