@@ -14,7 +14,7 @@ use crate::coordinators::runtime::Slot;
 const CANDIDATES: usize = 32;
 /// The most that one call evicts, which bounds its duration and the memory of its tombstones.
 const MAX_ROUND_BYTES: u64 = 2 << 20;
-/// How long a loading shard waits for tombstones to be replicated.
+/// How long a loading shard or a new id waits for tombstones to be committed.
 const TOMBSTONE_WAIT: Duration = Duration::from_secs(1);
 const TOMBSTONE_POLL: Duration = Duration::from_millis(5);
 const LOG_EVERY: Duration = Duration::from_secs(60);
@@ -70,6 +70,21 @@ impl Transactions {
         {
             self.evict_round(Need::Routine, &mut logged);
         }
+    }
+
+    /// Before a new id: evicts as [`Transactions::evict_idle`]. A standalone server then waits for the tombstones, which
+    /// free the memory. In a cluster they need replication, and a refused client retries.
+    pub(super) async fn evict_for_new_id(&self) {
+        if self.coordinator.remote.is_some() || self.coordinator.excess_bytes(Need::Routine) == 0 {
+            return self.evict_idle();
+        }
+        self.evict_round(Need::Routine, &mut self.coordinator.evicting.lock());
+        let written = async {
+            for slot in self.all() {
+                slot.wait_for_writes(|shard| shard.evicting_bytes() == 0).await;
+            }
+        };
+        let _ = Box::pin(tokio::time::timeout(TOMBSTONE_WAIT, written)).await;
     }
 
     /// For a shard that is loading: evicts the oldest idle ids of all shards, and blocks until their memory is free.

@@ -204,7 +204,7 @@ impl Transactions {
             Err(code) => return TransactionReply::Refused(code),
         };
         if matches!(command, TransactionCommand::Init { .. }) && unused_producer_id.is_some() {
-            self.evict_idle();
+            self.evict_for_new_id().await;
         }
         let may_end = !matches!(command, TransactionCommand::Add { .. });
         let submitted = self.request(&slot, BatchKind::Plain, |shard, now_ms, token| {
