@@ -10,7 +10,7 @@ import pytest
 from weirtest import wire
 from weirtest.kit import check, equal, wait_until
 from weirtest.slow_disk import Volume
-from weirtest.weir import Weir, preloaded
+from weirtest.weir import Mount, Weir, preloaded
 
 pytestmark = [pytest.mark.root, pytest.mark.external]
 
@@ -27,10 +27,12 @@ int sched_getaffinity(int pid, size_t size, void *set) { memset(set, 0, size); m
 @contextlib.contextmanager
 def two_directories(test, read_ms=0, prefix=()):
     """A server whose topic `slow` and offsets are on the volume, and whose topic `fast` and metadata are not."""
-    with Volume(test.scratch / "volume", read_ms=read_ms) as volume, contextlib.ExitStack() as cleanup:
+    # In memory, so that the writes of other tests make no directory seem hung.
+    home = test.scratch / "memory"
+    with Mount(home, "-t", "tmpfs", "tmpfs"), Volume(home / "volume", read_ms=read_ms) as volume, contextlib.ExitStack() as cleanup:
         slow = volume.path / "logs"
         server = Weir(test, prefix=prefix, overrides={
-            "log.dirs": f"{slow},{test.scratch / 'fast'}", "metadata.log.dir": test.scratch / "metadata", "log.dir.hang.timeout.ms": 8000,
+            "log.dirs": f"{slow},{home / 'fast'}", "metadata.log.dir": home / "metadata", "log.dir.hang.timeout.ms": 8000,
             "offsets.topic.num.partitions": 1, "message.max.bytes": 4 * MIB, "scrub.bytes.per.second": 0,
             "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 200})
         cleanup.callback(server.kill)
