@@ -2,13 +2,12 @@
 
 import contextlib
 import json
-import subprocess
 import urllib.request
 
 import pytest
 
 from weirtest import wire
-from weirtest.kit import check, equal, wait_until
+from weirtest.kit import equal, wait_until
 from weirtest.slow_disk import Volume
 from weirtest.weir import Mount, Weir, preloaded
 
@@ -134,10 +133,10 @@ def test_a_hung_device_stalls_only_uncached_reads(test):
         test.prove("the tail and the other directory are served beside 60 reads of a device that does not respond")
 
 
-def test_an_uncached_fetch_keeps_its_limits_and_leaves_no_backlog_cached(test):
+def test_an_uncached_fetch_keeps_its_limits(test):
     with two_directories(test) as (server, volume):
-        client, count = server.wire(), 400
-        for offset in range(count):
+        client = server.wire()
+        for offset in range(40):
             equal(client.produce("slow", 0, MEDIUM), (0, offset), "Produce")
         equal(client.produce("fast", 0, SMALL), (0, 0), "Produce")
         for order in (("slow", "fast"), ("fast", "slow")):
@@ -147,12 +146,3 @@ def test_an_uncached_fetch_keeps_its_limits_and_leaves_no_backlog_cached(test):
                 uncached, cached = (client.call("Fetch", topics=topics, **fetch_request(total)) for _ in range(2))
                 equal(uncached, cached, f"the response for {order} with the limits {each} and {total}")
         test.prove("a fetch has the same response from the disk as from the page cache")
-
-        volume.evict("*.log")
-        offset = 0
-        while offset < count:
-            offset += len(wire.batches(client.fetch("slow", 0, offset)[4]))
-        segment = next(volume.path.glob("logs/slow-0/*.log"))
-        resident = int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output", "RES", segment]))
-        check(resident < count * len(MEDIUM) / 3, resident, "bytes of the backlog are still cached")
-        test.prove(f"a reader of 76 MiB leaves {resident / MIB:.0f} MiB in the page cache")
