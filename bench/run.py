@@ -121,35 +121,37 @@ class Contender:
         return {"records_per_cpu_second": result["records"] / cpu, "peak": peak.peak, "compiling": compiling,
                 **{k: result[k] for k in ("records_per_second", "p50_ms", "p99_ms", "p999_ms")}}
 
-    def consume(self, seconds, pieces):
-        """Cached data, by librdkafka and by a reader that costs next to nothing, the latter in turns with a bare
-        sendfile loop over the very same files."""
-        broker, topic = self.broker, f"read-{time.time_ns()}"
+    def fill(self, topic):
         self.make_topic(topic)
-        program("rdload", "produce", "--bootstrap", broker.bootstrap, "--topic", topic, "--seconds", 4, "--producers", 4)
+        program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", 4, "--producers", 4)
         subprocess.run(["sync"], check=True)
-        for _ in range(pieces):
-            before = cpu_seconds(broker.pid)
-            with Peak(broker.pid) as peak:
-                result = program("rdload", "consume", "--bootstrap", broker.bootstrap, "--topic", topic, "--partitions", PARTITIONS)
-            cpu = cpu_seconds(broker.pid) - before
-            self.note(CONSUME, {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
-                                "peak": peak.peak})
+
+    def consume(self, topic):
+        """One piece: librdkafka reads the cached topic."""
+        broker = self.broker
+        before = cpu_seconds(broker.pid)
+        with Peak(broker.pid) as peak:
+            result = program("rdload", "consume", "--bootstrap", broker.bootstrap, "--topic", topic, "--partitions", PARTITIONS)
+        cpu = cpu_seconds(broker.pid) - before
+        self.note(CONSUME, {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
+                            "peak": peak.peak})
+
+    def fetch(self, topic):
+        """One piece: a reader that costs next to nothing, first from the broker, then from a bare sendfile loop over the same files."""
+        broker = self.broker
         files = sorted(str(f) for f in broker.data.glob(f"{topic}-*/*.log"))
-        for _ in range(pieces):
-            at_rest = rss_anon(broker.pid)
-            with Peak(broker.pid) as peak:
-                own = read(broker.pid, "kafka", broker.bootstrap, seconds, "--topic", topic, "--partitions", PARTITIONS)
-            loop = subprocess.Popen([str(INTEROP / "bin" / "floor"), "serve", *files], stdout=subprocess.PIPE, text=True,
-                                    stdin=subprocess.DEVNULL, preexec_fn=measure.brokers.die_with_parent)
-            try:
-                bare = read(loop.pid, "stream", f"127.0.0.1:{loop.stdout.readline().strip()}", seconds)
-            finally:
-                loop.kill()
-                loop.wait()
-            self.note(FETCH, {"wall": own[0], "cpu": own[1], "bare_wall": bare[0], "bare_cpu": bare[1], "wall_ratio": own[0] / bare[0],
-                              "cpu_ratio": own[1] / bare[1], "growth": peak.peak - at_rest})
-        self.drop_topic(topic)
+        at_rest = rss_anon(broker.pid)
+        with Peak(broker.pid) as peak:
+            own = read(broker.pid, "kafka", broker.bootstrap, PIECE, "--topic", topic, "--partitions", PARTITIONS)
+        loop = subprocess.Popen([str(INTEROP / "bin" / "floor"), "serve", *files], stdout=subprocess.PIPE, text=True,
+                                stdin=subprocess.DEVNULL, preexec_fn=measure.brokers.die_with_parent)
+        try:
+            bare = read(loop.pid, "stream", f"127.0.0.1:{loop.stdout.readline().strip()}", PIECE)
+        finally:
+            loop.kill()
+            loop.wait()
+        self.note(FETCH, {"wall": own[0], "cpu": own[1], "bare_wall": bare[0], "bare_cpu": bare[1], "wall_ratio": own[0] / bare[0],
+                          "cpu_ratio": own[1] / bare[1], "growth": peak.peak - at_rest})
 
 
 class Bare(Contender):
@@ -206,6 +208,22 @@ def produce(contenders, name, load, pieces):
               f"p99 {r['p99_ms']:.1f} ms, {mib(r['peak'])} MiB; warm after piece {count}, {r['compiling']:.0%} compiling", flush=True)
 
 
+def consume(contenders, pieces):
+    """Both kinds of reads, in turns like the loads."""
+    topic = f"read-{time.time_ns()}"
+    for c in contenders:
+        c.fill(topic)
+    for piece in (Contender.consume, Contender.fetch):
+        for number in range(pieces):
+            for c in contenders if number % 2 == 0 else reversed(contenders):
+                piece(c, topic)
+    for c in contenders:
+        c.drop_topic(topic)
+        r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
+        print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
+              f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
+
+
 def one_round(kinds, directory, loads, options):
     contenders = []
     try:
@@ -216,11 +234,7 @@ def one_round(kinds, directory, loads, options):
             absent = (BARE,) if "codec" in load else ("kafka",) if options.gates else ()
             produce([c for c in contenders if not c.kind.startswith(absent)], name, load, options.pieces)
         if not options.only or any(o in "consume fetch" for o in options.only):
-            for c in (c for c in contenders if c.kind == "weir" or c.kind != BARE and not options.gates):
-                c.consume(PIECE, options.pieces)
-                r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
-                print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
-                      f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
+            consume([c for c in contenders if c.kind == "weir" or c.kind != BARE and not options.gates], options.pieces)
     finally:
         for c in contenders:
             c.end()
@@ -313,6 +327,7 @@ def main():
             rows.append([c, f"{m['wall']:,.0f}", f"{m['bare_wall']:,.0f}", f"{m['wall_ratio']:.2f}", f"{m['cpu']:,.0f}", f"{m['bare_cpu']:,.0f}",
                          f"{m['cpu_ratio']:.2f}", f"{max(values(c, FETCH, 'growth')) / MIB:.1f}"])
         measure.print_table(rows)
+        print(f"weir × earlier, per CPU-second: {ratio(FETCH, 'cpu', ours, earlier)}")
     print("\nThe machine's floor, one thread")
     rows = [["work", "MiB/s", "MiB per CPU-second"]]
     for mode, what in (("receive", "receive in windows of 256 KiB"), ("crc", "+ CRC-32C"), ("append", "+ append to a file")):
