@@ -1,6 +1,7 @@
 """What the tests of the Python consumer share."""
 
-import importlib
+import importlib.machinery
+import importlib.util
 import os
 import subprocess
 import sys
@@ -30,9 +31,11 @@ class Test(kit.Test):
     @property
     def weir(self):
         """The package, imported into the test's own process."""
-        if str(self.package) not in sys.path:
-            sys.path.insert(0, str(self.package))
-        return importlib.import_module("weir")
+        if "weir" not in sys.modules:
+            spec = importlib.machinery.PathFinder.find_spec("weir", [str(self.package)])
+            sys.modules["weir"] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(sys.modules["weir"])
+        return sys.modules["weir"]
 
     def config(self, **settings):
         """`settings` have _ for the dots in a property's name, and callbacks their own names."""
