@@ -1,10 +1,12 @@
 # See docs/install.md.
+ARG KAFKA_IMAGE=apache/kafka:4.4.0
+
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package weir && strip target/release/weir
 
-FROM debian:bookworm-slim
+FROM debian:bookworm-slim AS base
 # Root certificates for remote stores and OAuth; MIT Kerberos is loaded only for GSSAPI. The user's id is that of the
 # apache/kafka image, so that its volumes stay writable. A new volume gets the owner of its mount point, so the data
 # directories of Kafka's images exist.
@@ -20,3 +22,19 @@ WORKDIR /var/lib/weir
 VOLUME /var/lib/weir
 EXPOSE 9092 9404
 ENTRYPOINT ["entrypoint.sh"]
+
+FROM ${KAFKA_IMAGE} AS kafka
+
+# --target jvm: for combined nodes and storage plug-ins.
+FROM base AS jvm
+USER 0
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless \
+    && rm -rf /var/lib/apt/lists/*
+COPY --from=kafka /opt/kafka/libs /opt/kafka/libs
+COPY --from=kafka /opt/kafka/LICENSE /opt/kafka/NOTICE /opt/kafka/
+ENV KAFKA_HOME=/opt/kafka
+USER 1000
+
+# The default target has no JVM.
+FROM base

@@ -1,18 +1,20 @@
 #!/usr/bin/env bash
-# Runs three weir brokers and one Apache Kafka controller on 127.0.0.1, until Ctrl-C.
+# Runs three combined nodes on 127.0.0.1, until Ctrl-C.
 set -euo pipefail
 
 usage() {
   cat <<'END'
 Usage: scripts/local-cluster.sh [OPTION]...
 
-Runs three weir brokers and one Apache Kafka controller on 127.0.0.1, until Ctrl-C. A later run keeps the data.
+Runs three weir brokers on 127.0.0.1, each with an Apache Kafka controller, until Ctrl-C. Any one node may fail.
+A later run keeps the data.
 Needs Java 17 or newer, and Maven to fetch the controller unless --kafka-libs is given.
 
   --dir DIR                data, properties and logs [./weir-cluster]
   --ports A,B,C            the brokers' ports [9092,9093,9094]
   --http-ports A,B,C       their ports for /metrics, /memory and /health [9404,9405,9406]
-  --controller-port PORT   [9095]
+  --controller-port PORT   the first of three consecutive ports for the controllers [9095]
+  --controller-ports A,B,C the controllers' ports, one by one
   --kafka-libs DIR         the libs directory of Apache Kafka 3.9 or newer [Kafka 4.4.0 from Maven Central, into DIR/kafka]
   --weir FILE              the binary [$WEIR_BIN, target/release/weir, or weir on the PATH]
 END
@@ -20,7 +22,8 @@ END
 die() { printf 'local-cluster: %s\n' "$*" >&2; exit 1; }
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-dir=weir-cluster port_list=9092,9093,9094 http_list=9404,9405,9406 controller_port=9095 libs='' weir=${WEIR_BIN:-}
+dir=weir-cluster port_list=9092,9093,9094 http_list=9404,9405,9406 controller_port=9095 controller_list=''
+libs='' weir=${WEIR_BIN:-}
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit 0 ;;
@@ -28,6 +31,7 @@ while [ $# -gt 0 ]; do
     --ports) port_list=${2-} ;;
     --http-ports) http_list=${2-} ;;
     --controller-port) controller_port=${2-} ;;
+    --controller-ports) controller_list=${2-} ;;
     --kafka-libs) libs=${2-} ;;
     --weir) weir=${2-} ;;
     *) printf 'local-cluster: unknown option %s\n\n' "$1" >&2; usage >&2; exit 2 ;;
@@ -38,10 +42,12 @@ done
 
 IFS=, read -ra ports <<<"$port_list"
 IFS=, read -ra http_ports <<<"$http_list"
-[[ ${#ports[@]} == 3 && ${#http_ports[@]} == 3 ]] || die "--ports and --http-ports take three ports each, not $port_list and $http_list"
-for port in "${ports[@]}" "${http_ports[@]}" "$controller_port"; do
-  [[ $port =~ ^[1-9][0-9]{0,4}$ && $port -le 65535 ]] || die "'$port' is not a port from 1 to 65535"
-done
+check_port() { [[ $1 =~ ^[1-9][0-9]{0,4}$ && $1 -le 65535 ]] || die "'$1' is not a port from 1 to 65535"; }
+check_port "$controller_port"
+IFS=, read -ra controller_ports <<<"${controller_list:-$controller_port,$((controller_port + 1)),$((controller_port + 2))}"
+[[ ${#ports[@]} == 3 && ${#http_ports[@]} == 3 && ${#controller_ports[@]} == 3 ]] ||
+  die "--ports, --http-ports and --controller-ports take three ports each"
+for port in "${ports[@]}" "${http_ports[@]}" "${controller_ports[@]}"; do check_port "$port"; done
 if [ -z "$weir" ]; then
   weir=$root/target/release/weir
   [ -x "$weir" ] || weir=weir
@@ -73,48 +79,45 @@ if [ -z "$libs" ]; then
   [ -d "$libs" ] || fetch_kafka
 fi
 compgen -G "$libs/kafka-metadata-*.jar" >/dev/null || die "$libs does not hold Apache Kafka's jars"
-java=(java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.level=WARN -cp "$libs/*")
+libs=$(realpath -- "$libs")
 
-# properties NAME ID ROLE PROPERTY...
+# properties NAME ID ROLES PROPERTY...
 properties() {
-  printf '%s\n' "node.id=$2" "process.roles=$3" "log.dirs=$dir/$1" "controller.quorum.voters=100@127.0.0.1:$controller_port" \
+  printf '%s\n' "node.id=$2" "process.roles=$3" "log.dirs=$dir/$1" "controller.quorum.voters=$voters" \
     controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT \
     default.replication.factor=3 min.insync.replicas=2 "${@:4}" >"$dir/$1.properties"
 }
-properties controller 100 controller "listeners=CONTROLLER://127.0.0.1:$controller_port"
-for n in 1 2 3; do
-  properties "broker-$n" "$n" broker "listeners=PLAINTEXT://127.0.0.1:${ports[n - 1]}" "http.listener=127.0.0.1:${http_ports[n - 1]}"
-done
-
-# An id in Kafka's text form, which must not begin with a dash.
-new_id() { { printf '\x10'; head -c 15 /dev/urandom; } | base64 | tr '+/' '-_' | tr -d =; }
-if [ ! -e "$dir/controller/meta.properties" ]; then
-  # weir hosts neither share nor streams groups. Only the releases that have these features accept their names.
-  features=()
-  if compgen -G "$libs/kafka-metadata-4.[1-9]*.jar" >/dev/null; then
-    features=(--feature share.version=0 --feature streams.version=0)
-  fi
-  "${java[@]}" kafka.tools.StorageTool format -t "$(new_id)" -c "$dir/controller.properties" "${features[@]}" >"$dir/controller.log" 2>&1 ||
-    die "cannot format the controller's directory: $(tail -5 "$dir/controller.log")"
+# A directory of an earlier version of this script keeps its one separate controller, because a static quorum cannot grow.
+has_separate_controller() { [ -e "$dir/controller/meta.properties" ]; }
+if has_separate_controller; then
+  voters=100@127.0.0.1:${controller_ports[0]}
+  properties controller 100 controller "listeners=CONTROLLER://127.0.0.1:${controller_ports[0]}"
+else
+  voters=1@127.0.0.1:${controller_ports[0]},2@127.0.0.1:${controller_ports[1]},3@127.0.0.1:${controller_ports[2]}
+  # An id in Kafka's text form, which must not begin with a dash.
+  [ -s "$dir/cluster-id" ] || { printf '\x10'; head -c 15 /dev/urandom; } | base64 | tr '+/' '-_' | tr -d = >"$dir/cluster-id"
 fi
 for n in 1 2 3; do
-  if [ ! -e "$dir/broker-$n/meta.properties" ]; then
-    mkdir -p "$dir/broker-$n"
-    printf '%s\n' version=1 "$(grep '^cluster\.id=' "$dir/controller/meta.properties")" "node.id=$n" "directory.id=$(new_id)" \
-      >"$dir/broker-$n/meta.properties"
+  listeners=listeners=PLAINTEXT://127.0.0.1:${ports[n - 1]} http=http.listener=127.0.0.1:${http_ports[n - 1]}
+  if has_separate_controller; then
+    properties "broker-$n" "$n" broker "$listeners" "$http"
+  else
+    properties "broker-$n" "$n" broker,controller "$listeners,CONTROLLER://127.0.0.1:${controller_ports[n - 1]}" "$http" \
+      "kafka.libs=$libs" "cluster.id=$(<"$dir/cluster-id")"
   fi
 done
 
 declare -A pids
-# One at a time and the controller last, because a controlled shutdown needs it.
+# The brokers together, so that each still finds a quorum for its controlled shutdown.
 # shellcheck disable=SC2317 # called by the trap
 stop() {
   trap '' INT TERM HUP
-  for name in broker-3 broker-2 broker-1 controller; do
-    if [ -n "${pids[$name]-}" ] && kill "${pids[$name]}" 2>/dev/null; then
-      wait "${pids[$name]}" || true
-    fi
+  local stopping=()
+  for name in broker-1 broker-2 broker-3; do
+    if [ -n "${pids[$name]-}" ] && kill "${pids[$name]}" 2>/dev/null; then stopping+=("${pids[$name]}"); fi
   done
+  for pid in "${stopping[@]}"; do wait "$pid" || true; done
+  if [ -n "${pids[controller]-}" ] && kill "${pids[controller]}" 2>/dev/null; then wait; fi
 }
 trap stop EXIT
 trap 'exit 0' INT TERM HUP
@@ -124,7 +127,9 @@ start() {
   setsid setpriv --pdeathsig TERM "${@:2}" "$dir/$1.properties" >>"$dir/$1.log" 2>&1 </dev/null &
   pids[$1]=$!
 }
-start controller "${java[@]}" kafka.Kafka
+if has_separate_controller; then
+  start controller java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.level=WARN -cp "$libs/*" kafka.Kafka
+fi
 for n in 1 2 3; do start "broker-$n" "$weir" server; done
 
 for port in "${ports[@]}"; do
@@ -141,9 +146,9 @@ for n in 1 2 3; do echo "broker $n: pid ${pids[broker-$n]}, http://127.0.0.1:${h
 cat <<END
 Try:
   seq 3 | weir produce -b $bootstrap -t orders
-  weir topic -b $bootstrap --describe
+  weir cluster -b $bootstrap
 The cluster is ready. Ctrl-C stops it.
 END
-# A broker may be killed to watch a failover.
-wait "${pids[controller]}" || true
-die "the controller exited: see $dir/controller.log"
+# Any one node may be killed to watch a failover.
+wait
+die "all nodes have exited: see the logs in $dir"

@@ -9,6 +9,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weir_budget::ChunkPool;
+use weir_jvm::Supervisor;
 use weir_metadata::image::{MetadataImage, Partition};
 use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_net::SocketBuffers;
@@ -95,6 +96,8 @@ pub(crate) struct Broker {
     pub(crate) lookups: TimestampLookups,
     /// `None` while tiered storage is disabled.
     pub(crate) remote: Option<Arc<RemoteLogManager>>,
+    /// Apache Kafka's controller, on a combined node.
+    pub(crate) controller_process: Option<Supervisor>,
     pub(crate) socket_request_max_bytes: i32,
     pub(crate) fetch_max_bytes: i32,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
@@ -118,6 +121,20 @@ impl Broker {
     /// Bytes of chunks and read windows that wait to be used again.
     pub(crate) fn idle_chunk_bytes(&self) -> u64 {
         self.pool.idle_bytes() + self.window_pool.idle_bytes()
+    }
+
+    /// The id of the log directory in which the metadata has this broker's replica.
+    pub(crate) fn recorded_directory(&self, log: &Log) -> Option<weir_protocol::wire::Uuid> {
+        let image = self.image.load();
+        image
+            .topics()
+            .partition(log.topic_id()?, log.topic_partition().partition())?
+            .directory_of(self.node_id)
+    }
+
+    /// The child JVMs.
+    pub(crate) fn children(&self) -> impl Iterator<Item = &Supervisor> {
+        self.remote.iter().filter_map(|remote| remote.store.child()).chain(&self.controller_process)
     }
 
     /// The memory plan as of now.

@@ -18,9 +18,10 @@ mod storage;
 
 pub use admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaEntity};
 pub use admin::{
-    Admin, Broker, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
+    Admin, Broker, BrokerMemory, ClusterDescription, ConfigChange, ConfigEntry, ConfigResource, ConfigSource,
     ConfigSynonym, Configs, Feature, GroupDescription, GroupListing, MemberDescription, NewPartitions,
-    NewTopic, PartitionDescription, ScramCredentials, ScramMechanism, ScramPassword, TopicDescription,
+    NewTopic, PartitionDescription, Quorum, ScramCredentials, ScramMechanism, ScramPassword,
+    TopicDescription, Voter,
 };
 pub use config::{ClientConfig, OAuthToken, SecurityProtocol};
 #[doc(hidden)]

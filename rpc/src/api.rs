@@ -123,11 +123,12 @@ apis! {
     ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse client(0..=1);
     DeleteGroupsRequest DeleteGroupsResponse client(0..=2);
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
+    DescribeLogDirsRequest DescribeLogDirsResponse client(1..=4);
 
     // Brokers and controllers.
     FetchSnapshotRequest FetchSnapshotResponse broker(0..=1);
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
-    DescribeQuorumRequest DescribeQuorumResponse broker(0..=0);
+    DescribeQuorumRequest DescribeQuorumResponse client(1..=1) broker(0..=0);
     WriteTxnMarkersRequest WriteTxnMarkersResponse broker(1..=2);
     BrokerRegistrationRequest BrokerRegistrationResponse broker(3..=4) |it| it.error_code;
     BrokerHeartbeatRequest BrokerHeartbeatResponse broker(1..=2) |it| it.error_code;

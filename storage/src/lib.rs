@@ -47,7 +47,9 @@ pub use log::scrub::{ScrubReport, Scrubber};
 pub use log::tiered::{RemoteStart, SealedSegment, Tiering};
 pub use log::time::{BatchRange, in_memory};
 pub use log::{Damage, Log, LogOptions, LogShared};
-pub use manager::{Claim, LogManager, LogManagerConfig, LogTopics, StartSummary};
+pub use manager::{
+    Claim, LogManager, LogManagerConfig, LogTopics, MoveError, MovingLog, PlannedMove, StartSummary,
+};
 pub use offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset, RecoveryPoint};
 pub use producer::entry::BatchMetadata;
 pub use producer::quota::ProducerIdQuota;

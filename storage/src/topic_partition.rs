@@ -52,6 +52,16 @@ impl TopicPartition {
         self.suffixed(unique, STRAY_SUFFIX)
     }
 
+    /// The name of the directory that records a move into its log directory; `None` if the topic's name is too long for it.
+    pub(crate) fn future_dir_name(&self, unique: &[u8; 16]) -> Option<String> {
+        Some(self.suffixed(unique, FUTURE_SUFFIX)).filter(|name| Self::of_future(name).as_ref() == Some(self))
+    }
+
+    /// The partition of a [`DirName::Future`].
+    pub(crate) fn of_future(dir_name: &str) -> Option<Self> {
+        parse_plain(dir_name.strip_suffix(FUTURE_SUFFIX)?.rsplit_once('.')?.0)
+    }
+
     fn suffixed(&self, unique: &[u8; 16], suffix: &str) -> String {
         let hex: String = unique.iter().map(|byte| format!("{byte:02x}")).collect();
         let tail = format!("-{}.{hex}{suffix}", self.partition);

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from weirtest import frames, jvm, wire
+from weirtest import jvm, log_dirs, wire
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
@@ -14,18 +14,10 @@ from weirtest.weir import Mount
 
 pytestmark = pytest.mark.jvm
 
-STORAGE_ERROR, LOG_DIR_NOT_FOUND, REPLICA_NOT_AVAILABLE, POLICY_VIOLATION = 56, 57, 9, 44
+STORAGE_ERROR, LOG_DIR_NOT_FOUND, REPLICA_NOT_AVAILABLE = 56, 57, 9
 # Only a reported directory, not an expired session, may move a leader.
 LONG_SESSION = {"broker.session.timeout.ms": 3_600_000}
 DIRECTORY_ERRORS = ("log directory", "cannot (open|append|read|flush)", "cluster membership has failed", "unclean shutdown: the next startup")
-
-frames.APIS.update({
-    "AlterReplicaLogDirs": (34, 1, False, (("dirs", [(("path", "str"), ("topics", [(("name", "str"), ("partitions", ["i32"]))]))]),),
-                            (("throttle_ms", "i32"), ("topics", frames.TOPICS(("index", "i32"), ("error", "i16"))))),
-    "DescribeLogDirs": (35, 1, False, (("topics", [(("name", "str"), ("partitions", ["i32"]))]),),
-                        (("throttle_ms", "i32"), ("dirs", [(("error", "i16"), ("path", "str"), ("topics", frames.TOPICS(
-                            ("index", "i32"), ("size", "i64"), ("lag", "i64"), ("future", "bool"))))]))),
-})
 
 
 def described(node, topic):
@@ -70,11 +62,8 @@ def test_a_failed_directory_moves_its_leaders(test):
         kept, lost = ([index for index in range(4) if node.partition(topic, index).parent == path] for path in node.log_dirs)
         equal((len(kept), len(lost)), (2, 2), "partitions in each directory")
         equal(described(node, topic), [(0, dict.fromkeys(it, (len(batches[0]), 0))) for it in (kept, lost)], "DescribeLogDirs")
-        for path, index, code in ((first, kept[0], 0), (second, kept[0], POLICY_VIOLATION), (first / "x", kept[0], LOG_DIR_NOT_FOUND),
-                                  (first, 99, REPLICA_NOT_AVAILABLE)):
-            response = node.wire().call("AlterReplicaLogDirs", dirs=[{"path": str(path), "topics": [{"name": topic, "partitions": [index]}]}])
-            equal(response["topics"][0]["partitions"], [{"index": index, "error": code}], f"moving partition {index} to {path}")
-        node.said_soon("moves between log directories are not supported")
+        for path, index, code in ((first, kept[0], 0), (first / "x", kept[0], LOG_DIR_NOT_FOUND), (first, 99, REPLICA_NOT_AVAILABLE)):
+            equal(log_dirs.alter(node, path, topic, index), code, f"the error of moving partition {index} to {path}")
         wait_assigned(node)
 
         load = IdempotentProducer(cluster, topic, 4).start()
@@ -231,7 +220,9 @@ def test_kafka_reassign_partitions(test, version):
         write_plan(log_dirs=[str(home), "any"])
         tool("--execute")
         write_plan(log_dirs=[*(str(it) for it in cluster[3].log_dirs if it != home), "any"])
-        refusal = tool("--execute", ok=False)
-        check("Failed to alter dir" in refusal, refusal)
-        cluster[3].said_soon("cannot move", f"{topic}-0")
-        test.prove("a plan that names a replica's own directory succeeds; a move between directories is refused")
+        tool("--execute", "--replica-alter-log-dirs-throttle", 10_000_000)
+        cluster[3].said_soon("moved a replica", f"{topic}-0")
+        check(cluster[3].partition(topic).parent != home, "the replica has not moved")
+        check(f"Reassignment of replica {topic}-0-3 completed successfully" in (verified := tool("--verify")), verified)
+        cluster.compare_replicas(topic)
+        test.prove("a plan that names a replica's own directory succeeds, and one that names another moves it")

@@ -1,5 +1,6 @@
 """scripts/local-cluster.sh, as a user runs it."""
 
+import json
 import os
 import re
 import signal
@@ -7,7 +8,8 @@ import subprocess
 
 import pytest
 
-from weirtest import brokers, frames, server_log
+from install.program import contains, run
+from weirtest import brokers, frames, jvm, server_log
 from weirtest.kit import WAIT, check, equal, lines_of, wait_until
 
 pytestmark = pytest.mark.jvm
@@ -15,14 +17,14 @@ pytestmark = pytest.mark.jvm
 SCRIPT = brokers.ROOT / "scripts" / "local-cluster.sh"
 
 
-@pytest.mark.seconds(20)
+@pytest.mark.seconds(40)
 def test_local_cluster_sh(test):
     weir, directory = brokers.BINARY, test.scratch / "my cluster"
-    ports = [str(brokers.free_port()) for _ in range(7)]
+    ports = [str(brokers.free_port()) for _ in range(9)]
     bootstrap = ",".join(f"127.0.0.1:{port}" for port in ports[:3])
     # The long form fetches Kafka with Maven.
-    command = [SCRIPT, "--dir", directory, "--ports", ",".join(ports[:3]), "--http-ports", ",".join(ports[3:6]), "--controller-port", ports[6],
-               *([] if test.full else ["--kafka-libs", brokers.INTEROP / "kafka-4.4.0" / "libs"])]
+    command = [SCRIPT, "--dir", directory, "--ports", ",".join(ports[:3]), "--http-ports", ",".join(ports[3:6]),
+               "--controller-ports", ",".join(ports[6:]), *([] if test.full else ["--kafka-libs", brokers.INTEROP / "kafka-4.4.0" / "libs"])]
 
     # A suite that runs in the background ignores SIGINT, and so would the script.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -53,11 +55,20 @@ def test_local_cluster_sh(test):
     test.run(weir, "produce", "-b", bootstrap, "-t", "orders", stdin="1\n2\n3\n")
     (topic,) = frames.Client(f"127.0.0.1:{ports[0]}").call("Metadata", topics=None, create=False, authorized=False)["topics"]
     equal(sorted(topic["partitions"][0]["replicas"]), [1, 2, 3], "replicas")
-    os.kill(pids[topic["partitions"][0]["leader"] - 1], signal.SIGTERM)
+    (shown,) = json.loads(run(test, "cluster", "wait-healthy", "-b", bootstrap, "--brokers", 3, "--timeout", 1000 * WAIT, "--format", "json").stdout)
+    check(all(0 < it["memory"]["used_bytes"] < it["memory"]["budget_bytes"] for it in shown["brokers"]), shown)
+    active, controllers = shown["quorum"]["leader_id"], [child for pid in pids for child in jvm.children(pid)]
+    os.kill(pids[active - 1], signal.SIGKILL if test.full else signal.SIGTERM)
+    jvm.wait_gone([controllers[active - 1]])
+    test.run(weir, "produce", "-b", bootstrap, "-t", "orders", stdin="4\n")
     check_records()
+    run(test, "topic", "-b", bootstrap, "--create", "--topic", "later", "--replication-factor", 2)
+    contains(run(test, "cluster", "wait-healthy", "-b", bootstrap, "--timeout", 2500, code=3).stdout,
+             f"broker {active} is down", f"controller {active} is down", "under-replicated partitions: 1")
     stop(process)
+    jvm.wait_gone(controllers)
     equal([pid for pid in pids if os.path.exists(f"/proc/{pid}")], [], "brokers that are left")
-    test.prove("three brokers replicate a topic, serve it without its first leader, and stop on Ctrl-C")
+    test.prove("three combined nodes replicate a topic, go on without the node of the active controller, and stop on Ctrl-C")
     if test.full:
         process, _ = start()
         check_records()

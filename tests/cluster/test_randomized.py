@@ -7,6 +7,7 @@ import pytest
 from weirtest.cluster import KAFKA_3, KAFKA_4, WEIR
 from weirtest.kit import Test as Context
 from weirtest.kit import check
+from weirtest.randomized.deployment import COMBINED
 from weirtest.randomized.run import Case, run
 
 pytestmark = [pytest.mark.jvm, pytest.mark.root]
@@ -19,7 +20,7 @@ def expect_no_anomaly(test: Context, case: Case) -> None:
 
 
 @pytest.mark.seconds(30)
-@pytest.mark.parametrize("seed, version", [(7, KAFKA_4)])
+@pytest.mark.parametrize("seed, version", [(7, KAFKA_4), (85, KAFKA_3)])
 def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
     """Without group members, which test_chaos.py has: one has stalled for an unknown reason (docs/randomized-testing.md)."""
     expect_no_anomaly(test, Case(seed, WEIR, version, rounds=1, has_members=False))
@@ -28,5 +29,6 @@ def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
 @pytest.mark.full
 @pytest.mark.seconds(300)
 @pytest.mark.parametrize("version", [KAFKA_3, KAFKA_4])
-def test_a_long_schedule(test: Context, version: str) -> None:
-    expect_no_anomaly(test, Case(test.seed, WEIR, version, rounds=6))
+@pytest.mark.parametrize("kind", [WEIR, COMBINED])
+def test_a_long_schedule(test: Context, kind: str, version: str) -> None:
+    expect_no_anomaly(test, Case(test.seed, kind, version, rounds=6))

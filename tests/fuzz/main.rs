@@ -73,6 +73,7 @@ entries! {
     weir_tier::store::fuzz_hadoop_configuration,
     weir_tier::fuzz::fuzz_metadata_record,
     weir_tier::fuzz::fuzz_remote_segment,
+    weir_jvm::fuzz_child_response,
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| ENTRY(data));

@@ -48,3 +48,12 @@ def test_a_single_node_with_another_bootstrap_server(test):
         server.said_soon("WARN", "runs as a cluster of its own")
         server.stop()
     test.prove("a directory with its own quorum restarts with a warning, whatever the bootstrap server")
+
+
+def test_a_zookeeper_broker_is_told_the_way_to_kraft(test):
+    file = test.scratch / "server.properties"
+    (test.scratch / "meta.properties").write_text("version=0\nbroker.id=3\n")
+    for ensemble in ("zookeeper.invalid:2181/kafka", "localhost:2181"):
+        file.write_text(f"broker.id=3\nlog.dirs={test.scratch}\nzookeeper.connect={ensemble}\n")
+        contains(run(test, "plan", "--takeover", file, code=3).stdout, "ZooKeeper mode", "zookeeper.metadata.migration.enable=true")
+    test.prove("the takeover check lists the steps of the migration")

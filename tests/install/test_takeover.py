@@ -85,6 +85,7 @@ def test_kafka_3_9_2(test):
     for overrides, reason in [
         (["authorizer.class.name=com.example.Ranger"], "properties: authorizer.class.name"),
         (["node.id=2", "controller.quorum.voters="], "belongs to node 1"),
+        (["controller.quorum.voters=1@127.0.0.1:1,2@127.0.0.1:2"], "a static quorum cannot grow"),
         ([f"log.dirs={data},{test.scratch / 'unmounted'}"], "unmounted/meta.properties does not exist"),
         (["memory.budget.bytes=16MiB"], "budget: memory.budget.bytes is 16 MiB"),
         (["max.partitions=2"], "set max.partitions to 5"),

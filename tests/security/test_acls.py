@@ -83,6 +83,16 @@ def test_fetch_sessions_follow_acls_and_belong_to_their_principal(test):
         equal(errors_of(fetch(alice, [], session, 2)), {"a": 0, "b": 0}, "the session after the denial is removed")
 
 
+def test_a_cluster_with_hidden_topics_is_not_called_healthy(test):
+    with secured(test) as server:
+        fill(server, "secret", 1)
+        manage(test, server, "acl --add --allow-principal User:alice --operation Describe --operation DescribeConfigs --cluster")
+        code, printed, _ = weir(test, server, "cluster", "wait-healthy", "--timeout", "1", user="alice", ok=False)
+        check(code == 3 and "without Describe" in printed, code, printed)
+        manage(test, server, "acl --add --allow-principal User:alice --operation Describe --topic *")
+        equal(weir(test, server, "cluster", "wait-healthy", user="alice", ok=False)[0], 0, "the exit code")
+
+
 def test_the_audit_log(test):
     with secured(test) as server:
         alice = log_in(server, "alice")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the stores that the tiered storage suite runs against: MinIO, HDFS, Azurite and Kafka's LocalTieredStorage.
+# Installs the stores that the tiered storage suite runs against: MinIO, HDFS, Azurite and the storage plug-ins.
 #
 # Idempotent. Everything lands in target/interop/tier (WEIR_INTEROP_DIR chooses another parent). Run tests/setup.sh first,
 # which installs Java, Maven and npm. MinIO comes from conda-forge and needs micromamba.
@@ -45,6 +45,15 @@ if ! done_with tier-hdfs "$home/hdfs/pom.xml" || [ ! -d "$home/hdfs/libs" ]; the
   rm -rf "$home/hdfs/libs"
   quietly HDFS mvn -q -B -f "$home/hdfs/pom.xml" dependency:copy-dependencies -DoutputDirectory=libs
   mark_done tier-hdfs "$home/hdfs/pom.xml"
+fi
+
+inputs=("$root"/tests/tier/plugin/*.java "$root/bench/incident/StockClients.java")
+if ! done_with tier-plugin "${inputs[@]}" || [ ! -d "$home/plugin" ]; then
+  say "compiling the test plug-ins"
+  rm -rf "$home/plugin"
+  javac -proc:none -Xlint:all,-path -Werror -d "$home/plugin/classes" -cp "$dir/kafka-3.9.2/libs/*:$home/hdfs/libs/*" "${inputs[@]}"
+  cp "$home"/hdfs/libs/{hadoop-client-api,hadoop-client-runtime,commons-logging}-*.jar "$home/plugin"
+  mark_done tier-plugin "${inputs[@]}"
 fi
 
 # Later versions need Node 22.

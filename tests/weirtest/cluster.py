@@ -81,7 +81,7 @@ class Cluster:
                  controller_properties=None, budget_mib=None, dynamic_quorum=False, features=None, format_options=(),
                  security="PLAINTEXT", mechanism="PLAIN", proxies=False, witness=False, log_dirs=1, heap="256m", start=True, name="cluster",
                  prepare=None):
-        """`kinds`: WEIR or JVM for each broker. `version`: of all JVMs. `controllers`: 1 or 3.
+        """`kinds`: WEIR or JVM for each broker. `version`: of all JVMs. `controllers`: 1 or 3; with 0, the brokers are combined nodes.
         `properties`: of all brokers, where None removes one; `overrides`: {broker id: properties}. `budget_mib`: None for weir's default.
         `features`: {name: level} for the format; share and streams groups are off unless named. `format_options`: more flags for it.
         `security`: the protocol of the INTERNAL (inter-broker) and CONTROLLER listeners, on which nodes are the user alice or
@@ -105,34 +105,49 @@ class Cluster:
         arguments = [f"--feature={key}={level}" for key, level in (jvm.UNSUPPORTED_FEATURES[version] | (features or {})).items()]
         if mechanism != "PLAIN":
             arguments += ["--add-scram", f"{mechanism}=[name={USER},password={SECRET}]"]
-        self._add_controllers(controllers, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])
+        self._add_voters(controllers, kinds, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])
         for node_id, kind in enumerate(kinds, 1):
-            self.add_broker(kind, (overrides or {}).get(node_id))
+            if controllers:
+                self.add_broker(kind, (overrides or {}).get(node_id))
+            else:
+                self._combine(self[node_id], (overrides or {}).get(node_id))
         if prepare:
             prepare(self)
-        self.start(*self.controllers)
+        self.start(*self.voters)
         self.controller()
         if start:
             self.start()
 
-    def _add_controllers(self, count, dynamic_quorum, properties, format_arguments):
+    def _add_voters(self, count, kinds, dynamic_quorum, properties, format_arguments):
         # The kit's own requests need a plaintext listener.
         listeners = ["CONTROLLER"] if self.security == "PLAINTEXT" else ["CONTROLLER", "ADMIN"]
         home = self._cleanup.enter_context(jvm.metadata_home(self.directory))
         for node_id in range(101, 101 + count):
             self.controllers[node_id] = self.nodes[node_id] = Node(self, node_id, JVM, listeners, "192m")
             self[node_id].data = home / f"node-{node_id}" / "data"
-        advertised = {node.id: self._advertised(node, "CONTROLLER") for node in self.controllers.values()}
+        for node_id, kind in enumerate([] if count else kinds, 1):
+            self.nodes[node_id] = Node(self, node_id, kind, listeners, self._heap)
+        self.voters = dict(self.nodes)
+        advertised = {node.id: self._advertised(node, "CONTROLLER") for node in self.voters.values()}
         if dynamic_quorum:
             self._quorum = {"controller.quorum.bootstrap.servers": ",".join(it["CONTROLLER"] for it in advertised.values())}
         else:
             self._quorum = {"controller.quorum.voters": ",".join(f"{node_id}@{it['CONTROLLER']}" for node_id, it in advertised.items())}
-        for node in self.controllers.values():
+        for node in self.voters.values():
             node.properties = {**self._common(node, advertised[node.id]), "process.roles": "controller",
                                "controller.listener.names": ",".join(listeners), **CONTROLLER_PROPERTIES, **properties}
             node.write_properties()
         initial = {node_id: (it["CONTROLLER"], jvm.new_id()) for node_id, it in advertised.items()} if dynamic_quorum else None
-        jvm.format_controllers(self.version, list(self.controllers.values()), format_arguments, initial)
+        jvm.format_controllers(self.version, list(self.voters.values()), format_arguments, initial)
+
+    def _combine(self, controller, properties):
+        """Replaces a formatted controller with a node that has both roles."""
+        node, own = self.add_broker(controller.kind, properties), controller.properties
+        node.addresses, node.ports = controller.addresses | node.addresses, controller.ports | node.ports
+        node.properties = own | node.properties | {
+            **{name: f"{node.properties[name]},{own[name]}" for name in ("process.roles", "listeners", "advertised.listeners")},
+            "controller.listener.names": own["controller.listener.names"], "kafka.libs": jvm.libs(self.version)}
+        self.voters[node.id] = node
 
     def _advertised(self, node, proxied):
         return node.addresses | ({proxied: f"127.0.0.1:{self.network.proxy(node.id, node.ports[proxied])}"} if self.network else {})
@@ -209,16 +224,19 @@ class Cluster:
     def reachable(self):
         """The brokers whose metadata can be current: running, not paused and not cut off from all controllers."""
         return [node for node in self.brokers.values()
-                if node.running and not node.paused and not all(self.network and self.network.is_cut(node.id, other) for other in self.controllers)]
+                if node.running and not node.paused
+                and not (self.network and all(self.network.is_cut(node.id, other) for other in self.voters if other != node.id))]
 
     # --- requests to the active controller ---------------------------------------------------------------
 
     def quorum(self):
         """The active controller's description of the quorum (leader, epoch, high_watermark, voters, observers), or None."""
-        for node in self.controllers.values():
-            if node.process and not node.stopped and not node.paused:
-                node.lives()
-                with contextlib.closing(frames.Client(node.bootstrap, 10)) as client, contextlib.suppress(frames.Unanswered):
+        for node in self.voters.values():
+            # A combined node's broker may be paused, shutting down or failing beside an active controller.
+            if node.id in self.brokers or node.process and not node.stopped and not node.paused:
+                if node.id not in self.brokers:
+                    node.lives()
+                with contextlib.closing(frames.Client(node.controller_address, 10)) as client, contextlib.suppress(frames.Unanswered):
                     response = client.call("DescribeQuorum", topics=[{"name": "__cluster_metadata", "partitions": [{"index": 0}]}])
                     if not errors_in(response):
                         return response["topics"][0]["partitions"][0]
@@ -231,7 +249,7 @@ class Cluster:
     def admin(self, api, **fields):
         """The active controller's response to a request of frames.APIS."""
         def ask():
-            with contextlib.closing(frames.Client(self.controller().bootstrap)) as client:
+            with contextlib.closing(frames.Client(self.controller().controller_address)) as client:
                 response = client.call(api, **fields)
             return NOT_CONTROLLER not in errors_in(response) and response
         return wait_until(ask, f"a controller that accepts {api}")

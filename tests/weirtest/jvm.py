@@ -32,11 +32,35 @@ def quick(release):
     return ["-XX:-UseG1GC", *QUICK, f"-XX:SharedArchiveFile={archive(release.removeprefix('kafka-'))}"]
 
 
+def libs(version):
+    return brokers.INTEROP / f"kafka-{version}" / "libs"
+
+
+def children(pid):
+    """The process ids of a weir process's child JVMs."""
+    found = []
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                found += map(int, (thread / "children").read_text().split())
+    return found
+
+
+def wait_gone(pids):
+    """An orphan may stay a zombie, of which only the first thread is left."""
+    def is_gone(pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            status = Path(f"/proc/{pid}/status").read_text()
+            return "\nState:\tZ" in status and "\nThreads:\t1\n" in status
+        return True
+    wait_until(lambda: all(map(is_gone, pids)), f"the children {pids} end with weir")
+
+
 def command(version, heap, options=None):
     """`java` for one release, up to the main class."""
     return ["java", f"-Xmx{heap}", f"-Xms{heap}", *(options or quick(version)),
             f"-Dlog4j2.configurationFile={brokers.JAVA / 'log4j2.properties'}", f"-Dlog4j.configuration=file:{brokers.JAVA / 'log4j.properties'}",
-            "-cp", f"{brokers.INTEROP}/kafka-{version}/libs/*"]
+            "-cp", f"{libs(version)}/*"]
 
 
 @contextlib.contextmanager

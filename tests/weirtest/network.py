@@ -74,9 +74,10 @@ class Network:
             self.changed.wait_for(lambda: link not in self.blocked)
 
     def _owner(self, local_port, remote_port):
-        """The id of the node whose process holds this end of a connection, or None."""
+        """The id of the node whose process, or a child of it, holds this end of a connection, or None."""
         name = f"socket:[{_inode(local_port, remote_port)}]"
-        return next((node.id for node in list(self.nodes.values()) if node.running and name in _open_files(node.pid)), None)
+        running = [node for node in list(self.nodes.values()) if node.running]
+        return next((node.id for node in running for pid in (node.pid, *node.children()) if name in _open_files(pid)), None)
 
 
 def receive_buffers(node, remote_port):

@@ -21,7 +21,7 @@ class Node(Weir):
     def __init__(self, cluster, node_id, kind, listeners, heap):
         self.cluster, self.id, self.kind, self.heap = cluster, node_id, kind, heap
         self.dir = cluster.directory / f"node-{node_id}"
-        self.dir.mkdir(parents=True)
+        self.dir.mkdir(parents=True, exist_ok=True)
         self.data, self.file = self.dir / "data", self.dir / "server.properties"
         self.ports = {name: brokers.free_port() for name in listeners}
         self.addresses = {name: f"127.0.0.1:{port}" for name, port in self.ports.items()}
@@ -41,6 +41,11 @@ class Node(Weir):
     @property
     def log_dirs(self):
         return [Path(it) for it in str(self.properties["log.dirs"]).split(",")]
+
+    @property
+    def controller_address(self):
+        """A plaintext listener of its controller."""
+        return self.addresses.get("ADMIN") or self.addresses["CONTROLLER"]
 
     @property
     def running(self):
@@ -114,7 +119,12 @@ class Node(Weir):
         """kill -9. Also call this for a process that was expected to exit by itself."""
         self.stopped = True
         if self.process:
+            children = self.children()
             super().kill()
+            jvm.wait_gone(children)
+
+    def children(self):
+        return jvm.children(self.pid) if self.kind == WEIR and self.properties.get("kafka.libs") else []
 
     def pause(self):
         self.paused = True

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Self
 
 from weirtest.brokers import DIE_WITH_PARENT
-from weirtest.kit import Skipped, wait_until
+from weirtest.kit import Skipped, check, wait_until
 
 
 def _run(*command: object) -> str:
@@ -65,11 +65,12 @@ class Volume(contextlib.ExitStack):
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
         """Every write to the file system blocks."""
-        _run("fsfreeze", "--freeze", self.path)
-        try:
+        check(self.path.is_mount(), f"{self.path} is not mounted")
+        # It thaws when its input closes, so also if this process is killed.
+        with subprocess.Popen(["sh", "-c", "fsfreeze -f . && echo && { read -r _; fsfreeze -u .; }"], cwd=self.path, stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, start_new_session=True) as freezer:
+            check(freezer.stdout and freezer.stdout.readline(), f"cannot freeze {self.path}")
             yield
-        finally:
-            _run("fsfreeze", "--unfreeze", self.path)
 
     @contextlib.contextmanager
     def hung(self) -> Iterator[None]:

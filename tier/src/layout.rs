@@ -1,4 +1,7 @@
-//! The keys of a segment's objects. Every store uses the layout of Kafka's LocalTieredStorage.
+//! The keys of a segment's objects. Native stores use the layout of Kafka's LocalTieredStorage. A plug-in has its own,
+//! so its keys only name objects in the cache and in messages.
+
+use weir_protocol::wire::Uuid;
 
 use crate::metadata::{PartitionId, RemoteSegment};
 
@@ -58,11 +61,53 @@ pub fn key(partition: &PartitionId, segment: &RemoteSegment, part: Part) -> Stri
     segment_prefix(partition, segment) + part.suffix()
 }
 
+/// What a key says about its object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Named {
+    /// Topic id and partition index.
+    pub partition: (Uuid, i32),
+    /// The segment's base offset.
+    pub start_offset: i64,
+    /// The segment's id.
+    pub id: Uuid,
+    /// Which of its objects.
+    pub part: Part,
+}
+
+/// The inverse of [`key`].
+pub(crate) fn named_by(key: &str) -> Option<Named> {
+    /// An id may contain dashes.
+    const ID_LENGTH: usize = 22;
+    let (dir, file) = key.rsplit_once('/')?;
+    let (name, topic_id) = dir.split_at_checked(dir.len().checked_sub(ID_LENGTH)?)?;
+    let (start_offset, rest) = file.split_once('-')?;
+    let (id, suffix) = rest.split_once('.')?;
+    Some(Named {
+        partition: (topic_id.parse().ok()?, name.rsplit('-').nth(1)?.parse().ok()?),
+        start_offset: start_offset.parse().ok()?,
+        id: id.parse().ok()?,
+        part: Part::ALL.into_iter().find(|part| part.suffix() == suffix)?,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use weir_protocol::wire::Uuid;
 
     use super::*;
+
+    #[test]
+    fn a_key_names_its_object() {
+        let mut random = weir_testkit::rng();
+        for part in Part::ALL.repeat(200) {
+            let [topic_id, id] = [(); 2].map(|()| Uuid(random.u128(..).to_be_bytes()));
+            let (index, start_offset) = (random.i32(0..), random.i64(0..));
+            let segment = RemoteSegment::new(id, start_offset..=start_offset, 0, 1, true);
+            let key = key(&PartitionId::new("a-1.b-".into(), topic_id, index), &segment, part);
+            assert_eq!(named_by(&key), Some(Named { partition: (topic_id, index), start_offset, id, part }));
+        }
+    }
 
     #[test]
     fn keys_are_those_of_local_tiered_storage() {

@@ -47,6 +47,7 @@ Examples:
   weir plan --jvm server.properties --heap 16g   compute a JVM broker's worst-case direct memory
   weir plan --takeover server.properties         check whether weir can replace this Kafka node
   weir demo                                      demonstrate the memory limit under overload
+  weir cluster wait-healthy -b localhost:9092    wait between the steps of a rolling swap
   weir topic -b localhost:9092 --create --topic orders --partitions 3
   weir group -b localhost:9092 --describe --group billing
   seq 3 | weir produce -b localhost:9092 -t orders
@@ -73,6 +74,8 @@ enum Command {
     /// Send gigabytes of concurrent requests to a temporary 64 MiB broker and report its memory use
     #[cfg(feature = "broker")]
     Demo(commands::demo::Arguments),
+    /// Show a cluster's brokers, quorum and under-replicated partitions, or wait until it is healthy
+    Cluster(commands::cluster::Arguments),
     /// Create, list, describe, extend and delete topics
     Topic(commands::topic::Arguments),
     /// List and delete consumer groups, show their lag and members, and reset their offsets
@@ -121,6 +124,7 @@ fn main() -> ExitCode {
         Command::Produce(arguments) => commands::produce::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Consume(arguments) => commands::consume::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Bench(arguments) => commands::bench::run(&arguments).map(|()| ExitCode::SUCCESS),
+        Command::Cluster(arguments) => commands::cluster::run(&arguments),
         Command::Topic(arguments) => commands::topic::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Group(arguments) => commands::group::run(&arguments).map(|()| ExitCode::SUCCESS),
         Command::Acl(arguments) => commands::acl::run(&arguments).map(|()| ExitCode::SUCCESS),

@@ -18,7 +18,7 @@ const MAX_WAITING_OFFSETS: usize = 100_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Who learns the result of a commit.
-pub(crate) enum Reply {
+pub(crate) enum Recipient {
     Nobody,
     Event(u64),
     /// A caller that waits until the instant.
@@ -27,7 +27,7 @@ pub(crate) enum Reply {
 
 struct Entry {
     offsets: Offsets,
-    reply: Reply,
+    recipient: Recipient,
 }
 
 pub(crate) struct Commits {
@@ -72,14 +72,14 @@ impl Commits {
         }
     }
 
-    pub(crate) fn submit(&self, offsets: Offsets, reply: Reply) -> Result<()> {
+    pub(crate) fn submit(&self, offsets: Offsets, recipient: Recipient) -> Result<()> {
         if let Some((id, next)) = offsets.iter().find(|(_, next)| next.offset < 0) {
             let message = format!("cannot commit the negative offset {} for {id}", next.offset);
             return Err(Error::new(Kind::InvalidArgument, message));
         }
         let mut queue = self.queue.lock();
-        if let (Some(Entry { offsets: earlier, reply: Reply::Nobody }), Reply::Nobody) =
-            (queue.last_mut(), &reply)
+        if let (Some(Entry { offsets: earlier, recipient: Recipient::Nobody }), Recipient::Nobody) =
+            (queue.last_mut(), &recipient)
             && offsets.keys().all(|id| earlier.contains_key(id))
         {
             earlier.extend(offsets);
@@ -93,7 +93,7 @@ impl Commits {
             return Err(Error::new(Kind::QueueFull, message));
         }
         self.waiting.fetch_add(weight(&offsets), Ordering::Relaxed);
-        queue.push(Entry { offsets, reply });
+        queue.push(Entry { offsets, recipient });
         self.progress.send_modify(|progress| progress.submitted += 1);
         self.queued.notify_one();
         Ok(())
@@ -154,7 +154,7 @@ impl Commits {
         let mut offsets = Offsets::new();
         entries.iter().for_each(|entry| offsets.extend(entry.offsets.clone()));
         let is_awaited =
-            |entry: &Entry| matches!(entry.reply, Reply::Caller(_, until) if Instant::now() < until);
+            |entry: &Entry| matches!(entry.recipient, Recipient::Caller(_, until) if Instant::now() < until);
         while let Err(error) = control.commit_offsets(&offsets).await.map_err(Error::from) {
             let may_retry = match error.code {
                 _ if error.kind == Kind::Timeout => true,
@@ -172,19 +172,19 @@ impl Commits {
         Ok(())
     }
 
-    fn end(&self, Entry { offsets, reply }: Entry, result: Result<()>) {
-        match reply {
-            Reply::Event(id) => {
+    fn end(&self, Entry { offsets, recipient }: Entry, result: Result<()>) {
+        match recipient {
+            Recipient::Event(id) => {
                 self.events.tell(Event::Committed { id: Some(id), offsets, error: result.err() })
             }
-            Reply::Caller(sender, _) => {
+            Recipient::Caller(sender, _) => {
                 self.release(&offsets);
                 // A callback that has committed must find the queue flushed.
                 self.progress.send_modify(|progress| progress.ended += 1);
                 let _ = sender.send(result);
                 return;
             }
-            Reply::Nobody => {
+            Recipient::Nobody => {
                 self.release(&offsets);
                 if let Err(error) = result {
                     tracing::warn!(%error, "an asynchronous commit failed");

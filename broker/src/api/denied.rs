@@ -60,7 +60,7 @@ pub(super) async fn delete_acls(mut request: Request, why: Refusal) -> Responded
 }
 
 pub(super) async fn alter_replica_log_dirs(request: Request, why: Refusal) -> Responded {
-    super::handlers::k34_alter_replica_log_dirs::respond(request, move |_, _, _, _| why.code).await
+    super::handlers::k34_alter_replica_log_dirs::respond(request, Some(why.code)).await
 }
 
 pub(super) async fn describe_log_dirs(request: Request, why: Refusal) -> Responded {

@@ -188,10 +188,7 @@ static APIS: &[Api] = &[
     api!(AlterConfigs, 0..=2, k33_alter_configs, resources, |request, role| Box::pin(
         forward::alter_configs(request, role)
     )),
-    Api {
-        is_for_members: true,
-        ..api!(AlterReplicaLogDirs, 0..=2, k34_alter_replica_log_dirs, cluster(Alter, alter_replica_log_dirs))
-    },
+    api!(AlterReplicaLogDirs, 0..=2, k34_alter_replica_log_dirs, cluster(Alter, alter_replica_log_dirs)),
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
     api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
     api!(CreatePartitions, 0..=3, k37_create_partitions, resources, forward!(create_partitions)),

@@ -102,7 +102,7 @@ impl IsrUpdates<'_> {
         let reason = format!(
             "the ISR of {count} partitions cannot change, and acks=all may time out: the controller refused a change of {} \
              with {error} over {} s ago, and no metadata has settled it. If this broker's metadata is current, stop the \
-             broker, delete its {TOPIC}-0 directory and start it",
+             broker, delete its {TOPIC}-0 directory (on a combined node only {TOPIC}-1) and start it",
             partition.name(),
             STUCK_AFTER_MS / 1000
         );

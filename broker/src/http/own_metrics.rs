@@ -18,6 +18,7 @@ type Written = Result<(), Gone>;
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     budgets(page, broker).await?;
     pool(page, broker).await?;
+    children(page, broker).await?;
     memory(page, broker).await?;
     connections_and_limits(page, broker).await?;
     super::tls_metrics::render(page, broker).await?;
@@ -66,6 +67,24 @@ async fn spool(page: &mut Page, broker: &Broker) -> Written {
         page.gauge(name, help, value.load(Ordering::Relaxed)).await?;
     }
     page.counter("weir_spool_batches", "Batches spooled", usage.batches.load(Ordering::Relaxed)).await
+}
+
+async fn children(page: &mut Page, broker: &Broker) -> Written {
+    type OfHealth = fn(weir_jvm::Health) -> u64;
+    let families: [(&str, &str, Kind, OfHealth); 2] = [
+        ("weir_child_memory_bytes", "Anonymous memory of a child JVM", Kind::Gauge, |it| it.memory_bytes),
+        ("weir_child_restarts", "Times that a child JVM has failed", Kind::Counter, |it| it.failures),
+    ];
+    if broker.children().next().is_none() {
+        return Ok(());
+    }
+    for (name, help, kind, read) in families {
+        page.family(name, help, kind).await?;
+        for child in broker.children() {
+            page.value(&[("child", child.launch().program.id())], read(child.health())).await?;
+        }
+    }
+    Ok(())
 }
 
 type OfReport = fn(&BudgetReport) -> u64;

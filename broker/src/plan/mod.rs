@@ -120,10 +120,28 @@ pub struct Layout {
     pub pool_bytes: u64,
     /// Total of the kernel's socket buffers, which is outside the budget.
     pub socket_buffer_bytes: u64,
+    /// The child processes, which are outside the budget too.
+    pub children: Vec<ChildPlan>,
     pub(crate) thread_plan: ThreadPlan,
     /// The part of the pool that state may borrow.
     state_bytes: u64,
     uses: BTreeMap<Use, UsePlan>,
+}
+
+/// The memory of a child JVM.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ChildPlan {
+    /// Its name in metrics and in `/health`.
+    pub name: &'static str,
+    /// What it runs.
+    pub description: String,
+    /// The most that it takes. Above that, it is restarted.
+    pub bytes: u64,
+    /// Its heap, which is a part of that.
+    pub heap_bytes: u64,
+    /// The property that sets the heap.
+    pub property: &'static str,
 }
 
 /// What the plan allows one use of memory.
@@ -306,6 +324,7 @@ impl Layout {
             thread_plan,
             pool_bytes,
             socket_buffer_bytes: budget,
+            children: Vec::new(),
             state_bytes,
             uses,
         })
@@ -316,9 +335,11 @@ impl Layout {
         self.uses.values()
     }
 
-    /// The container memory limit that covers the budget and the socket buffers. The page cache uses what they leave.
+    /// The container memory limit that covers the budget, the socket buffers and the children. The page cache uses what they
+    /// leave.
     pub fn container_bytes(&self) -> u64 {
-        self.plan.limit.saturating_add(self.socket_buffer_bytes)
+        let own = self.plan.limit.saturating_add(self.socket_buffer_bytes);
+        self.children.iter().map(|child| child.bytes).fold(own, u64::saturating_add)
     }
 
     /// The page cache to allow for beyond [`Layout::container_bytes`]: 30 s of writes at 32 MiB/s, or the read-ahead of a few

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use weir_storage::{LogDir, StorageError};
 
+use super::page_cache::PageCache;
 use crate::plan::CallLimit;
 use crate::runtime::task::block_in_place;
 use crate::runtime::watchdog::yield_now;
@@ -40,6 +41,7 @@ impl Disks {
                 spooled_batches: on_threads(2),
                 timestamp_lookups: on_threads(2),
                 replication: on_threads(2),
+                page_cache: PageCache::default(),
             })
         };
         Self(dirs.iter().map(queues).collect())
@@ -74,6 +76,7 @@ pub(crate) struct DiskQueues {
     pub(super) timestamp_lookups: Queue,
     /// A follower's truncations, syncs and copies of spools.
     pub(super) replication: Queue,
+    pub(crate) page_cache: PageCache,
 }
 
 impl DiskQueues {
@@ -89,8 +92,9 @@ impl DiskQueues {
 
     /// Callers that wait to be admitted.
     pub(crate) fn waiting(&self) -> u64 {
-        let Self { writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication } =
-            self;
+        let Self {
+            writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication, ..
+        } = self;
         let all = [writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication];
         all.iter().map(|queue| queue.waiting.load(Ordering::Relaxed)).sum()
     }

@@ -102,6 +102,10 @@ impl VerificationGuard {
         if permit.bumps_epoch && header.base_sequence > 0 && partition.active_producer(producer_id).is_none()
         {
             let (topic_partition, sequence) = (partition.name().clone(), header.base_sequence);
+            // A log that has moved to another directory knows no producer.
+            if partition.check_leader(permit.leader_epoch).is_err() {
+                return Err(StorageError::Closed { topic_partition });
+            }
             return Err(StorageError::OutOfOrderSequence {
                 topic_partition,
                 producer_id,

@@ -75,7 +75,7 @@ impl Failure {
         }
     }
 
-    /// Runs a task that ends only by being aborted; if it panics, the server has failed.
+    /// Runs a task; if it panics, the server has failed.
     pub(crate) fn watch(
         self: &Arc<Self>,
         part: &'static str,

@@ -2,6 +2,7 @@
 
 pub(crate) mod failure;
 mod leasing;
+pub(crate) mod machine;
 pub(crate) mod task;
 pub(crate) mod threads;
 pub(crate) mod watchdog;

@@ -46,6 +46,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("memory trimming", trim(Arc::clone(broker))),
         failure.watch("the metrics timer", turn_windows(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
+        failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
         failure.watch("log maintenance", look_after_logs(Arc::clone(broker))),
         failure.watch("the log flusher", flush_logs(Arc::clone(broker))),
         failure.watch("group loading", Arc::clone(&broker.groups).load_all()),
@@ -85,6 +86,7 @@ async fn reap(broker: Arc<Broker>) {
         let stall = millis(config.get(keys::RECEIVE_STALL_TIMEOUT_MS));
         let mut contended = Holding::contended(&broker.budgets);
         let anonymous_bytes = process_memory().unwrap_or_default().anonymous;
+        report_children(&broker);
         broker.telemetry.sample(broker.started.elapsed(), anonymous_bytes, !contended.is_empty());
         contended.extend(broker.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")));
         contended.extend(
@@ -96,6 +98,16 @@ async fn reap(broker: Arc<Broker>) {
         if let Some(tls) = &broker.tls {
             tls.close_stalled(&broker.registry, &broker.telemetry, stall);
         }
+    }
+}
+
+fn report_children(broker: &Broker) {
+    for child in broker.children() {
+        let (problems, kind) = (&broker.telemetry.problems, child.launch().program.id());
+        match child.health().problem {
+            Some(reason) => problems.set(kind, reason),
+            None => problems.clear(kind),
+        };
     }
 }
 

@@ -11,9 +11,9 @@ use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::disk::Disk;
 
 use super::config::raised_plan;
-use super::machine;
 use crate::broker::Broker;
 use crate::plan::Layout;
+use crate::runtime::machine;
 
 const FILE_NAME: &str = "weir-memory-budget";
 const MAX_FILE_BYTES: u64 = 32;

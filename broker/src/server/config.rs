@@ -54,6 +54,7 @@ pub(super) fn raised_plan(config: &BrokerConfig, raised_bytes: u64) -> Result<La
     if let Some(bytes) = written(config, keys::SOCKET_BUFFERS_MAX_BYTES) {
         layout.socket_buffer_bytes = bytes;
     }
+    layout.children = super::children::plans(config);
     Ok(layout)
 }
 

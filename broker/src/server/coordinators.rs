@@ -16,6 +16,7 @@ use crate::coordinators::transactions::{LocalMarkers, Remote, TransactionCoordin
 use crate::net::peer::Peers;
 use crate::plan::{Layout, Memory};
 use crate::replica::Topics;
+use crate::runtime::failure::Failure;
 use crate::telemetry::Telemetry;
 
 /// The state of both is charged to the `groups` budget.
@@ -26,7 +27,7 @@ pub(super) fn build(
     logs: &LogManager,
     topics: &Arc<Topics>,
     image: &Arc<ArcSwap<MetadataImage>>,
-    telemetry: &Arc<Telemetry>,
+    (telemetry, failure): (&Arc<Telemetry>, &Arc<Failure>),
 ) -> (Arc<Groups>, Arc<Transactions>, LocalMarkers) {
     let [group_charge, transaction_charge] =
         StateCharge::pair(&budgets.groups, &budgets.failover, &logs.shared().producer_ids);
@@ -35,6 +36,7 @@ pub(super) fn build(
         receive: budgets.receive.clone(),
         image: Arc::clone(image),
         telemetry: Arc::clone(telemetry),
+        failure: Arc::clone(failure),
         skips_corrupt_batches: config.get(keys::SKIP_CORRUPT_COORDINATOR_BATCHES),
         free_memory: Arc::default(),
     };

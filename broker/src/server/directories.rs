@@ -16,10 +16,10 @@ use weir_storage::log_dir::META_PROPERTIES;
 use weir_storage::{LogDir, LogManager, MetaProperties, StorageError, TopicPartition};
 
 use super::error::ServerError;
-use super::machine;
 use super::offline_replicas::may_be_elected;
 use crate::cluster::quorum;
 use crate::cluster::{Assignment, random_uuid};
+use crate::runtime::machine;
 use crate::runtime::now_ms;
 
 /// Partitions of a missing directory that are named; the rest are counted.
@@ -181,7 +181,7 @@ pub(super) fn identify_as(
 
 /// A directory without a `meta.properties` that holds partitions: the file was lost, and a new cluster id would make
 /// clients of the old cluster take this one for another.
-fn refuse_unnamed(logs: &LogManager, dir: &LogDir, node_id: i32) -> Result<(), ServerError> {
+pub(super) fn refuse_unnamed(logs: &LogManager, dir: &LogDir, node_id: i32) -> Result<(), ServerError> {
     if !dir.is_online() {
         return Ok(());
     }
@@ -240,6 +240,16 @@ fn format(
     let bootstrap = new_cluster_records(config);
     quorum::write_bootstrap(dir.disk(), dir.path(), &bootstrap, now_ms())
         .map_err(|error| ServerError::System { what: "cannot write bootstrap.checkpoint", error })
+}
+
+/// Leaves directories that Kafka's storage tool has just formatted for this node to [`confirm_format`].
+pub(super) fn mark_unconfirmed(logs: &LogManager) -> Result<(), StorageError> {
+    for dir in logs.dirs() {
+        let Some(mut properties) = dir.meta_properties()? else { continue };
+        properties.other.insert(UNCONFIRMED.to_owned(), "true".to_owned());
+        dir.write_meta_properties(&properties)?;
+    }
+    Ok(())
 }
 
 /// Refuses directories that a cluster member formatted by itself if the cluster has records nowhere but on this broker: it

@@ -66,7 +66,9 @@ impl Joining {
     ) -> Result<(Self, Identity), ServerError> {
         logs.enable_replication();
         let dir = directories::metadata_dir(logs, config);
-        ObservedLog::check_is_observers(dir, config.node_id())?;
+        if !config.is_combined_node() {
+            ObservedLog::check_is_observers(dir, config.node_id())?;
+        }
         let link = ControllerLink::new(Dialer::controller(config, memory).map_err(ServerError::Cluster)?);
         let peers = Peers::new(Dialer::inter_broker(config, memory, sockets).map_err(ServerError::Cluster)?);
         let probed = member::probe(config, link.dialer()).await.map_err(ServerError::Cluster)?;

@@ -6,7 +6,9 @@ mod acceptor;
 mod background;
 mod bootstrap;
 mod budget;
+mod children;
 mod cleaning;
+mod combined;
 mod config;
 mod coordinator_health;
 mod coordinators;
@@ -17,8 +19,8 @@ mod error;
 mod fetchers;
 mod hung_directories;
 mod listeners;
-mod machine;
 mod membership;
+mod moves;
 mod offline;
 mod offline_replicas;
 mod own_quorum;
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
+use weir_jvm::Supervisor;
 use weir_metadata::properties::keys;
 
 use self::source::RunningSource;
@@ -125,6 +128,8 @@ impl Server {
             broker.metadata_log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
         }
         let logs_closed = broker.logs.close(broker.role.broker_epoch(), now_ms());
+        // Last: the controlled shutdown may need this node's controller, which also holds a directory's lock.
+        broker.children().for_each(Supervisor::stop);
         // First, since a failed directory also keeps logs from being closed.
         if let Some(reason) = member.and_then(|member| member.status().failure) {
             return Err(ServerError::Cluster(reason));

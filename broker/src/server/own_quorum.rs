@@ -94,9 +94,9 @@ fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
     match has_dynamic_quorum(config).then(|| stored_quorum(Path::new(&dir))) {
         Some(StoredQuorum::WithoutVoters) => Err(format!(
             "{dir} was formatted without voters (kafka-storage.sh format --no-initial-controllers), so this node is meant to \
-             join other controllers. weir cannot be one of several controllers, and would start a second cluster. To join as \
-             a broker, set process.roles=broker; for a standalone server, format an empty directory with --standalone, or \
-             let weir format it"
+             join other controllers. A standalone server would start a second cluster. To join as a combined node, set \
+             kafka.controller.enable=true; to join as a broker, set process.roles=broker; for a standalone server, format an \
+             empty directory with --standalone, or let weir format it"
         )),
         stored => Ok(stored.unwrap_or(StoredQuorum::Unknown)),
     }

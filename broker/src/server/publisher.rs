@@ -15,7 +15,8 @@ use weir_metadata::image::{
 use weir_metadata::properties::{BrokerConfig, TopicConfig, keys};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::wire::Uuid;
-use weir_storage::{LogDir, StorageError, TopicPartition};
+use weir_replication::leader::Leader;
+use weir_storage::{Log, LogDir, StorageError, TopicPartition};
 
 use super::config::connection_limits;
 use super::offline_replicas::{Offline, may_be_elected};
@@ -382,6 +383,36 @@ impl Broker {
         state: &PartitionState,
         is_retry: bool,
     ) -> Result<(), Offline> {
+        self.open_successor(image, topic, state, is_retry, None)
+    }
+
+    /// Takes the replica with `log` out of service while `replace` changes its log, and continues in the same leader epoch.
+    /// Meanwhile its clients get NOT_LEADER_OR_FOLLOWER. `None` if the replica is not in service.
+    pub(super) fn reopen_partition<R>(&self, log: &Log, replace: impl FnOnce() -> R) -> Option<R> {
+        let _turn = self.following.lock();
+        let (image, topic, name) = (self.image(), self.topics.by_id(log.topic_id()?)?, log.topic_partition());
+        let state = image.topics().partition(topic.id, name.partition())?;
+        let partition = topic.partition(name.partition())?;
+        let leader = partition.hand_over();
+        self.on_partition_change(&topic, &partition, None);
+        let outcome = replace();
+        if let Err(error) = self.open_successor(&image, &topic, state, false, leader) {
+            tracing::error!("cannot open the log of {name}, will retry: {error}");
+        }
+        self.report_directory(&image, &topic, state);
+        self.start_loading();
+        Some(outcome)
+    }
+
+    /// `leader` is from [`Partition::hand_over`].
+    fn open_successor(
+        &self,
+        image: &MetadataImage,
+        topic: &Topic,
+        state: &PartitionState,
+        is_retry: bool,
+        leader: Option<Leader>,
+    ) -> Result<(), Offline> {
         let index = state.partition_id;
         let Ok(position) = usize::try_from(index) else { return Ok(()) };
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
@@ -419,6 +450,9 @@ impl Broker {
         });
         if let Some(remote) = &self.remote {
             remote.set_tiering(&partition, tiering);
+        }
+        if let Some(leader) = leader {
+            partition.continue_as(leader, state, topic.settings.load().config.min_insync_replicas);
         }
         topic.put(position, Some(Arc::clone(&partition)));
         self.on_partition_change(topic, &partition, Some(state));

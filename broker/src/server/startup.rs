@@ -14,6 +14,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use tokio::net::TcpListener;
 use weir_budget::{CHUNK_BYTES, ChunkPool};
+use weir_jvm::Supervisor;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::{SocketBuffers, WINDOW_BYTES};
@@ -28,7 +29,7 @@ use super::error::ServerError;
 use super::listeners::{HeldListener, bind_listeners, start_http};
 use super::source::{MetadataSource, Registered};
 use super::{
-    Server, background, budget, coordinators, hung_directories, machine, membership, own_quorum, recovery,
+    Server, background, budget, combined, coordinators, hung_directories, membership, own_quorum, recovery,
     release, tiering, tls,
 };
 use crate::api::table;
@@ -44,6 +45,7 @@ use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::{self, RemoteLogManager};
 use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::failure::Failure;
+use crate::runtime::machine;
 use crate::runtime::watchdog::Watchdog;
 use crate::security::authorizer::Authorizer;
 use crate::security::quotas::Quotas;
@@ -96,6 +98,8 @@ struct Planned {
 
 /// The directories are locked and the ports are bound. Only the HTTP probes are served.
 struct Locked {
+    /// Of a combined node, once the metadata is read.
+    controller: Option<Supervisor>,
     socket_buffers: Arc<SocketBuffers>,
     http: HttpServer,
     failure: Arc<Failure>,
@@ -194,7 +198,18 @@ impl Planned {
             config.get(keys::SOCKET_RECEIVE_BUFFER_BYTES),
             config.get(keys::SOCKET_SEND_BUFFER_BYTES),
         );
-        Ok(Locked { socket_buffers, http, failure, held, addresses, listeners, logs, sasl, planned: self })
+        Ok(Locked {
+            controller: None,
+            socket_buffers,
+            http,
+            failure,
+            held,
+            addresses,
+            listeners,
+            logs,
+            sasl,
+            planned: self,
+        })
     }
 }
 
@@ -204,6 +219,7 @@ impl Locked {
         interrupted: &mut (impl Future<Output = ()> + Unpin),
     ) -> Result<Checked, ServerError> {
         let Planned { config, descriptor_limit, budgets, layout, .. } = &self.planned;
+        self.controller = unless(interrupted, combined::start_controller(config, &self.logs)).await?;
         let opened = MetadataSource::open(config, &self.logs, layout, budgets, &self.socket_buffers);
         let (source, identity) = unless(interrupted, opened).await?;
         let config = release::adopt(config.clone(), source.image())?;
@@ -236,8 +252,18 @@ impl Recovered {
     /// Builds the broker, applies the image to it, and starts the metadata source and the background tasks.
     fn run(self) -> Result<Running, ServerError> {
         // Variables are dropped in reverse order, so the source goes first here too.
-        let Locked { socket_buffers, http, failure, held, addresses, listeners, logs, sasl, planned } =
-            self.locked;
+        let Locked {
+            socket_buffers,
+            http,
+            failure,
+            held,
+            addresses,
+            listeners,
+            logs,
+            sasl,
+            planned,
+            controller,
+        } = self.locked;
         let Self { tls, remote, cluster_id, registered, .. } = self;
         let Planned { config, static_config, descriptors, budgets, layout, began, .. } = planned;
         let Registered { source, role, image, metadata_log, .. } = registered;
@@ -261,9 +287,10 @@ impl Recovered {
             &logs,
             &topics,
             &published,
-            &telemetry,
+            (&telemetry, &failure),
         );
         let broker = Arc::new(Broker {
+            controller_process: controller,
             to_assign: parking_lot::Mutex::default(),
             registry,
             disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use weir_budget::Holder;
+use weir_budget::Budget;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{self, METADATA_TOPIC, StoreLocation, TopicTiering};
 use weir_metadata::properties::{BrokerConfig, keys};
@@ -14,20 +14,22 @@ use weir_storage::checkpoint::LOG_START_OFFSET_CHECKPOINT;
 use weir_storage::{LOG_SUFFIX, LogManager};
 use weir_tier::cache::{Cache, CacheConfig};
 use weir_tier::layout::{self, Part};
-use weir_tier::metadata::{PartitionId, SegmentTable};
+use weir_tier::metadata::PartitionId;
 use weir_tier::segment::Segments;
 use weir_tier::store::{ErrorKind, Store, StoreConfig, StoreKind};
 
+use super::children;
 use super::error::ServerError;
 use crate::broker::Broker;
 use crate::plan::{Feature, Memory};
-use crate::replica::remote::{self, Loaded, Opened};
+use crate::replica::remote::{self, Loaded, Opened, Tables};
 
 /// Topics that a refusal names; the rest are counted.
 const MAX_NAMED: usize = 20;
 /// How long startup waits to learn whether the store has Kafka's segments.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PROBES: usize = 8;
+const PLUGIN_START_WAIT: Duration = Duration::from_secs(30);
 /// The steps of copying and deleting that run at once, and their records.
 const TASK_BYTES: u64 = 128 * 1024;
 /// The files of the segments that are being copied.
@@ -45,6 +47,7 @@ fn store_kind(config: &BrokerConfig) -> Option<StoreKind> {
     is_enabled(config).then(|| match tiering::store_location(config) {
         Ok(StoreLocation::Directory(_)) => StoreKind::File,
         Ok(StoreLocation::Url(url)) => StoreKind::of_url(&url).unwrap_or(StoreKind::S3),
+        Ok(StoreLocation::Plugin(_)) => StoreKind::Plugin,
         _ => StoreKind::S3,
     })
 }
@@ -142,29 +145,36 @@ pub(super) async fn open(
                       remote.storage.enable=true. Enable it, or delete or untier those topics first";
         return if tiered().next().is_some() { Err(refusal(tiered(), reason)) } else { Ok(None) };
     };
-    let store_config = match tiering::store_location(config).map_err(|reason| refusal(tiered(), &reason))? {
-        StoreLocation::Url(url) => parse_store(config, &url)?,
-        StoreLocation::Directory(dir) => StoreConfig::directory(Path::new(&dir)),
+    let location = tiering::store_location(config).map_err(|reason| refusal(tiered(), &reason))?;
+    let open = |it: StoreConfig| {
+        Store::open(&it, budgets.requests.clone()).map_err(|it| refusal([], &it.to_string()))
+    };
+    let store = match location {
+        StoreLocation::Url(url) => open(parse_store(config, &url)?)?,
+        StoreLocation::Directory(dir) => open(StoreConfig::directory(Path::new(&dir)))?,
+        StoreLocation::Plugin(class) => open_plugin(config, class, &budgets.requests)
+            .await
+            .map_err(|reason| refusal(tiered(), &reason))?,
         _ => unreachable!("every kind of location is handled"),
     };
-    let store = Store::open(&store_config, budgets.requests.clone())
-        .map_err(|error| refusal([], &error.to_string()))?;
+    let tables = Tables::new(&budgets.segments, &store);
     let mut loaded = if config.is_cluster_member() {
         let is_ours = |id: &PartitionId| {
             let partition = image.topics().partition(id.topic_id, id.partition);
             partition.is_none_or(|it| it.replicas.contains(&config.node_id()))
         };
-        remote::survey(logs, image, &is_ours, &budgets.segments, &memory.receive)
+        remote::survey(logs, image, &is_ours, &tables, &memory.receive)
     } else {
-        remote::load(logs, image, config.node_id(), &budgets.segments, &memory.receive)
+        remote::load(logs, image, config.node_id(), &tables, &memory.receive)
             .map_err(|error| refusal(tiered(), &format!("cannot read {METADATA_TOPIC}: {error}")))?
     };
     let custom: Vec<_> =
         loaded.partitions.values().filter(|it| it.has_custom_metadata).map(|it| &*it.id.topic).collect();
-    if !custom.is_empty() {
+    if !custom.is_empty() && store.child().is_none() {
         return Err(refusal(
             custom,
-            "remote segments were written by a storage plug-in whose layout weir cannot read",
+            "remote segments were written by a storage plug-in whose layout weir cannot read: set \
+             remote.log.storage.manager.class.name to that plug-in",
         ));
     }
     if image.topics().by_name(METADATA_TOPIC).is_none() {
@@ -172,29 +182,42 @@ pub(super) async fn open(
     }
     if config.is_cluster_member() {
         // The segments may have expired while this broker was down. A leader checks again, with current metadata.
-        if let Some(reason) = other_layout(&store, &store_config, &loaded).await {
+        if let Some(reason) = other_layout(&store, &loaded).await {
             tracing::warn!("unless they were deleted while this broker was down, {reason}");
         }
         // The remote logs of deleted and untiered topics are found only here. Their segments are read from the leaders.
         for partition in loaded.partitions.values_mut() {
-            partition.table =
-                SegmentTable::new(budgets.segments.empty_lease(Holder::new("remote segments", 0)));
+            partition.table = tables.empty();
         }
     } else if !loaded.has_own_copies
-        && let Some(reason) = other_layout(&store, &store_config, &loaded).await
+        && let Some(reason) = other_layout(&store, &loaded).await
     {
         return Err(refusal(loaded.partitions.values().map(|it| &*it.id.topic), &reason));
     }
     let cache = Cache::open(store.clone(), &cache_config(config, descriptor_limit))
         .map_err(|error| refusal([], &format!("{}: {error}", keys::REMOTE_LOG_CACHE_DIR.name)))?;
     let segments: usize = loaded.partitions.values().map(|it| it.table.iter().len()).sum();
-    tracing::info!(store = %store_config, segments, "tiered storage is enabled");
+    tracing::info!(%store, segments, "tiered storage is enabled");
     Ok(Some(Opened {
         store,
         cache,
         loaded,
         max_borrowed_copies: max_borrowed_copies(descriptor_limit) as usize,
     }))
+}
+
+/// As in Kafka, a plug-in that cannot be loaded or configured refuses startup. One that hangs does not.
+async fn open_plugin(config: &BrokerConfig, class: String, budget: &Budget) -> Result<Store, String> {
+    let mut plugin = children::plugin(config, class)?;
+    plugin.cache_dir = Some(cache_config(config, 0).dir);
+    let store = Store::open_plugin(plugin, budget.clone()).map_err(|error| error.to_string())?;
+    if let Some(child) = store.child() {
+        match tokio::time::timeout(PLUGIN_START_WAIT, child.session()).await {
+            Ok(started) => drop(started?),
+            Err(_) => tracing::warn!(%store, "the storage plug-in has not started yet; going on without it"),
+        }
+    }
+    Ok(store)
 }
 
 /// Refuses logs that start below their first local segment although nothing records remote segments.
@@ -223,8 +246,12 @@ fn refuse_unrecorded_history(
     if topics.is_empty() { Ok(()) } else { Err(refusal(topics.iter().map(|name| &**name), &reason)) }
 }
 
-/// Why the store cannot be used, if it has none of some recorded segments. A store that does not respond is let through.
-async fn other_layout(store: &Store, config: &StoreConfig, loaded: &Loaded) -> Option<String> {
+/// Why the store cannot be used, if it has none of some recorded segments. A store that does not respond is let through,
+/// and so is a plug-in.
+async fn other_layout(store: &Store, loaded: &Loaded) -> Option<String> {
+    if store.child().is_some() {
+        return None;
+    }
     let mut missing = None;
     let samples = loaded.partitions.values().flat_map(|it| {
         let finished = || it.table.iter().filter(|segment| segment.is_finished());
@@ -239,14 +266,14 @@ async fn other_layout(store: &Store, config: &StoreConfig, loaded: &Loaded) -> O
             Ok(Ok(_)) => return None,
             Ok(Err(error)) if error.kind() == ErrorKind::NotFound => missing = Some(key),
             _ => {
-                tracing::warn!(store = %config, "the remote store does not respond; its layout was not checked");
+                tracing::warn!(%store, "the remote store does not respond; its layout was not checked");
                 return None;
             }
         }
     }
     let key = missing?;
     Some(format!(
-        "{config} does not have the remote segments, such as {key}: it is the wrong store, or a plug-in wrote them in a layout \
+        "{store} does not have the remote segments, such as {key}: it is the wrong store, or a plug-in wrote them in a layout \
          that weir cannot read"
     ))
 }

@@ -81,6 +81,8 @@ pub(crate) struct Metrics {
     pub(crate) replication: ReplicationMetrics,
     /// Most anonymous memory seen by a sample, bytes.
     peak_rss_anon: AtomicU64,
+    /// The latest sample.
+    rss_anon: AtomicU64,
     /// Requests by API.
     pub(crate) apis: Apis,
     /// Operations that the authorizer denied.
@@ -151,7 +153,13 @@ impl Metrics {
 
     /// Notes a sample of the process's anonymous memory and returns the largest so far.
     pub(crate) fn note_anonymous(&self, bytes: u64) -> u64 {
+        self.rss_anon.store(bytes, Ordering::Relaxed);
         self.peak_rss_anon.fetch_max(bytes, Ordering::Relaxed).max(bytes)
+    }
+
+    /// The latest sample of anonymous memory, and the largest.
+    pub(crate) fn anonymous_bytes(&self) -> [u64; 2] {
+        [&self.rss_anon, &self.peak_rss_anon].map(|it| it.load(Ordering::Relaxed))
     }
 
     pub(crate) fn accepted_connection(&self) {

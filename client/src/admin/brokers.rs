@@ -1,8 +1,12 @@
 //! Describes the cluster's brokers and finds its controller.
 
-use weir_protocol::messages::ErrorCode;
+use std::collections::BTreeSet;
 
-use super::Admin;
+use weir_protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeLogDirsRequest, ErrorCode,
+};
+
+use super::{Admin, ConfigResource, check, entry};
 use crate::cluster::{Address, address_of};
 use crate::{Error, Result};
 
@@ -32,6 +36,18 @@ pub struct Broker {
     pub rack: Option<String>,
 }
 
+/// The anonymous memory of a weir broker, without its child processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BrokerMemory {
+    /// Its `memory.budget.bytes`.
+    pub budget_bytes: u64,
+    /// What it uses now. Older brokers do not report it.
+    pub used_bytes: Option<u64>,
+    /// The most that it has used.
+    pub peak_bytes: Option<u64>,
+}
+
 impl Broker {
     pub(super) fn address(&self) -> Address {
         address_of(&self.host, self.port)
@@ -48,6 +64,37 @@ impl Admin {
     /// The cluster's id, controller and active brokers.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
         self.retry("describing the cluster", || self.load_cluster()).await
+    }
+
+    /// Asks an active broker for its memory; `None` if it is not weir. Needs DescribeConfigs on the cluster.
+    pub async fn describe_broker_memory(&self, id: i32) -> Result<Option<BrokerMemory>> {
+        const OPERATION: &str = "describing a broker's memory";
+        const NAMES: [&str; 3] = ["memory.budget.bytes", "memory.used.bytes", "memory.peak.bytes"];
+        let (resource_type, resource_name) = ConfigResource::Broker(id).type_and_name();
+        let configuration_keys = Some(NAMES.map(str::to_owned).into());
+        let resource = DescribeConfigsResource {
+            resource_type,
+            resource_name,
+            configuration_keys,
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response = self.retry(OPERATION, || self.call_broker(Some(id), &request)).await?;
+        let result = entry(OPERATION, response.results)?;
+        check(OPERATION, result.error_code, result.error_message)?;
+        // Kafka lists the properties of its file that it does not know, but without their values.
+        let [budget_bytes, used_bytes, peak_bytes] =
+            NAMES.map(|name| result.configs.iter().find(|it| it.name == name)?.value.as_ref()?.parse().ok());
+        Ok(budget_bytes.map(|budget_bytes| BrokerMemory { budget_bytes, used_bytes, peak_bytes }))
+    }
+
+    /// The topics of which an active broker has a replica. Needs Describe on the cluster, but not on the topics.
+    pub async fn list_broker_topics(&self, id: i32) -> Result<BTreeSet<String>> {
+        const OPERATION: &str = "describing a broker's log directories";
+        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+        let response = self.retry(OPERATION, || self.call_broker(Some(id), &request)).await?;
+        check(OPERATION, response.error_code, None)?;
+        Ok(response.results.into_iter().flat_map(|dir| dir.topics).map(|topic| topic.name).collect())
     }
 
     pub(super) async fn load_cluster(&self) -> Result<ClusterDescription> {

@@ -46,7 +46,7 @@ impl ConfigResource {
         }
     }
 
-    fn type_and_name(&self) -> (i8, String) {
+    pub(super) fn type_and_name(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.clone()),
             Self::Broker(id) => (4, id.to_string()),
@@ -294,7 +294,11 @@ impl Admin {
     }
 
     /// Calls the broker with this id, or any broker.
-    async fn call_broker<R: Request + Clone>(&self, id: Option<i32>, request: &R) -> Result<R::Response> {
+    pub(super) async fn call_broker<R: Request + Clone>(
+        &self,
+        id: Option<i32>,
+        request: &R,
+    ) -> Result<R::Response> {
         let Some(id) = id else { return self.cluster.call_any(|_| request.clone()).await };
         let cluster = self.load_cluster().await?;
         let Some(broker) = cluster.broker(id) else {

@@ -191,7 +191,7 @@ pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
             tls_listeners.push(listener.name.clone());
             (TLS_THREAD_BYTES, text!("one TLS record", "一个 TLS 记录"))
         } else if tiered {
-            // Records from tiered storage are answered from the heap.
+            // Records from tiered storage are sent from the heap.
             largest(&["socket.request.max.bytes", "fetch.max.bytes"])
         } else {
             largest(&["socket.request.max.bytes"])
@@ -298,7 +298,7 @@ mod tests {
     /// Requests are not all that network threads carry, and a limit that refuses the topics' own batches is no cure.
     #[test]
     fn what_is_said_to_fit_does_fit_and_serves() {
-        // The answers with records of tiered storage stay as large as fetch.max.bytes, however small requests are.
+        // The responses with records of tiered storage stay as large as fetch.max.bytes, however small requests are.
         let text = "listeners=A://:1\nlistener.security.protocol.map=A:PLAINTEXT\nnum.network.threads=80\n\
                     remote.log.storage.system.enable=true\nremote.log.reader.threads=1\n";
         let tiered = |direct| plan(text, 1 << 30, Some(direct), 0, None);

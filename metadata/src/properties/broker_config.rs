@@ -321,10 +321,15 @@ impl BrokerConfig {
         parse_ip_overrides(&self.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES)).unwrap_or_default()
     }
 
-    /// Whether this broker joins Kafka's controllers (`process.roles=broker`) instead of being its own.
+    /// Whether this broker joins Kafka's controllers instead of being its own: with `process.roles=broker`, or as a combined node.
     pub fn is_cluster_member(&self) -> bool {
         let roles = self.get(keys::PROCESS_ROLES);
-        !roles.is_empty() && roles.iter().all(|role| role == "broker")
+        (!roles.is_empty() && roles.iter().all(|role| role == "broker")) || self.is_combined_node()
+    }
+
+    /// Whether this is a `broker,controller` node that runs Kafka's controller, because it is one of several.
+    pub fn is_combined_node(&self) -> bool {
+        super::combined::is_combined(self.written())
     }
 
     /// Replicas of a new topic without a count: 1 on a standalone server.

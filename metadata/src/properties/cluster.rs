@@ -1,4 +1,4 @@
-//! The properties of a cluster member (`process.roles=broker`), and the rules between them.
+//! The properties of a cluster member (`process.roles=broker`, or a combined node), and the rules between them.
 
 use super::listeners::{protocol_map, split_host_port};
 use super::table::{Scope, lookup};
@@ -66,6 +66,9 @@ pub(super) fn address(node_id: Option<i32>, text: &str) -> Option<ControllerAddr
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     check_controllers(config, errors);
     check_timeouts(config, errors);
+    if config.is_combined_node() {
+        super::combined::check(config, errors);
+    }
     let mut conflict = |text: String| errors.push(MetadataError::Conflict(text));
     if config.written().get(keys::NODE_ID.name).is_none() {
         conflict("process.roles=broker needs node.id, which must be unique in the cluster".to_owned());
@@ -80,7 +83,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
         )),
         Some(_) => {}
     }
-    for listener in &config.listeners().controller {
+    for listener in config.listeners().controller.iter().filter(|_| !config.is_combined_node()) {
         conflict(format!(
             "listeners has the controller listener {listener}, which a broker without the controller role cannot open; \
              remove it"
@@ -114,7 +117,7 @@ fn check_controllers(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
         let name = keys::CONTROLLER_QUORUM_VOTERS.name;
         match voter(text) {
             None => invalid(name, text, "expected id@host:port"),
-            Some(voter) if voter.node_id == Some(config.node_id()) => invalid(
+            Some(voter) if voter.node_id == Some(config.node_id()) && !config.is_combined_node() => invalid(
                 name,
                 text,
                 "this controller has the broker's node.id; with process.roles=broker the ids must differ, and a \

@@ -156,6 +156,10 @@ keys! {
     REMOTE_LOG_METADATA_MANAGER_CLASS_NAME: String = "remote.log.metadata.manager.class.name";
     REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX: String = "remote.log.metadata.manager.impl.prefix";
     REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME: Option<String> = "remote.log.storage.manager.class.name";
+    REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES: i32 = "remote.log.metadata.custom.metadata.max.bytes";
+    REMOTE_LOG_STORAGE_PLUGIN_HEAP_BYTES: i64 = "remote.log.storage.plugin.heap.bytes";
+    REMOTE_LOG_STORAGE_PLUGIN_TIMEOUT_MS: i64 = "remote.log.storage.plugin.timeout.ms";
+    REMOTE_LOG_STORAGE_MANAGER_CLASS_PATH: Option<String> = "remote.log.storage.manager.class.path";
     REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX: String = "remote.log.storage.manager.impl.prefix";
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: bool = "remote.log.storage.system.enable";
     REMOTE_LOG_STORAGE_URL: Option<String> = "remote.log.storage.url";
@@ -174,6 +178,10 @@ keys! {
     REQUEST_TIMEOUT_MS: i32 = "request.timeout.ms";
     SASL_MECHANISM_CONTROLLER_PROTOCOL: String = "sasl.mechanism.controller.protocol";
     SASL_MECHANISM_INTER_BROKER_PROTOCOL: String = "sasl.mechanism.inter.broker.protocol";
+    INITIAL_CONTROLLERS: Option<String> = "initial.controllers";
+    KAFKA_CONTROLLER_ENABLE: bool = "kafka.controller.enable";
+    KAFKA_CONTROLLER_HEAP_BYTES: i64 = "kafka.controller.heap.bytes";
+    KAFKA_LIBS: Option<String> = "kafka.libs";
     LOG_DIR_HANG_TIMEOUT_MS: i64 = "log.dir.hang.timeout.ms";
     SCRUB_BYTES_PER_SECOND: i64 = "scrub.bytes.per.second";
     SKIP_CORRUPT_COORDINATOR_BATCHES: bool = "skip.corrupt.coordinator.batches";

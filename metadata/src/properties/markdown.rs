@@ -15,8 +15,8 @@ Generated from the property table (`metadata/src/properties/table`) by `cargo xt
 
 `weir server FILE` reads Kafka's `server.properties` unchanged. It knows every property of Kafka 3.9 and 4.x. Startup fails
 if a value has the wrong type or is out of range, and the error names the value and the limit. It also fails if a property
-requests an unsupported feature that cannot be ignored safely: a custom authorizer, the controller role in a multi-node
-quorum, a remote storage plug-in, or ZooKeeper on other hosts. (ZooKeeper on this host, as in Kafka 3.9's sample file, is
+requests an unsupported feature that cannot be ignored safely: a custom authorizer, a controller-only node,
+a custom remote log metadata manager, or ZooKeeper on other hosts. (ZooKeeper on this host, as in Kafka 3.9's sample file, is
 ignored with a warning.) All other properties are accepted, and the startup log reports those that have no effect. An
 unknown name causes a warning that suggests the closest known one.
 

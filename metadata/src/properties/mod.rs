@@ -9,6 +9,7 @@ mod authorization;
 mod broker_config;
 mod check;
 pub mod cluster;
+pub mod combined;
 mod consumer_groups;
 mod describe;
 mod dynamic;

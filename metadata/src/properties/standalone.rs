@@ -12,10 +12,9 @@ use crate::MetadataError;
 
 const VOTERS: &str = keys::CONTROLLER_QUORUM_VOTERS.name;
 const BOOTSTRAP: &str = keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name;
-const ONE_OF_SEVERAL: &str = "weir cannot be one of several controllers. Either run a single standalone node in place of \
-    the whole cluster, or run separate Apache Kafka controllers, with ids that no broker has, and make every weir node their \
-    broker (docs/cluster-runbook.md, \"From combined nodes to separate controllers\")";
-const JOIN_AS_BROKER: &str =
+const ONE_OF_SEVERAL: &str = "a standalone server cannot be one of several controllers; for a combined node, set \
+    process.roles=broker,controller and kafka.controller.enable=true (docs/combined-nodes.md)";
+pub(super) const JOIN_AS_BROKER: &str =
     "to join as a broker, set process.roles=broker and remove the controller listener from listeners";
 
 /// A bootstrap server that the properties do not show to be this node.
@@ -83,14 +82,14 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
         [server] => {
             let text = match (identify(config, server), has_dynamic_quorum(config)) {
                 (Identity::Another, true) => format!(
-                    "{server} is not this node's controller listener, and weir cannot join other controllers: a first \
+                    "{server} is not this node's controller listener, and a standalone server cannot join other controllers: a first \
                      startup is refused, and an existing directory stays a cluster of its own"
                 ),
                 (Identity::Another, false) => format!(
                     "{server} is not this node and is never contacted: {VOTERS} makes this node a cluster of its own"
                 ),
                 (Identity::Unknown { has_other_name: true, .. }, true) => format!(
-                    "{server} is not in listeners or advertised.listeners, and weir cannot join other controllers: a first \
+                    "{server} is not in listeners or advertised.listeners, and a standalone server cannot join other controllers: a first \
                      startup is refused unless the host is this node"
                 ),
                 _ => return,
@@ -132,7 +131,7 @@ fn check_voters(config: &BrokerConfig) -> Result<(), MetadataError> {
 fn several(name: &str, count: usize, may_include_this_node: bool) -> MetadataError {
     let remedy = match may_include_this_node {
         true => ONE_OF_SEVERAL.to_owned(),
-        false => format!("weir cannot be one of several controllers; {JOIN_AS_BROKER}"),
+        false => format!("a standalone server cannot be one of several controllers; {JOIN_AS_BROKER}"),
     };
     MetadataError::NotServed {
         name: name.to_owned(),
@@ -151,9 +150,9 @@ fn refusal(config: &BrokerConfig, server: &str) -> String {
         None => ("a controller listener of this node".to_owned(), "remove the property".to_owned()),
     };
     format!(
-        "{BOOTSTRAP} names {server}, which is not known to be {own}. weir cannot be one of several controllers, and would \
-         start a second cluster. If that is an Apache Kafka controller: {JOIN_AS_BROKER}. If it leads only to this node, as \
-         a Kubernetes Service may: {remedy}"
+        "{BOOTSTRAP} names {server}, which is not known to be {own}. A standalone server would start a second cluster. If that \
+         is another controller: set kafka.controller.enable=true for a combined node; or, {JOIN_AS_BROKER}. If it leads only \
+         to this node, as a Kubernetes Service may: {remedy}"
     )
 }
 

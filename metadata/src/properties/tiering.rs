@@ -64,6 +64,8 @@ pub enum StoreLocation {
     Url(String),
     /// `rsm.config.dir` of Kafka's LocalTieredStorage.
     Directory(String),
+    /// The class of any other RemoteStorageManager.
+    Plugin(String),
 }
 
 /// The settings after `rsm.config.`. They may be secrets.
@@ -78,7 +80,7 @@ pub fn store_settings(broker: &BrokerConfig) -> BTreeMap<String, String> {
 /// The configured store. The error says why it cannot be used and what to do.
 ///
 /// # Errors
-/// A Java plug-in for storage or metadata, no store, or two of them.
+/// A Java plug-in for metadata, no store, or two of them.
 pub fn store_location(broker: &BrokerConfig) -> Result<StoreLocation, String> {
     let manager = broker.get(keys::REMOTE_LOG_METADATA_MANAGER_CLASS_NAME);
     if manager != TOPIC_BASED_MANAGER {
@@ -89,10 +91,13 @@ pub fn store_location(broker: &BrokerConfig) -> Result<StoreLocation, String> {
     }
     let class = broker.get(keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME);
     if let Some(class) = class.as_ref().filter(|class| *class != LOCAL_TIERED_STORAGE) {
-        return Err(format!(
-            "remote.log.storage.manager.class.name={class} is not supported: weir loads no Java plug-in and reads only \
-             the object layout of LocalTieredStorage. For new topics, remove it and set remote.log.storage.url"
-        ));
+        return match broker.get(keys::REMOTE_LOG_STORAGE_URL) {
+            None => Ok(StoreLocation::Plugin(class.clone())),
+            Some(_) => Err(format!(
+                "remote.log.storage.url and remote.log.storage.manager.class.name={class} both name a store; remove one. \
+                 Only the plug-in can read the segments that it has written"
+            )),
+        };
     }
     let dir = store_settings(broker).remove("dir").filter(|dir| class.is_some() && !dir.is_empty());
     match (broker.get(keys::REMOTE_LOG_STORAGE_URL), dir) {
@@ -126,7 +131,7 @@ pub fn is_protected(broker: &BrokerConfig, topic: &str) -> bool {
     topic == METADATA_TOPIC && broker.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
-/// Checks the broker's properties. A plug-in is refused at startup, where the topics that need it are known.
+/// Checks the broker's properties. A metadata plug-in is refused at startup, where the topics that need it are known.
 pub(super) fn check(broker: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     let url = broker.get(keys::REMOTE_LOG_STORAGE_URL);
     // The URL appears in logs and in DescribeConfigs.

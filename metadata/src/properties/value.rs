@@ -31,7 +31,7 @@ pub enum PropertyType {
 }
 
 impl PropertyType {
-    /// The number of the type in DescribeConfigs answers.
+    /// The number of the type in DescribeConfigs responses.
     pub fn config_type_id(self) -> i8 {
         match self {
             Self::Boolean => 1,
@@ -288,7 +288,7 @@ impl Value {
     }
 }
 
-/// The value as Kafka writes it in answers: sizes as plain numbers, doubles as Java prints them.
+/// The value as Kafka writes it in responses: sizes as plain numbers, doubles as Java prints them.
 impl std::fmt::Display for Value {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

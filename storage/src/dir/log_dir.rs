@@ -221,6 +221,7 @@ pub struct LogDir {
     previous_broker_epoch: Option<i64>,
     offline: AtomicBool,
     vanished: AtomicBool,
+    is_lock_lent: AtomicBool,
     hung: AtomicBool,
     /// Once offline, it does not come back: the controller has moved its leaders for good.
     pub(crate) stays_offline: AtomicBool,
@@ -350,6 +351,7 @@ impl LogDir {
             previous_broker_epoch: None,
             offline: AtomicBool::new(false),
             vanished: AtomicBool::new(false),
+            is_lock_lent: AtomicBool::new(false),
             hung: AtomicBool::new(false),
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
@@ -451,11 +453,13 @@ impl LogDir {
         if self.is_hung() {
             return;
         }
-        let Some(expected) = self.lock.lock().as_ref().and_then(|(file, _)| file.metadata().ok()) else {
-            return;
+        let locked = self.lock.lock().as_ref().and_then(|(file, dir)| Some((file.metadata().ok()?, *dir)));
+        let Some((file, dir)) = locked else { return };
+        let there = match self.is_lock_lent.load(Ordering::Relaxed) {
+            // Kafka deletes the lock file when it shuts down.
+            true => identity(&self.path).ok() == Some(dir) && self.path.join(META_PROPERTIES).exists(),
+            false => identity(&self.path.join(LOCK_FILE)).ok() == Some((file.dev(), file.ino())),
         };
-        let there = std::fs::metadata(self.path.join(LOCK_FILE))
-            .is_ok_and(|found| (found.dev(), found.ino()) == (expected.dev(), expected.ino()));
         if !there && self.is_online() {
             self.vanished.store(!self.stays_offline.load(Ordering::Relaxed), Ordering::Release);
             self.mark_offline("the directory no longer exists");
@@ -638,6 +642,16 @@ impl LogDir {
         self.disk.replace(&path, json.as_bytes(), true).context("write", &path)
     }
 
+    /// Lets a child process take the lock. This process goes on using the directory.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`].
+    pub fn lend_lock(&self) -> Result<(), StorageError> {
+        let Some((file, _)) = &*self.lock.lock() else { return Ok(()) };
+        self.is_lock_lent.store(true, Ordering::Relaxed);
+        fcntl_lock(file, FlockOperation::Unlock).map_err(io::Error::from).context("unlock", &self.path)
+    }
+
     /// Gives the lock back. Dropping does the same.
     pub fn unlock(&self) {
         if let Some((file, identity)) = self.lock.lock().take() {
@@ -708,6 +722,19 @@ mod tests {
             assert!(error.contains("restore the file") && error.contains("/d/meta.properties"), "{error}");
         }
         assert!(MetaProperties::parse(b"version=9\n", path).unwrap_err().to_string().contains("unknown"));
+    }
+
+    #[test]
+    fn the_borrower_of_the_lock_may_delete_its_file() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = LogDir::lock(&Disk::new(), root.path()).unwrap();
+        std::fs::write(root.path().join(META_PROPERTIES), "").unwrap();
+        dir.lend_lock().unwrap();
+        for (name, stays_online) in [(LOCK_FILE, true), (META_PROPERTIES, false)] {
+            std::fs::remove_file(root.path().join(name)).unwrap();
+            dir.look_for_it();
+            assert_eq!(dir.is_online(), stays_online, "{name}");
+        }
     }
 
     #[test]

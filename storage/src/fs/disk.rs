@@ -441,17 +441,17 @@ impl Disk {
         Ok(file)
     }
 
-    /// Copies the first `length` bytes of `source` to `position` in `target`, in the kernel if possible.
+    /// Copies `range` of `source` to `position` bytes further on in `target`, in the kernel if possible.
     pub(crate) fn copy(
         &self,
         source: (&File, &Path),
         target: (&File, &Path),
         position: u64,
-        length: u64,
+        range: std::ops::Range<u64>,
     ) -> io::Result<()> {
-        let (mut from, mut to) = (0, position);
-        while from < length {
-            let step = (length - from).min(COPY_STEP_BYTES);
+        let (mut from, mut to) = (range.start, position + range.start);
+        while from < range.end {
+            let step = (range.end - from).min(COPY_STEP_BYTES);
             let allowed = self.hook.as_ref().is_none_or(|hook| {
                 [(Op::Read, source.1), (Op::Write, target.1)]
                     .into_iter()
@@ -470,7 +470,7 @@ impl Disk {
                     Ok(1..)
                 )
             {
-                return self.copy_through_window(source, target, position, from..length);
+                return self.copy_through_window(source, target, position, from..range.end);
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -24,13 +24,21 @@ pub struct FileHandle {
     file: File,
     path: PathBuf,
     writable: bool,
+    /// Where the last search of an index ended, in that index's own unit.
+    pub(crate) search_hint: AtomicU16,
     open: Arc<AtomicUsize>,
 }
 
 impl FileHandle {
     /// A handle for reading a file that belongs to no log, such as a part of a remote segment.
     pub fn adopt(file: File, path: PathBuf) -> Self {
-        Self { file, path, writable: false, open: Arc::new(AtomicUsize::new(1)) }
+        Self {
+            file,
+            search_hint: AtomicU16::new(0),
+            path,
+            writable: false,
+            open: Arc::new(AtomicUsize::new(1)),
+        }
     }
 
     /// The file, for positioned reads and `sendfile`.
@@ -201,7 +209,13 @@ impl FileHandles {
         };
         self.open.fetch_add(1, Ordering::Relaxed);
         self.opened.fetch_add(1, Ordering::Relaxed);
-        Ok(FileHandle { file, path, writable: access == Access::Write, open: Arc::clone(&self.open) })
+        Ok(FileHandle {
+            file,
+            search_hint: AtomicU16::new(0),
+            path,
+            writable: access == Access::Write,
+            open: Arc::clone(&self.open),
+        })
     }
 
     /// Closes files until at most `keep` slots are queued. Each slot is looked at no more than twice.

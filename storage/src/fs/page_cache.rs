@@ -14,6 +14,10 @@ use super::file_handles::FileHandle;
 const READ_AHEAD_BYTES: u64 = (1 << 20) + ADVICE_STEP_BYTES;
 /// The kernel limits one advice to the device's read-ahead or request size, which is usually at least this.
 const ADVICE_STEP_BYTES: u64 = 128 << 10;
+/// What a backlog reader leaves cached before its position, for a cut batch and for a reader just after it.
+const KEPT_BYTES: u64 = 1 << 20;
+/// How far back it evicts. Pages that are still in a socket buffer stay until a later miss.
+const EVICTED_BYTES: u64 = 16 << 20;
 
 /// Whether all pages of a range are cached or being read. `None` before Linux 6.5, or if the call is not permitted.
 #[expect(unsafe_code, reason = "rustix has no cachestat")]
@@ -66,6 +70,16 @@ impl FileHandle {
             let length = NonZeroU64::new(READ_AHEAD_BYTES - skip);
             // Advice is optional.
             let _ = fadvise(self.file(), position + skip, length, Advice::WillNeed);
+        }
+    }
+
+    /// Evicts what a reader has passed that missed the cache at `position`, so that its backlog does not displace the
+    /// ends of the logs. It may block.
+    pub fn evict_before(&self, position: u64) {
+        let (start, end) = (position.saturating_sub(EVICTED_BYTES), position.saturating_sub(KEPT_BYTES));
+        // On a file system that does not say what is cached, every read counts as a miss.
+        if start < end && read_now(self.file(), &mut [0], position) != Err(Errno::OPNOTSUPP) {
+            let _ = fadvise(self.file(), start, NonZeroU64::new(end - start), Advice::DontNeed);
         }
     }
 }

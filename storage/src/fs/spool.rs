@@ -61,6 +61,6 @@ impl Spool {
     }
 
     pub(crate) fn copy_to(&self, target: &FileHandle, position: u64) -> io::Result<()> {
-        self.disk.copy((&self.file, &self.path), (target.file(), target.path()), position, self.length)
+        self.disk.copy((&self.file, &self.path), (target.file(), target.path()), position, 0..self.length)
     }
 }

@@ -13,6 +13,7 @@ mod compacted;
 mod flush;
 pub mod leader_epoch;
 pub(crate) mod maintenance;
+pub(crate) mod mirror;
 pub(crate) mod read;
 mod recent;
 pub(crate) mod recovery;

@@ -34,6 +34,11 @@ impl LogManager {
         first_error
     }
 
+    pub(super) fn checkpoint_one(&self, dir: &Arc<LogDir>) -> Result<(), StorageError> {
+        let mut own = self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| Arc::ptr_eq(it, dir));
+        own.try_for_each(|(_, last)| self.checkpoint_dir(dir, &mut last.lock()))
+    }
+
     pub(super) fn checkpoint_dir(
         &self,
         dir: &Arc<LogDir>,

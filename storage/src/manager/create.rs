@@ -63,12 +63,16 @@ impl LogManager {
         };
         // Only here: a deleted partition of this name in another directory, which may have failed, is not in the way.
         self.retry_renames(Instant::now(), Some(&new.dir))?;
+        let is_in_checkpoints = unopened.is_some();
         let opened = match unopened {
             Some(it) => {
                 let options = LogOptions { config, topic_id, now_ms, ..it.options };
                 self.open_log(&dir, &options, it.is_tiered, it.high_watermark)
             }
             None => {
+                if home.is_some() {
+                    self.check_has_not_left(&dir, name, topic_id)?;
+                }
                 if self.is_foreign(&dir, name, topic_id, || false) {
                     self.rename_stray(&new.dir, name)?;
                 }
@@ -83,6 +87,8 @@ impl LogManager {
             other => other?,
         };
         self.forget_predecessor(log.log_dir(), name)?;
+        // A checkpoint must find it in one of the two tables.
+        let _no_checkpoint = is_in_checkpoints.then(|| dir.checkpointing.lock());
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));
         Ok(log)

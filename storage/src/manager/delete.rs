@@ -55,6 +55,7 @@ impl LogManager {
 
     /// Forgets a log. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds `changes`.
     fn take_out(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
+        self.end_move_of(name);
         let opened = self.logs.write().remove(name);
         let unopened = self.unopened.lock().remove(name);
         let (dir, path, delay_ms) = match (opened, unopened) {
@@ -200,7 +201,7 @@ impl LogManager {
 }
 
 /// Sixteen bytes that no other directory name has: the standard library's randomness is enough for a name.
-fn unique() -> [u8; 16] {
+pub(super) fn unique() -> [u8; 16] {
     let mut bytes = [0; 16];
     for half in bytes.chunks_mut(8) {
         half.copy_from_slice(&RandomState::new().build_hasher().finish().to_ne_bytes());

@@ -53,6 +53,7 @@ impl LogManager {
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<StartSummary, StorageError> {
         self.begin_writing()?;
+        let futures = self.find_futures(topics)?;
         let mut summary = StartSummary::default();
         let mut jobs: Vec<(Arc<LogDir>, LogOptions)> = Vec::new();
         let mut foreign = HashSet::new();
@@ -115,6 +116,7 @@ impl LogManager {
                 self.unopened.lock().insert(options.topic_partition.clone(), unopened);
             }
         }
+        self.resume_moves(futures, topics);
         // What the checkpoints say of partitions that are gone must not meet a new one of the same name.
         if let Err(error) = self.checkpoint() {
             tracing::warn!(%error, "cannot write the checkpoints after startup");

@@ -13,7 +13,9 @@ mod create;
 mod delete;
 mod load;
 mod maintenance;
+mod moving;
 mod placement;
+mod planned_moves;
 mod threads;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -27,6 +29,8 @@ use parking_lot::{Mutex, RwLock};
 use weir_budget::Budget;
 
 pub use self::claim::{Claim, LogTopics, StartSummary};
+pub use self::moving::MovingLog;
+pub use self::planned_moves::{MoveError, PlannedMove};
 use crate::counters::StorageCounters;
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
@@ -117,6 +121,8 @@ pub struct LogManager {
     deletes: Mutex<VecDeque<PendingDelete>>,
     max_pending_deletes: usize,
     unopened: Mutex<BTreeMap<TopicPartition, Box<Unopened>>>,
+    /// Changes under `changes`.
+    moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>>,
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
     is_replicated: AtomicBool,
@@ -185,6 +191,7 @@ impl LogManager {
             deletes: Mutex::default(),
             max_pending_deletes: config.max_pending_deletes.max(1),
             unopened: Mutex::default(),
+            moves: Mutex::default(),
             recovery_threads: config.recovery_threads.max(1),
             metadata_dir: config.metadata_dir.clone(),
             is_replicated: AtomicBool::new(false),

@@ -1,12 +1,14 @@
 //! A file of fixed-size entries in growing order: what the offset index and the time index have in common.
 //!
 //! New entries gather in a short tail in memory and go to the file in groups, so that an append costs no system call
-//! for its index and no index costs more memory than its tail. Nothing is mapped. A lookup narrows down with reads of
-//! one entry and then takes one block. Entries are hints for the caller to check; nothing here trusts them.
+//! for its index and no index costs more memory than its tail. Nothing is mapped. A lookup tries the block in which
+//! the last one ended, or else narrows down with reads of one entry and then takes one block.
+//! Entries are hints for the caller to check; nothing here trusts them.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
@@ -17,6 +19,8 @@ use crate::fs::no_wait;
 const TAIL_ENTRIES: usize = 16;
 /// Bytes that the last step of a lookup reads.
 const BLOCK_BYTES: usize = 4096;
+/// The unit of `FileHandle::search_hint`.
+const HINT_ENTRIES: u32 = 32;
 
 /// Where the files of a segment are.
 #[derive(Debug, Clone, Copy)]
@@ -274,7 +278,27 @@ impl<const N: usize> IndexFile<N> {
         }
         let handle = self.handle(place, Access::Read)?;
         let block_entries = (BLOCK_BYTES / N) as u32;
-        let (mut low, mut high) = (0u32, in_file);
+        let mut block = [0u8; BLOCK_BYTES];
+        let mut search_block = |low: u32, high: u32| -> io::Result<Option<(u32, [u8; N])>> {
+            let bytes = block.get_mut(..(high - low) as usize * N).unwrap_or_default();
+            let position = u64::from(low) * N as u64;
+            let count = place.handles.disk().read_at(handle.file(), handle.path(), bytes, position)?;
+            let (entries, _) = bytes.get(..count).unwrap_or_default().as_chunks::<N>();
+            let last = entries.partition_point(&at_most).checked_sub(1);
+            let found = last.and_then(|index| Some((low + index as u32, *entries.get(index)?)));
+            // A little earlier, because the next fetch may begin with the batch before this entry.
+            let hint = found.map_or(0, |(slot, _)| slot.saturating_sub(1) / HINT_ENTRIES);
+            handle.search_hint.store(hint as u16, Ordering::Relaxed);
+            Ok(found)
+        };
+        let start = u32::from(handle.search_hint.load(Ordering::Relaxed)) * HINT_ENTRIES;
+        let start = start.min(in_file.saturating_sub(block_entries));
+        let end = in_file.min(start + block_entries);
+        let (mut low, mut high) = match search_block(start, end)? {
+            None if start > 0 => (0, start),
+            Some((slot, _)) if slot + 1 == end && end < in_file => (slot, in_file),
+            found => return Ok(found),
+        };
         while high - low > block_entries {
             let middle = low + (high - low) / 2;
             if at_most(&self.read_slot(place, &handle, middle)?) {
@@ -283,13 +307,7 @@ impl<const N: usize> IndexFile<N> {
                 high = middle;
             }
         }
-        let mut block = [0u8; BLOCK_BYTES];
-        let bytes = block.get_mut(..(high - low) as usize * N).unwrap_or_default();
-        let position = u64::from(low) * N as u64;
-        let count = place.handles.disk().read_at(handle.file(), handle.path(), bytes, position)?;
-        let (entries, _) = bytes.get(..count).unwrap_or_default().as_chunks::<N>();
-        let matching = entries.partition_point(&at_most);
-        Ok(matching.checked_sub(1).and_then(|index| Some((low + index as u32, *entries.get(index)?))))
+        search_block(low, high)
     }
 
     /// Reads all entries in order, in blocks, while `visit` returns true.

@@ -11,6 +11,7 @@ mod jvm;
 mod legacy;
 mod manager;
 mod member;
+mod moves;
 mod preallocation;
 mod producer_quota;
 mod recovery;

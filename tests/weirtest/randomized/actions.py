@@ -5,9 +5,9 @@ import itertools
 import math
 import time
 
-from weirtest import frames
+from weirtest import frames, log_dirs
 from weirtest.budgeted import each_partition
-from weirtest.cluster import TIMEOUT_MS, errors_in
+from weirtest.cluster import TIMEOUT_MS, WEIR, errors_in
 from weirtest.history import Deletion, Partition
 from weirtest.kit import wait_until
 from weirtest.load import PARTITIONS
@@ -42,6 +42,12 @@ class Actions:
 
     def cancel_reassignment(self, topic: str, index: int) -> bool:
         return self.reassign(topic, index, None)
+
+    def move_replicas(self, node_id: int, topic: str, disk: int) -> bool:
+        node = self.cluster[node_id]
+        with contextlib.suppress(frames.Unanswered):
+            return node.kind == WEIR and 0 in [log_dirs.alter(node, node.log_dirs[disk], topic, index, timeout_s=1) for index in range(3)]
+        return False
 
     def _create(self, topic: str, assignment: list[list[int]]) -> bool:
         return self.cluster.request("CreateTopics", timeout_ms=TIMEOUT_MS, validate=False, topics=[{

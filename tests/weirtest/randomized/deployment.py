@@ -14,8 +14,8 @@ from weirtest.node import Node
 from weirtest.randomized.disk import Disk
 from weirtest.randomized.schedule import COMPACTED, INTERNAL, OFFSETS, PLAIN, RECREATED, TIERED, TRANSACTIONS, TRIMMED, Layout
 
-MIXED = "mixed"
-KINDS = {WEIR: [WEIR] * 3, JVM: [JVM] * 3, MIXED: [WEIR, JVM, WEIR]}
+MIXED, COMBINED = "mixed", "combined"
+KINDS = {WEIR: [WEIR] * 3, JVM: [JVM] * 3, MIXED: [WEIR, JVM, WEIR], COMBINED: [WEIR] * 3}
 BARRIER, TOPIC_RESOURCE = "barrier", 2
 BUDGET_MIB, MAX_PARTITIONS, COORDINATOR_PARTITIONS = 48, 60, 3
 UPGRADES = [("metadata.version", 24), ("eligible.leader.replicas.version", 1), ("transaction.version", 2), ("group.version", 1),
@@ -53,8 +53,8 @@ class Deployment(Cluster):
         self.upgrades = list(UPGRADES) if layout.old_features and version == KAFKA_4 else []
         session = {"broker.session.timeout.ms": 1000 * self.session_s}
         # Kafka 4 cannot load the LocalTieredStorage of 3.9.
-        tiering = TIERING | {"rsm.config.dir": self.store.dir} if kind == WEIR or version == KAFKA_3 else {}
-        super().__init__(test, KINDS[kind], version, layout.controllers, proxies=True, budget_mib=BUDGET_MIB,
+        tiering = TIERING | {"rsm.config.dir": self.store.dir} if JVM not in KINDS[kind] or version == KAFKA_3 else {}
+        super().__init__(test, KINDS[kind], version, 0 if kind == COMBINED else layout.controllers, proxies=True, budget_mib=BUDGET_MIB,
                          properties=tiering | PROPERTIES | session,
                          controller_properties={**MIN_ISR, **session, "remote.log.storage.system.enable": "true"},
                          features={"metadata.version": 21} if self.upgrades else None, prepare=lambda _: self._add_disks(images))
@@ -65,8 +65,8 @@ class Deployment(Cluster):
 
     def _add_disks(self, images: Path) -> None:
         for node in self.brokers.values():
-            shutil.rmtree(node.data)
             self.disks[node.id] = [Disk(images / f"{node.id}-{n}.ext4", node.dir / f"disk-{n}") for n in range(2)]
+            shutil.move(node.data, self.disks[node.id][0].log_dir)
             node.properties["log.dirs"] = ",".join(str(it.log_dir) for it in self.disks[node.id])
             self.format_disks(node)
 

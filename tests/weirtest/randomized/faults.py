@@ -29,6 +29,10 @@ class Faults:
         self.degraded: set[int] = set()
         self.terminating: set[int] = set()
 
+    def aim(self, name: str, arguments: tuple[object, ...]) -> tuple[object, ...]:
+        """The arguments with which a step is applied."""
+        return arguments
+
     def _is_up(self, node_id: int) -> bool:
         return self.cluster[node_id].running and node_id not in self.terminating
 

@@ -13,7 +13,8 @@ from weirtest.randomized import disk
 from weirtest.randomized.actions import Actions
 from weirtest.randomized.audit import Audit, Check
 from weirtest.randomized.clients import Clients
-from weirtest.randomized.deployment import Deployment
+from weirtest.randomized.combined import CombinedFaults
+from weirtest.randomized.deployment import COMBINED, Deployment
 from weirtest.randomized.faults import Faults
 from weirtest.randomized.liveness import Liveness
 from weirtest.randomized.schedule import Step, generate
@@ -67,7 +68,7 @@ def run(test: Test, case: Case) -> Outcome:
 class Operator:
     def __init__(self, cluster: Deployment, case: Case, outcome: Outcome) -> None:
         self.cluster, self.case, self.outcome, self.clients = cluster, case, outcome, Clients(cluster, case.seed, case.has_members)
-        self.faults, self.actions = Faults(cluster), Actions(cluster, self.clients)
+        self.faults, self.actions = (CombinedFaults if cluster.kind == COMBINED else Faults)(cluster), Actions(cluster, self.clients)
 
     def run(self) -> None:
         began, recorded = time.monotonic(), self.clients.history
@@ -99,7 +100,7 @@ class Operator:
         self.outcome.applied.append(step.number)
         self.faults.check_exits()
         method = next(getattr(it, step.name) for it in (self, self.faults, self.actions) if hasattr(it, step.name))
-        if result := method(*step.arguments):
+        if result := method(*self.faults.aim(step.name, step.arguments)):
             self.outcome.counts[step.name if result is True else result] += 1
         else:
             self.outcome.applied.pop()

@@ -37,12 +37,15 @@ class Step:
 
 def generate(seed: int, rounds: int) -> tuple[Layout, list[Step]]:
     """More rounds extend the same schedule."""
-    chance = random.Random(seed)
+    # Moves have their own generator, so that the other steps of a seed do not depend on them.
+    chance, moves = random.Random(seed), random.Random(f"moves {seed}")
     replicas = {topic: chance.choice((2, 3)) for topic in (*TOPICS, *INTERNAL)} | {TRIMMED: 2}
     layout, steps = Layout(chance.choice((1, 1, 1, 3)), replicas, chance.random() < 0.3), []
     for _ in range(rounds):
         for name, *arguments in _round(chance):
             steps.append(Step(len(steps), chance.choice((0, 0.2, 1, 2, 5)), name, tuple(arguments)))
+            if moves.random() < 0.2:
+                steps.append(Step(len(steps), 0, "move_replicas", (moves.choice(BROKERS), moves.choice((*TOPICS, *INTERNAL)), moves.randrange(2))))
         steps.append(Step(len(steps), chance.choice((1, 3, 6, LONG_OUTAGE_S)), "settle", ()))
     return layout, steps
 

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use weir_protocol::wire::Uuid;
+use weir_storage::leader_epoch::EpochEntry;
 
 pub use partitioner::metadata_partition;
 pub use table::{Readable, SegmentTable};
@@ -70,6 +71,39 @@ impl SegmentState {
                     | (DeleteStarted, DeleteFinished)
             )
     }
+}
+
+/// What a segment's metadata has beyond [`RemoteSegment`]. Only a plug-in needs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Annotation {
+    /// The broker that copied the segment.
+    pub broker_id: i32,
+    /// When the copy started or finished.
+    pub event_ms: i64,
+    /// What the plug-in returned for the copy.
+    pub custom_metadata: Option<Box<[u8]>>,
+}
+
+impl Annotation {
+    /// With these fields.
+    pub fn new(broker_id: i32, event_ms: i64, custom_metadata: Option<Box<[u8]>>) -> Self {
+        Self { broker_id, event_ms, custom_metadata }
+    }
+}
+
+/// All that is recorded about a segment: Kafka's `RemoteLogSegmentMetadata`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Described {
+    /// Whose segment.
+    pub partition: PartitionId,
+    /// The segment.
+    pub segment: RemoteSegment,
+    /// Its leader epochs, in order.
+    pub epochs: Vec<EpochEntry>,
+    /// The default, unless its table keeps annotations.
+    pub annotation: Annotation,
 }
 
 /// One remote segment, in 64 bytes.

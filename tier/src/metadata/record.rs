@@ -8,7 +8,7 @@ use weir_protocol::messages::remote_log_records::{
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, Uuid, put_record_frame, read_record_frame};
 use weir_storage::leader_epoch::EpochEntry;
 
-use super::{PartitionId, RemoteSegment, SegmentState};
+use super::{Annotation, PartitionId, RemoteSegment, SegmentState};
 
 const FRAME_VERSION: u32 = 1;
 /// Decoding a value of n bytes allocates at most this many times n, plus a little.
@@ -26,6 +26,8 @@ pub struct Record {
     pub has_custom_metadata: bool,
     /// The broker that wrote the record.
     pub broker_id: i32,
+    /// For [`super::SegmentTable::annotate`].
+    pub annotation: Annotation,
 }
 
 /// What happened to a segment.
@@ -61,7 +63,7 @@ pub fn decode(value: &[u8]) -> Result<Option<Record>, RecordError> {
     let mut r = Reader::new(value, value.len().saturating_mul(DECODE_FACTOR).saturating_add(1024));
     let Ok(frame) = read_record_frame(&mut r, FRAME_VERSION) else { return Ok(None) };
     let state = |id| SegmentState::from_id(id).ok_or(RecordError::Impossible("state"));
-    let (partition, change, custom, broker_id) = match frame {
+    let (partition, change, custom, broker_id, event_ms) = match frame {
         (AddRecord::KEY, 0) => {
             let record = AddRecord::decode(&mut r, 0)?;
             if record.start_offset < 0
@@ -85,6 +87,7 @@ pub fn decode(value: &[u8]) -> Result<Option<Record>, RecordError> {
                 Change::Added(segment, epochs),
                 record.custom_metadata,
                 record.broker_id,
+                record.event_timestamp_ms,
             )
         }
         (UpdateRecord::KEY, 0) => {
@@ -97,6 +100,7 @@ pub fn decode(value: &[u8]) -> Result<Option<Record>, RecordError> {
                 change,
                 record.custom_metadata,
                 record.broker_id,
+                record.event_timestamp_ms,
             )
         }
         (RemotePartitionDeleteMetadataRecord::KEY, 0) => return Ok(None),
@@ -105,8 +109,9 @@ pub fn decode(value: &[u8]) -> Result<Option<Record>, RecordError> {
     Ok(Some(Record {
         partition,
         change,
-        has_custom_metadata: custom.is_some_and(|bytes| !bytes.is_empty()),
+        has_custom_metadata: custom.as_ref().is_some_and(|bytes| !bytes.is_empty()),
         broker_id,
+        annotation: Annotation::new(broker_id, event_ms, custom.map(Into::into)),
     }))
 }
 
@@ -129,6 +134,19 @@ pub fn encode(
     broker_id: i32,
     now_ms: i64,
 ) -> Result<Vec<u8>, EncodeError> {
+    encode_annotated(partition, change, Annotation::new(broker_id, now_ms, None))
+}
+
+/// As [`encode`]. Only a change of state has custom metadata.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_annotated(
+    partition: &PartitionId,
+    change: &Change,
+    annotation: Annotation,
+) -> Result<Vec<u8>, EncodeError> {
+    let Annotation { broker_id, event_ms, custom_metadata } = annotation;
     let mut bytes = Vec::new();
     match change {
         Change::Added(segment, epochs) => {
@@ -142,7 +160,7 @@ pub fn encode(
                 end_offset: segment.end_offset,
                 broker_id,
                 max_timestamp_ms: segment.max_timestamp_ms,
-                event_timestamp_ms: now_ms,
+                event_timestamp_ms: event_ms,
                 segment_leader_epochs: epochs.iter().map(entry).collect(),
                 segment_size_in_bytes: i32::try_from(segment.size_bytes).unwrap_or(i32::MAX),
                 remote_log_segment_state: segment.state as i8,
@@ -159,8 +177,9 @@ pub fn encode(
         Change::Moved(id, state) => {
             let mut record = UpdateRecord {
                 broker_id,
-                event_timestamp_ms: now_ms,
+                event_timestamp_ms: event_ms,
                 remote_log_segment_state: *state as i8,
+                custom_metadata: custom_metadata.map(Into::into),
                 ..UpdateRecord::default()
             };
             record.remote_log_segment_id.id = *id;

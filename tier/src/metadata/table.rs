@@ -9,12 +9,17 @@ use weir_budget::{BudgetError, Lease};
 use weir_protocol::wire::Uuid;
 use weir_storage::leader_epoch::EpochEntry;
 
-use super::{RemoteSegment, SegmentState};
+use super::record::{Change, Record};
+use super::{Annotation, Described, PartitionId, RemoteSegment, SegmentState};
 
 /// The table's owner, its name and its places in maps and queues.
 const BASE_BYTES: usize = 1024;
 /// An entry of the epochs' map, whose nodes may be half empty.
 const EPOCHS_ENTRY_BYTES: usize = 96;
+/// The same for an annotation, and the allocator's rounding of its custom metadata.
+const ANNOTATION_BYTES: usize = 128;
+/// The root node of the annotations' map.
+const ANNOTATIONS_BASE_BYTES: usize = 640;
 
 /// A segment and the offset below which it belongs to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +38,10 @@ pub struct SegmentTable {
     segments: VecDeque<RemoteSegment>,
     /// Of the segments with more than one leader epoch.
     epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
-    epoch_bytes: usize,
+    /// `None` unless a plug-in stores the segments.
+    annotations: Option<BTreeMap<Uuid, Annotation>>,
+    /// Of both maps.
+    map_bytes: usize,
     /// No segment's end is further from its start.
     longest: i64,
     lease: Lease,
@@ -41,6 +49,10 @@ pub struct SegmentTable {
 
 fn epochs_bytes(epochs: &[EpochEntry]) -> usize {
     if epochs.len() > 1 { EPOCHS_ENTRY_BYTES + size_of_val(epochs) } else { 0 }
+}
+
+fn annotation_bytes(annotation: &Annotation) -> usize {
+    ANNOTATION_BYTES + annotation.custom_metadata.as_deref().map_or(0, <[u8]>::len)
 }
 
 fn epoch_at(epochs: &[EpochEntry], offset: i64) -> Option<i32> {
@@ -53,7 +65,82 @@ impl SegmentTable {
     pub fn new(mut lease: Lease) -> Self {
         // If this fails, so does the first `add`.
         let _ = lease.try_cover(BASE_BYTES as u64);
-        Self { segments: VecDeque::new(), epochs: BTreeMap::new(), epoch_bytes: 0, longest: 0, lease }
+        Self {
+            segments: VecDeque::new(),
+            epochs: BTreeMap::new(),
+            annotations: None,
+            map_bytes: 0,
+            longest: 0,
+            lease,
+        }
+    }
+
+    /// An empty table that also keeps each segment's [`Annotation`].
+    pub fn with_annotations(lease: Lease) -> Self {
+        Self { annotations: Some(BTreeMap::new()), map_bytes: ANNOTATIONS_BASE_BYTES, ..Self::new(lease) }
+    }
+
+    /// Whether it was made by [`Self::with_annotations`].
+    pub fn has_annotations(&self) -> bool {
+        self.annotations.is_some()
+    }
+
+    /// Applies a record, also a second time. Returns false where [`Self::advance`] does.
+    ///
+    /// # Errors
+    /// The budget has no memory for it; apply it again later.
+    pub fn apply(&mut self, record: Record) -> Result<bool, BudgetError> {
+        match record.change {
+            Change::Added(segment, epochs) => {
+                self.add(segment, &epochs)?;
+                if self.annotation(segment.id).is_none() {
+                    self.annotate(segment.id, record.annotation)?;
+                }
+                Ok(true)
+            }
+            Change::Moved(id, state) => {
+                // Kafka, too, deletes a segment with the metadata of its finished copy.
+                if state == SegmentState::CopyFinished {
+                    self.annotate(id, record.annotation)?;
+                }
+                Ok(self.advance(id, state))
+            }
+        }
+    }
+
+    /// Replaces a segment's annotation, if the table keeps them and has the segment.
+    ///
+    /// # Errors
+    /// The budget has no memory for it; nothing changes.
+    pub fn annotate(&mut self, id: Uuid, annotation: Annotation) -> Result<(), BudgetError> {
+        if self.has_annotations() && self.position(id).is_some() {
+            let bytes = annotation_bytes(&annotation);
+            self.lease.try_cover(self.bytes_for(self.segments.capacity()) + bytes as u64)?;
+            let replaced = self.annotations.as_mut().and_then(|all| all.insert(id, annotation));
+            self.map_bytes = self.map_bytes + bytes - replaced.as_ref().map_or(0, annotation_bytes);
+            self.lease.shrink_to(self.bytes_for(self.segments.capacity()));
+        }
+        Ok(())
+    }
+
+    /// A segment's annotation.
+    pub fn annotation(&self, id: Uuid) -> Option<&Annotation> {
+        self.annotations.as_ref()?.get(&id)
+    }
+
+    /// The segment with this start offset and id, in any state.
+    pub fn get(&self, start_offset: i64, id: Uuid) -> Option<&RemoteSegment> {
+        self.around(start_offset).find(|segment| segment.id == id)
+    }
+
+    /// All that the table has about one of its segments.
+    pub fn describe(&self, partition: &PartitionId, segment: &RemoteSegment) -> Described {
+        Described {
+            partition: partition.clone(),
+            segment: *segment,
+            epochs: self.with_epochs(segment, <[EpochEntry]>::to_vec),
+            annotation: self.annotation(segment.id).cloned().unwrap_or_default(),
+        }
     }
 
     /// All segments, in any state, by start offset.
@@ -67,7 +154,7 @@ impl SegmentTable {
     }
 
     fn bytes_for(&self, capacity: usize) -> u64 {
-        (BASE_BYTES + self.epoch_bytes + capacity * size_of::<RemoteSegment>()) as u64
+        (BASE_BYTES + self.map_bytes + capacity * size_of::<RemoteSegment>()) as u64
     }
 
     /// Adds a segment, unless it is there.
@@ -88,7 +175,7 @@ impl SegmentTable {
         self.lease.try_cover(self.bytes_for(peak) + epochs_bytes(epochs) as u64)?;
         self.segments.reserve_exact(more);
         if epochs.len() > 1 {
-            self.epoch_bytes += epochs_bytes(epochs);
+            self.map_bytes += epochs_bytes(epochs);
             self.epochs.insert(segment.id, epochs.into());
         }
         segment.first_epoch = epochs.first().map_or(-1, |entry| entry.epoch);
@@ -127,9 +214,10 @@ impl SegmentTable {
     }
 
     fn remove_at(&mut self, at: usize) {
-        if let Some(epochs) = self.segments.remove(at).and_then(|segment| self.epochs.remove(&segment.id)) {
-            self.epoch_bytes -= epochs_bytes(&epochs);
-        }
+        let Some(RemoteSegment { id, .. }) = self.segments.remove(at) else { return };
+        let annotation = self.annotations.as_mut().and_then(|all| all.remove(&id));
+        self.map_bytes -= annotation.as_ref().map_or(0, annotation_bytes);
+        self.map_bytes -= self.epochs.remove(&id).as_deref().map_or(0, epochs_bytes);
         let (len, capacity) = (self.segments.len(), self.segments.capacity());
         if len <= capacity / 2 && self.lease.try_cover(self.bytes_for(capacity + len)).is_ok() {
             self.segments.shrink_to_fit();

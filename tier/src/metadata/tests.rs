@@ -170,3 +170,30 @@ fn memory_is_leased_refused_at_the_limit_and_given_back() {
     }
     assert_eq!(budget.used(), 1024);
 }
+
+#[test]
+fn custom_metadata_survives_a_second_replay_and_is_charged() {
+    let budget = weir_budget::Budget::root("test", 4096);
+    let mut table = SegmentTable::with_annotations(budget.empty_lease(Default::default()));
+    let partition = PartitionId::new("t".into(), Uuid([1; 16]), 0);
+    let segment = RemoteSegment::new(Uuid([2; 16]), 0..=9, 5, 100, true);
+    let annotation = |bytes: usize| Annotation::new(3, 77, Some(vec![9; bytes].into()));
+    let stored = |change, bytes| {
+        record::decode(&record::encode_annotated(&partition, &change, annotation(bytes)).unwrap())
+            .unwrap()
+            .unwrap()
+    };
+    let added = || stored(record::Change::Added(segment, Vec::new()), 0);
+    let moved = |state, bytes| stored(record::Change::Moved(segment.id, state), bytes);
+    table.apply(added()).unwrap();
+    let before = budget.used();
+    assert!(table.apply(moved(SegmentState::CopyFinished, 4096)).is_err());
+    assert!(!table.get(0, segment.id).unwrap().is_finished());
+    for record in [moved(SegmentState::CopyFinished, 128), added(), moved(SegmentState::DeleteStarted, 0)] {
+        assert!(table.apply(record).unwrap());
+        assert_eq!(table.describe(&partition, &segment).annotation, annotation(128));
+        assert_eq!(budget.used(), before + 128);
+    }
+    table.apply(moved(SegmentState::DeleteFinished, 0)).unwrap();
+    assert!(table.annotation(segment.id).is_none() && budget.used() < before);
+}

@@ -83,6 +83,18 @@ impl StoreConfig {
         }
     }
 
+    /// The host of a plug-in ends every call itself, and a plug-in has its own retries.
+    pub(super) fn plugin(class_name: &str) -> StoreConfig {
+        StoreConfig {
+            kind: StoreKind::Plugin,
+            authority: class_name.to_owned(),
+            path: PathBuf::new(),
+            timeout: Duration::MAX,
+            retries: 0,
+            ..StoreConfig::directory(Path::new("/"))
+        }
+    }
+
     /// The kind of store.
     pub fn kind(&self) -> StoreKind {
         self.kind

@@ -25,6 +25,8 @@ pub enum ErrorKind {
     Local,
     /// The object is in an archive storage class, and cannot be read until someone restores it.
     Archived,
+    /// A plug-in returned more custom metadata than is allowed. Its copy was deleted.
+    TooLarge,
 }
 
 /// A failed request. It names the object and holds no secret. Cheap to clone.
@@ -35,6 +37,7 @@ pub enum ErrorKind {
     ErrorKind::Unavailable => "is unavailable",
     ErrorKind::Local => "hit a local disk error",
     ErrorKind::Archived => "is archived",
+    ErrorKind::TooLarge => "exceeds remote.log.metadata.custom.metadata.max.bytes",
 })]
 pub struct StoreError {
     kind: ErrorKind,

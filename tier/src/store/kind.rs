@@ -21,6 +21,8 @@ pub enum StoreKind {
     Gcs,
     /// `hdfs://`: the Hadoop file system.
     Hdfs,
+    /// A Java RemoteStorageManager in a child process. It has no URL.
+    Plugin,
 }
 
 /// Concurrent requests, and the bytes that each one leases.
@@ -72,6 +74,7 @@ impl StoreKind {
             StoreKind::Azure => "az",
             StoreKind::Gcs => "gs",
             StoreKind::Hdfs => "hdfs",
+            StoreKind::Plugin => "plugin",
         }
     }
 
@@ -131,6 +134,17 @@ impl StoreKind {
                 upload_bytes: 384 * KIB,
                 delete_bytes: 512 * KIB,
                 client_bytes: 1280 * KIB,
+            },
+            // Records move in the child. This process holds only requests and responses.
+            StoreKind::Plugin => Limits {
+                workers: 2,
+                blocking_threads: 1,
+                downloads: 8,
+                download_bytes: 48 * KIB,
+                uploads: 4,
+                upload_bytes: 96 * KIB,
+                delete_bytes: 48 * KIB,
+                client_bytes: 64 * KIB + weir_jvm::Supervisor::MEMORY_BYTES,
             },
             // See `hdfs/mod.rs` for the queues that these cover.
             StoreKind::Hdfs => Limits {

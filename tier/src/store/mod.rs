@@ -23,6 +23,8 @@ mod file;
 mod hdfs;
 mod kind;
 mod options;
+mod plugin;
+mod segments;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -47,6 +49,8 @@ use error::Failure;
 pub use error::{ConfigError, ErrorKind, StoreError};
 pub use kind::StoreKind;
 pub use options::is_secret_option;
+use plugin::Plugin;
+pub use plugin::PluginConfig;
 
 /// The pause before the first retry. It doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -57,7 +61,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 pub struct Store(Arc<Shared>);
 
 struct Shared {
-    backend: Box<dyn Backend>,
+    access: Access,
     config: StoreConfig,
     budget: Budget,
     /// Each class of request has its own slots, and the budget's reserve covers them all: none can starve another.
@@ -65,6 +69,13 @@ struct Shared {
     downloads: Class,
     deletes: Class,
     threads: Threads,
+}
+
+enum Access {
+    /// A native store, which works on keys.
+    Keys(Box<dyn Backend>),
+    /// A plug-in, which works on segments.
+    Plugin(Arc<Plugin>),
 }
 
 /// Memory for one upload at a time beyond the store's reserve. See [`Store::borrow_upload_slot`].
@@ -116,6 +127,25 @@ impl Store {
         budget: Budget,
         open: impl FnOnce(&StoreConfig) -> Result<Box<dyn Backend>, String>,
     ) -> Result<Store, ConfigError> {
+        Store::with_access(config, budget, |config| open(config).map(Access::Keys))
+    }
+
+    /// As [`Store::open`], for a plug-in. It starts the child without waiting for it. Such a store writes and deletes only
+    /// whole segments, and reads those of [`Store::set_catalog`].
+    ///
+    /// # Errors
+    /// No thread could be started.
+    pub fn open_plugin(plugin: PluginConfig, budget: Budget) -> Result<Store, ConfigError> {
+        let config = StoreConfig::plugin(&plugin.class_name);
+        let open = |_: &_| Plugin::start(plugin).map(Access::Plugin).map_err(|error| error.to_string());
+        Store::with_access(&config, budget, open)
+    }
+
+    fn with_access(
+        config: &StoreConfig,
+        budget: Budget,
+        open: impl FnOnce(&StoreConfig) -> Result<Access, String>,
+    ) -> Result<Store, ConfigError> {
         let refuse = |why: String| ConfigError(format!("cannot open {config}: {}", config.redact(&why)));
         let limits = config.kind().limits();
         let runtime = Builder::new_multi_thread()
@@ -126,12 +156,12 @@ impl Store {
             .build()
             .map_err(|error| refuse(error.to_string()))?;
         let threads = Threads { handle: runtime.handle().clone(), runtime: Some(runtime) };
-        let backend = {
+        let access = {
             let _context = threads.handle.enter();
             open(config).map_err(refuse)?
         };
         Ok(Store(Arc::new(Shared {
-            backend,
+            access,
             config: config.clone(),
             budget,
             uploads: Class::new("remote upload", limits.uploads, limits.upload_bytes),
@@ -152,11 +182,12 @@ impl Store {
         self.upload_in(None, key, source).await
     }
 
-    /// A slot for one more concurrent upload, if `pool` has the memory now and no other use needs it.
+    /// A slot for one more concurrent upload, if `pool` has the memory now and no other use needs it. Never for a
+    /// plug-in, whose uploads take the child's memory.
     pub fn borrow_upload_slot(&self, pool: &Budget) -> Option<UploadSlot> {
         let bytes = self.kind().upload_slot_bytes();
         // A refused lease would count as a shortage, which makes others give memory up.
-        if pool.available() < bytes || pool.is_contended() {
+        if self.plugin().is_some() || pool.available() < bytes || pool.is_contended() {
             return None;
         }
         let lease = pool.try_lease(bytes, Holder::new("remote upload", 0)).ok()?;
@@ -263,7 +294,10 @@ impl Shared {
         };
         let timeout = self.config.timeout;
         let attempt = class.begin(&self.budget, timeout).await?;
-        let backend = &self.backend;
+        let backend = match &self.access {
+            Access::Keys(backend) => backend,
+            Access::Plugin(plugin) => return plugin.serve(key, request, attempt).await,
+        };
         let work = async {
             let done = |()| (0, None);
             match request {
@@ -284,6 +318,12 @@ impl Shared {
 impl fmt::Debug for UploadSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("UploadSlot")
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0.config, f)
     }
 }
 

@@ -21,7 +21,7 @@ use crate::load::LoadError;
 
 /// Longest wait for data at the broker.
 const MAX_WAIT_MS: i32 = 500;
-/// What an answer may have beside its records; the first batch may be larger than the fetch size.
+/// What a response may have beside its records; the first batch may be larger than the fetch size.
 const BESIDE_BYTES: usize = 8 << 20;
 
 /// How to fetch.
@@ -30,7 +30,7 @@ pub(crate) struct FetchOptions {
     pub(crate) client: ClientConfig,
     pub(crate) topic: String,
     pub(crate) consumers: usize,
-    /// Most bytes of records in one answer.
+    /// Most bytes of records in one response.
     pub(crate) fetch_size_bytes: i32,
     /// Records of all consumers together.
     pub(crate) records: Option<u64>,
@@ -123,10 +123,10 @@ async fn run(
             positions.iter_mut().for_each(|position| position.next = position.start);
         }
         let began = Instant::now();
-        let answer = ask(&client, &positions, options).await.map_err(|error| error.to_string())?;
+        let response = ask(&client, &positions, options).await.map_err(|error| error.to_string())?;
         lane.note(|latencies| latencies.note(began.elapsed()));
         let (records, bytes) =
-            take(answer, &mut positions, &options.topic).map_err(|error| error.to_string())?;
+            take(response, &mut positions, &options.topic).map_err(|error| error.to_string())?;
         lane.done(records, bytes, bytes);
         // Whoever was served first shall not be it for ever.
         positions.rotate_left(1);
@@ -162,13 +162,13 @@ async fn ask(
 }
 
 /// Counts what came, by the headers of its batches, and moves the positions on.
-fn take(answer: FetchResponse, positions: &mut [Position], topic: &str) -> Result<(u64, u64), LoadError> {
+fn take(response: FetchResponse, positions: &mut [Position], topic: &str) -> Result<(u64, u64), LoadError> {
     let refused = |what: String, code| LoadError::Refused { api: ApiKey::Fetch, what, code, message: None };
-    if answer.error_code != ErrorCode::NONE {
-        return Err(refused(topic.to_string(), answer.error_code));
+    if response.error_code != ErrorCode::NONE {
+        return Err(refused(topic.to_string(), response.error_code));
     }
     let (mut records, mut bytes) = (0, 0);
-    for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+    for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let index = partition.partition_index;
         if partition.error_code != ErrorCode::NONE {
             return Err(refused(format!("{topic}-{index}"), partition.error_code));

@@ -1,6 +1,7 @@
 //! What the administrative commands share: the connection, and output that is safe for a terminal.
 
 use std::fmt::{Display, Write};
+use std::time::Duration;
 
 use clap::Args;
 use clap::error::ErrorKind;
@@ -25,16 +26,26 @@ pub(super) struct AdminArgs {
 }
 
 impl AdminArgs {
+    pub(super) fn config(&self) -> Result<ClientConfig, String> {
+        let mut config = ClientConfig::default();
+        self.connection.apply(|name, value| config.set(name, value).map(drop))?;
+        Ok(match self.timeout() {
+            Some(timeout) => config.api_timeout(timeout),
+            None => config,
+        })
+    }
+
+    /// `--timeout`.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.timeout.map(|ms| Duration::from_millis(ms.into()))
+    }
+
     /// Connects and runs `command`.
     pub(super) fn run(
         &self,
         command: impl AsyncFnOnce(&Admin, &mut Report) -> Outcome,
     ) -> Result<(), String> {
-        let mut config = ClientConfig::default();
-        self.connection.apply(|name, value| config.set(name, value).map(drop))?;
-        if let Some(ms) = self.timeout {
-            config = config.api_timeout(std::time::Duration::from_millis(ms.into()));
-        }
+        let config = self.config()?;
         self.report(|report| {
             block_on(async {
                 let admin = Admin::connect(config).await.map_err(|error| error.to_string())?;

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Write};
 pub(crate) mod acl;
 mod admin;
 pub(crate) mod bench;
+pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod consume;

@@ -17,6 +17,9 @@ pub(crate) struct Arguments {
     /// Check, read-only, whether weir can replace the Kafka node with these properties; exit code 3 if it cannot
     #[arg(long, conflicts_with = "jvm")]
     takeover: bool,
+    /// With --takeover: also load the node's storage plug-in, and read one segment from the remote store
+    #[arg(long, requires = "takeover")]
+    try_plugin: bool,
     /// Output format
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
@@ -44,7 +47,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
     use super::print;
 
     if arguments.takeover {
-        return super::plan_takeover::run(&arguments.properties, arguments.format == "json");
+        return super::plan_takeover::run(
+            &arguments.properties,
+            arguments.try_plugin,
+            arguments.format == "json",
+        );
     }
     let (loaded, environment) = arguments.properties.load()?;
     super::warn_of(environment.iter().chain(loaded.notes.iter().filter(|it| it.level == NoteLevel::Warning)));
@@ -65,6 +72,11 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             })
             .collect();
         let uses = layout.uses().map(|it| serde_json::json!({ "name": it.name, "reserve_bytes": it.reserve_bytes, "limit_bytes": it.limit_bytes }));
+        let children = layout.children.iter().map(|it| {
+            serde_json::json!({
+                "name": it.name, "bytes": it.bytes, "heap_bytes": it.heap_bytes, "property": it.property,
+            })
+        });
         let counts = &layout.counts;
         let plan = serde_json::json!({
             "limit_bytes": layout.plan.limit,
@@ -74,6 +86,7 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             "container_bytes": layout.container_bytes(),
             "page_cache_bytes": layout.page_cache_bytes(),
             "terms": terms,
+            "children": children.collect::<Vec<_>>(),
             "uses": uses.collect::<Vec<_>>(),
             "counts": {
                 "connections": counts.connections,
@@ -95,6 +108,15 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
             mib(layout.container_bytes()),
             mib(layout.socket_buffer_bytes)
         ))?;
+        for child in &layout.children {
+            print(&format!(
+                "It also includes {} MiB for the JVM of {}, whose caches must fit in a heap of {} MiB [{}].\n",
+                mib(child.bytes),
+                child.description,
+                mib(child.heap_bytes),
+                child.property
+            ))?;
+        }
         print(&format!(
             "Page cache: add {} MiB to that limit, or 30 s of peak writes if that is more. Without it, consumers and\n\
              followers read from the disk even when they are caught up, and producers wait for write-back.\n",

@@ -17,8 +17,20 @@ use crate::properties::PropertyArguments;
 /// The exit code when something blocks the takeover, as for a JVM's plan that does not fit.
 const BLOCKED: u8 = 3;
 
+const FROM_ZOOKEEPER: &str = "this broker runs in ZooKeeper mode, and weir needs KRaft. Migrate the cluster with Apache Kafka \
+    first (docs/cluster-runbook.md, \"From ZooKeeper\"):
+      1. Upgrade all brokers to Kafka 3.9, with inter.broker.protocol.version=3.9.
+      2. Format KRaft controllers with the cluster's id. Start them with zookeeper.metadata.migration.enable=true and zookeeper.connect.
+      3. Restart each broker with zookeeper.metadata.migration.enable=true and the controllers' quorum and listener properties.
+      4. Once the metadata is migrated, restart each broker with process.roles=broker and node.id, and without ZooKeeper.
+      5. Restart each controller without the migration and ZooKeeper properties. This cannot be undone. Then run this check again.";
+
 /// Prints the report; the exit code is the verdict.
-pub(crate) fn run(properties: &PropertyArguments, as_json: bool) -> Result<ExitCode, String> {
+pub(crate) fn run(
+    properties: &PropertyArguments,
+    tries_plugin: bool,
+    as_json: bool,
+) -> Result<ExitCode, String> {
     // A file that cannot be read says nothing about the node: that is a failure, not a verdict.
     if properties.file().is_some_and(|path| path.is_dir() || access(path, Access::READ_OK).is_err()) {
         properties.load()?;
@@ -33,6 +45,9 @@ pub(crate) fn run(properties: &PropertyArguments, as_json: bool) -> Result<ExitC
         }
         Ok((loaded, environment)) => {
             report = takeover::check(&loaded.config);
+            if tries_plugin {
+                takeover::try_plugin(&loaded.config, &mut report);
+            }
             for finding in report.blockers.iter_mut().chain(&mut report.warnings) {
                 finding.text = loaded.config.written().hide(&finding.text);
             }
@@ -43,6 +58,9 @@ pub(crate) fn run(properties: &PropertyArguments, as_json: bool) -> Result<ExitC
             report.warnings.extend(warnings.map(|note| Finding::new("properties", note.to_string())));
             is_running = Some(loaded.config.log_dirs().iter().any(|dir| is_locked(Path::new(dir))));
         }
+    }
+    if !report.blockers.is_empty() && properties.is_in_zookeeper_mode() {
+        report.blockers.push(Finding::new("zookeeper", FROM_ZOOKEEPER));
     }
     match as_json {
         true => print(&format!("{:#}\n", to_json(&report, is_running)))?,
@@ -61,6 +79,15 @@ fn release_name(release: Release) -> &'static str {
     if release == Release::Kafka3_9 { "3.9" } else { "4" }
 }
 
+/// The kind of node, for JSON and for text.
+fn mode(node: &takeover::Node) -> (&'static str, &'static str) {
+    match (node.is_combined, node.is_member) {
+        (true, _) => ("combined", "a broker that runs Kafka's controller"),
+        (false, true) => ("broker", "a broker with separate controllers"),
+        (false, false) => ("standalone", "standalone"),
+    }
+}
+
 fn to_json(report: &Report, is_running: Option<bool>) -> Value {
     let list = |findings: &[Finding]| -> Vec<Value> {
         findings.iter().map(|it| json!({ "id": it.id, "text": it.text })).collect()
@@ -71,7 +98,7 @@ fn to_json(report: &Report, is_running: Option<bool>) -> Value {
         "node": report.node.as_ref().map(|node| json!({
             "node_id": node.node_id,
             "cluster_id": node.cluster_id,
-            "mode": if node.is_member { "broker" } else { "standalone" },
+            "mode": mode(node).0,
             "metadata_version": node.metadata_version,
             "follows_release": release_name(node.release),
             "topics": node.topics,
@@ -89,6 +116,7 @@ fn to_json(report: &Report, is_running: Option<bool>) -> Value {
         })),
         "blockers": list(&report.blockers),
         "warnings": list(&report.warnings),
+        "verified": list(&report.verified),
         "not_checked": list(&report.not_checked),
     })
 }
@@ -108,7 +136,7 @@ fn to_text(report: &Report, is_running: Option<bool>) -> String {
              Data      {} topics, {} local partitions, {} segments, {} MiB\n",
             node.node_id,
             node.cluster_id,
-            if node.is_member { "a broker with separate controllers" } else { "standalone" },
+            mode(node).1,
             node.metadata_version,
             metadata_version::name(node.metadata_version).unwrap_or("unknown"),
             release_name(node.release),
@@ -128,9 +156,12 @@ fn to_text(report: &Report, is_running: Option<bool>) -> String {
             mib(budget.container_bytes),
         );
     }
-    for (title, findings) in
-        [("Blockers", &report.blockers), ("Warnings", &report.warnings), ("Not checked", &report.not_checked)]
-    {
+    for (title, findings) in [
+        ("Blockers", &report.blockers),
+        ("Warnings", &report.warnings),
+        ("Verified", &report.verified),
+        ("Not checked", &report.not_checked),
+    ] {
         if !findings.is_empty() {
             text += &format!("\n{title}:\n");
             text.extend(findings.iter().map(|finding| format!("  - {}\n", finding.text)));

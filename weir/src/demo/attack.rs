@@ -173,7 +173,7 @@ impl Attack {
             .sum();
         format!(
             "{} large requests completed, {} stalled connections open, {} producer records acknowledged, {errors} errors",
-            self.floods.answered.load(Ordering::Relaxed),
+            self.floods.completed.load(Ordering::Relaxed),
             self.promises_open.load(Ordering::Relaxed),
             self.produced.load(Ordering::Relaxed),
         )
@@ -209,7 +209,7 @@ impl Attack {
 
     /// Acknowledged records that the consumer has not seen.
     fn missing(&self) -> u64 {
-        let seen = self.consumer.answered.load(Ordering::Relaxed);
+        let seen = self.consumer.completed.load(Ordering::Relaxed);
         self.produced.load(Ordering::Relaxed).saturating_sub(seen)
     }
 
@@ -265,7 +265,7 @@ impl Attack {
             let request =
                 Produce { topic: FLOODED, partitions: self.plan.batches, acks: -1, batch: &self.batch };
             match request.send_within(&mut client, REQUEST_TIMEOUT).await {
-                Ok(()) => self.floods.answered([began.elapsed()]),
+                Ok(()) => self.floods.completed([began.elapsed()]),
                 Err(error) => return self.floods.failed(&error),
             }
             if Instant::now() >= until {
@@ -299,7 +299,7 @@ impl Attack {
             let count = u32::try_from(late + 1).unwrap_or(u32::MAX).min(MAX_DUE);
             self.producer.sending();
             match self.produce_once(&mut client, next_due, count).await {
-                Ok(()) => self.producer.answered((0..count).map(|beat| (next_due + PACE * beat).elapsed())),
+                Ok(()) => self.producer.completed((0..count).map(|beat| (next_due + PACE * beat).elapsed())),
                 Err(error) => {
                     self.producer.failed(&error);
                     client = Client::connect(self.address, "orders-producer").await.ok();
@@ -340,7 +340,7 @@ impl Attack {
             let began = Instant::now();
             self.heartbeats.sending();
             member.heartbeat().await?;
-            self.heartbeats.answered([began.elapsed()]);
+            self.heartbeats.completed([began.elapsed()]);
         }
         Ok(())
     }
@@ -369,7 +369,7 @@ impl Attack {
             let due_us =
                 record.value.and_then(|value| value.first_chunk()).map_or(0, |b| u64::from_be_bytes(*b));
             let took = self.zero.elapsed().saturating_sub(Duration::from_micros(due_us));
-            self.consumer.answered([took]);
+            self.consumer.completed([took]);
         })
         .await
     }

@@ -76,7 +76,7 @@ impl LargeBatches {
             request.send_within(&mut Client::connect(self.address, "large-batch").await?, TIMEOUT).await
         };
         match sent.await {
-            Ok(()) => self.requests.answered([began.elapsed()]),
+            Ok(()) => self.requests.completed([began.elapsed()]),
             Err(error) => self.requests.failed(&error),
         }
     }
@@ -86,7 +86,7 @@ impl LargeBatches {
         let mut identical = 0;
         let compared = async {
             let mut client = Client::connect_for_batches(self.address, "weir-demo", self.batch.len()).await?;
-            for offset in 0..self.requests.outcome().answered {
+            for offset in 0..self.requests.outcome().completed {
                 let stored = fetch_bytes(&mut client, TOPIC, 0, offset as i64).await?;
                 identical += u64::from(
                     stored.get(ASSIGNED_BYTES..self.batch.len()) == self.batch.get(ASSIGNED_BYTES..),

@@ -83,7 +83,7 @@ impl RemoteReads {
         let began = Instant::now();
         self.tally.sending();
         match self.read(number % ((SEGMENTS - 1) * self.batches)).await {
-            Ok(()) => self.tally.answered([began.elapsed()]),
+            Ok(()) => self.tally.completed([began.elapsed()]),
             Err(error) => self.tally.failed(&error),
         }
     }

@@ -75,7 +75,7 @@ impl Report {
 
     /// Bytes of huge requests per second.
     fn bytes_per_second(&self) -> u64 {
-        let bytes = self.attacked.floods.answered * self.plan.request_bytes();
+        let bytes = self.attacked.floods.completed * self.plan.request_bytes();
         (bytes as f64 / self.attacked.took.as_secs_f64().max(0.001)) as u64
     }
 
@@ -103,7 +103,7 @@ impl Report {
                 faults.push(format!("{} errors in {who}; first error: {error}", outcome.errors));
             }
         }
-        if self.attacked.floods.answered == 0 || self.behaved.producer.answered == 0 {
+        if self.attacked.floods.completed == 0 || self.behaved.producer.completed == 0 {
             faults.push("no responses received".to_string());
         }
         if self.behaved.missing > 0 {
@@ -112,13 +112,13 @@ impl Report {
                 self.behaved.missing
             ));
         }
-        let lost = self.large.requests.answered - self.large.identical;
+        let lost = self.large.requests.completed - self.large.identical;
         if lost > 0 {
             faults.push(format!("{lost} acknowledged batches are missing or differ after kill -9"));
         }
-        let Outcome { sent, answered, errors, .. } = self.remote.readers;
-        if answered + errors < sent {
-            faults.push(format!("{} remote readers did not finish", sent - answered - errors));
+        let Outcome { sent, completed, errors, .. } = self.remote.readers;
+        if completed + errors < sent {
+            faults.push(format!("{} remote readers did not finish", sent - completed - errors));
         }
         faults.extend(self.logged_error.iter().map(|line| format!("the broker logged: {line}")));
         faults
@@ -160,7 +160,7 @@ impl Report {
                     plan.floods,
                     size(plan.request_bytes())
                 ),
-                format!("{} sent, {} completed", floods.sent, floods.answered),
+                format!("{} sent, {} completed", floods.sent, floods.completed),
                 format!("{} errors", floods.errors),
                 format!("{}/s; {}", size(self.bytes_per_second()), quantiles(&floods.latencies)),
             ],
@@ -180,7 +180,7 @@ impl Report {
                     large.connections,
                     size(large.batch_bytes)
                 ),
-                format!("{} sent, {} acknowledged", large.requests.sent, large.requests.answered),
+                format!("{} sent, {} acknowledged", large.requests.sent, large.requests.completed),
                 format!("{} identical after kill -9", large.identical),
                 quantiles(&large.requests.latencies),
             ],
@@ -190,7 +190,7 @@ impl Report {
                     remote.readers.sent,
                     size(remote.fetch_bytes)
                 ),
-                format!("{} finished, {} verified", remote.readers.answered, size(remote.verified_bytes)),
+                format!("{} finished, {} verified", remote.readers.completed, size(remote.verified_bytes)),
                 format!("{} errors", remote.readers.errors),
                 format!(
                     "{}/s",
@@ -199,19 +199,19 @@ impl Report {
             ],
             [
                 format!("concurrent group member, session timeout {} s", SESSION_TIMEOUT_MS / 1000),
-                format!("{} heartbeats", behaved.heartbeats.answered),
+                format!("{} heartbeats", behaved.heartbeats.completed),
                 format!("{} errors", behaved.heartbeats.errors),
                 quantiles(&behaved.heartbeats.latencies),
             ],
             [
                 "concurrent producer, 1,000 records/s".to_string(),
-                format!("{} sent, {} completed", behaved.producer.sent, behaved.producer.answered),
+                format!("{} sent, {} completed", behaved.producer.sent, behaved.producer.completed),
                 format!("{} errors", behaved.producer.errors),
                 quantiles(&behaved.producer.latencies),
             ],
             [
                 "concurrent consumer".to_string(),
-                format!("{} records", behaved.consumer.answered),
+                format!("{} records", behaved.consumer.completed),
                 format!("{} errors, {} missing", behaved.consumer.errors, behaved.missing),
                 format!("end to end {}", quantiles(&behaved.consumer.latencies)),
             ],
@@ -258,7 +258,7 @@ impl Report {
         let outcome = |outcome: &Outcome| {
             json!({
                 "sent": outcome.sent,
-                "answered": outcome.answered,
+                "answered": outcome.completed,
                 "errors": outcome.errors,
                 "first_error": outcome.first_error,
                 "latency_ms": {
@@ -319,7 +319,7 @@ mod tests {
     fn report(peak: u64, flood_errors: u64) -> Report {
         let mut latencies = crate::load::latency::Latencies::default();
         latencies.note(Duration::from_millis(3));
-        let outcome = Outcome { sent: 5, answered: 5, latencies, ..Outcome::default() };
+        let outcome = Outcome { sent: 5, completed: 5, latencies, ..Outcome::default() };
         let failed = Outcome {
             errors: flood_errors,
             first_error: (flood_errors > 0).then(|| "a <b> \"reason\"".to_string()),

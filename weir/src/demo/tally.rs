@@ -10,7 +10,7 @@ use crate::load::latency::Latencies;
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     sent: AtomicU64,
-    pub(super) answered: AtomicU64,
+    pub(super) completed: AtomicU64,
     pub(super) errors: AtomicU64,
     first_error: std::sync::Mutex<Option<String>>,
     latencies: std::sync::Mutex<Latencies>,
@@ -20,7 +20,7 @@ pub(crate) struct Tally {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) sent: u64,
-    pub(crate) answered: u64,
+    pub(crate) completed: u64,
     pub(crate) errors: u64,
     pub(crate) first_error: Option<String>,
     pub(crate) latencies: Latencies,
@@ -36,8 +36,8 @@ impl Tally {
     }
 
     /// Counts a response that stands for one or several things, each with its latency.
-    pub(super) fn answered(&self, latencies: impl IntoIterator<Item = Duration>) {
-        self.answered.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn completed(&self, latencies: impl IntoIterator<Item = Duration>) {
+        self.completed.fetch_add(1, Ordering::Relaxed);
         let mut all = lock(&self.latencies);
         latencies.into_iter().for_each(|latency| all.note(latency));
     }
@@ -50,7 +50,7 @@ impl Tally {
     pub(super) fn outcome(&self) -> Outcome {
         Outcome {
             sent: self.sent.load(Ordering::Relaxed),
-            answered: self.answered.load(Ordering::Relaxed),
+            completed: self.completed.load(Ordering::Relaxed),
             errors: self.errors.load(Ordering::Relaxed),
             first_error: lock(&self.first_error).clone(),
             latencies: lock(&self.latencies).clone(),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use weir_metadata::properties::combined::is_combined;
 use weir_metadata::properties::{
     BrokerConfig, Loaded, Note, NoteLevel, Origin, PropertySet, Release, StartErrors, keys,
 };
@@ -41,6 +42,18 @@ impl PropertyArguments {
             text: format!("set by the environment variable {}", variable.name),
         }));
         Ok((loaded, notes))
+    }
+
+    /// Whether Kafka would run these properties in ZooKeeper mode, however invalid they are for weir.
+    pub(crate) fn is_in_zookeeper_mode(&self) -> bool {
+        let mut written = self.file().and_then(|path| read(path).ok()).unwrap_or_default();
+        let variables =
+            self.set_overrides(&mut written).and_then(|()| environment::read(std::env::vars_os(), &written));
+        for variable in variables.unwrap_or_default().0 {
+            written.insert(&variable.property, &variable.value, Origin::Override);
+        }
+        let is_set = |name| written.get(name).is_some_and(|it| !it.value.trim().is_empty());
+        is_set(keys::ZOOKEEPER_CONNECT.name) && !is_set(keys::PROCESS_ROLES.name)
     }
 
     fn set_overrides(&self, properties: &mut PropertySet) -> Result<(), String> {
@@ -128,7 +141,8 @@ fn is_quoted(value: &str) -> bool {
 }
 
 fn add_embedded(properties: &mut PropertySet) {
-    let is_member = properties.get(keys::PROCESS_ROLES.name).is_some_and(|it| it.value.trim() == "broker");
+    let is_member = properties.get(keys::PROCESS_ROLES.name).is_some_and(|it| it.value.trim() == "broker")
+        || is_combined(properties);
     for (name, setting) in PropertySet::embedded().iter() {
         // In a cluster, one replica would lose every group's offsets with one broker.
         let is_for_one_node = name == keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use weir_client::embed::Control;
 
 use super::{Consumer, Lifecycle};
-use crate::commits::{Commits, Reply};
+use crate::commits::{Commits, Recipient};
 use crate::events::Scope;
 use crate::host::Relay;
 use crate::request::deadline;
@@ -26,7 +26,7 @@ impl Consumer {
     pub fn commit_async(&self, offsets: Offsets, id: Option<u64>) -> Result<()> {
         self.call(|| {
             self.check_group()?;
-            self.relay.commits.submit(offsets, id.map_or(Reply::Nobody, Reply::Event))
+            self.relay.commits.submit(offsets, id.map_or(Recipient::Nobody, Recipient::Event))
         })
     }
 
@@ -216,7 +216,7 @@ fn commit(
     deadline: Instant,
 ) -> Result<impl Future<Output = Result<()>> + Send + use<>> {
     let ((sender, receiver), control) = (oneshot::channel(), control.clone());
-    commits.submit(offsets, Reply::Caller(sender, deadline))?;
+    commits.submit(offsets, Recipient::Caller(sender, deadline))?;
     Ok(async move {
         match timeout_at(deadline, receiver).await {
             Ok(result) => result.unwrap_or_else(|_| Err(Error::closed())),

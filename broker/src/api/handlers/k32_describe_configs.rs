@@ -37,6 +37,10 @@ const OTHER_BYTES: usize = 48 * 1024;
 /// `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: i8 = 6;
 
+/// Described like configs, but only to a request that names them. `http.listener` is local by default, so this is how
+/// `weir cluster` reads a broker's memory.
+const MEMORY_GAUGES: [&str; 2] = ["memory.used.bytes", "memory.peak.bytes"];
+
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeConfigsRequest::decode)?;
@@ -53,6 +57,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     access.audit(Operation::DescribeConfigs, resources).await;
     let describer = Describer {
         access,
+        memory_bytes: request.broker.telemetry.metrics.anonymous_bytes(),
         config,
         image,
         version,
@@ -108,6 +113,8 @@ fn override_bytes(image: &MetadataImage, resources: &[DescribeConfigsResource]) 
 
 struct Describer {
     access: Access,
+    /// For [`MEMORY_GAUGES`]. Read once, because the response is encoded twice.
+    memory_bytes: [u64; 2],
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
     version: i16,
@@ -165,7 +172,12 @@ impl Describer {
             resource_type::BROKER if name.is_empty() => rows(describe_broker_defaults(&self.config, &wanted)),
             resource_type::BROKER => {
                 self.check_broker(name, " or empty string,")?;
-                rows(describe_broker(&self.config, &wanted))
+                let configs = describe_broker(&self.config, &wanted).into_iter().map(row);
+                let is_named =
+                    |name: &str| wanted.names.is_some_and(|names| names.iter().any(|it| it == name));
+                let gauges =
+                    MEMORY_GAUGES.into_iter().zip(self.memory_bytes).filter(|(name, _)| is_named(name));
+                Ok(configs.chain(gauges.map(gauge)).collect())
             }
             resource_type::BROKER_LOGGER if name.is_empty() => {
                 invalid("Broker id must not be empty".to_string())
@@ -235,6 +247,16 @@ impl Describer {
 
 fn is_wanted(wanted: &Describe<'_>, name: &str) -> bool {
     wanted.names.is_none_or(|names| names.is_empty() || names.iter().any(|wanted| wanted == name))
+}
+
+fn gauge((name, value): (&str, u64)) -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult {
+        name: name.to_owned(),
+        value: Some(value.to_string()),
+        read_only: true,
+        config_source: ConfigSource::Default.id(),
+        ..DescribeConfigsResourceResult::default()
+    }
 }
 
 fn logger((name, level): (String, &str)) -> DescribeConfigsResourceResult {

@@ -13,7 +13,7 @@ use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_protocol::wire::{
     EncodeError, Sink, put_array_len, put_bool, put_empty_tags, put_i32, put_i64, put_string,
 };
-use weir_storage::{Log, LogDir, TopicPartition};
+use weir_storage::{Log, LogDir, PlannedMove, TopicPartition};
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
@@ -27,9 +27,10 @@ const FIRST_WITH_ERROR: i16 = 3;
 const FIRST_WITH_SPACE: i16 = 4;
 /// From this version on the response shows whether a directory takes no new partitions.
 const FIRST_WITH_CORDONED: i16 = 5;
-/// A log in the list and, at the worst, a topic of its own; a name in the set of those asked for.
-const LOG_BYTES: usize =
-    2 * size_of::<Arc<Log>>() + size_of::<Piece>() + 3 * size_of::<(&str, i32)>() + size_of::<usize>();
+/// A log and its future log in the list and, at the worst, each a topic of its own; a name in the set of those asked for.
+const LOG_BYTES: usize = 2 * (size_of::<Arc<Log>>() + size_of::<Replica>() + size_of::<Piece>())
+    + 3 * size_of::<(&str, i32)>()
+    + size_of::<usize>();
 
 /// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
@@ -86,23 +87,56 @@ struct Dir {
     space: Result<(u64, u64), ErrorCode>,
 }
 
+/// A log or, with `future`, its copy in the directory that it moves to.
+struct Replica {
+    log: Arc<Log>,
+    future: Option<Arc<PlannedMove>>,
+}
+
+impl Replica {
+    fn name(&self) -> &TopicPartition {
+        self.log.topic_partition()
+    }
+
+    fn dir(&self) -> &Arc<LogDir> {
+        self.future.as_ref().map_or(self.log.log_dir(), |planned| planned.target())
+    }
+
+    fn describe(&self) -> DescribeLogDirsPartition {
+        let whole = self.log.size_bytes();
+        let copied = self.future.as_ref().map_or(whole, |planned| planned.copied_bytes().min(whole));
+        let offsets = (self.log.log_end_offset().get() - self.log.local_start_offset()).max(0);
+        DescribeLogDirsPartition {
+            partition_index: self.name().partition(),
+            partition_size: signed(copied),
+            // Only a future log lags. Files are copied, not records, so it is estimated from the sizes.
+            offset_lag: (offsets as f64 * (whole - copied) as f64 / whole.max(1) as f64).ceil() as i64,
+            is_future_key: self.future.is_some(),
+            ..DescribeLogDirsPartition::default()
+        }
+    }
+}
+
 struct Described {
     version: i16,
     dirs: Vec<Dir>,
     /// By directory, topic and number.
-    logs: Vec<Arc<Log>>,
+    logs: Vec<Replica>,
     pieces: Vec<Piece>,
 }
 
 impl Described {
-    fn of(broker: &Broker, mut logs: Vec<Arc<Log>>, version: i16) -> Self {
+    fn of(broker: &Broker, current: Vec<Arc<Log>>, version: i16) -> Self {
         let places: Vec<&Arc<LogDir>> = broker.logs.partition_dirs().collect();
-        let place = |log: &Log| places.iter().position(|dir| Arc::ptr_eq(dir, log.log_dir()));
-        logs.sort_unstable_by(|a, b| {
-            let name = |log: &Log| log.topic_partition().partition();
-            let topics = || a.topic_partition().topic().cmp(b.topic_partition().topic());
-            place(a).cmp(&place(b)).then_with(topics).then_with(|| name(a).cmp(&name(b)))
-        });
+        let mut logs = Vec::with_capacity(current.len());
+        for log in current {
+            if let future @ Some(_) = broker.logs.planned_move(log.topic_partition()) {
+                logs.push(Replica { log: Arc::clone(&log), future });
+            }
+            logs.push(Replica { log, future: None });
+        }
+        let place = |log: &Replica| places.iter().position(|dir| Arc::ptr_eq(dir, log.dir()));
+        logs.sort_unstable_by(|a, b| (place(a), a.name()).cmp(&(place(b), b.name())));
         let dirs: Vec<Dir> = places.iter().map(|dir| Dir::of(dir)).collect();
         let mut pieces = Vec::with_capacity(logs.len() + 2 * dirs.len());
         for (number, dir) in dirs.iter().enumerate() {
@@ -112,7 +146,7 @@ impl Described {
             let head = pieces.len();
             pieces.push(Piece::Dir { place: number, topics: 0 });
             let mut first = start;
-            for topic in here.chunk_by(|a, b| a.topic_partition().topic() == b.topic_partition().topic()) {
+            for topic in here.chunk_by(|a, b| a.name().topic() == b.name().topic()) {
                 pieces.push(Piece::Topic { first, count: topic.len() });
                 first += topic.len();
             }
@@ -172,17 +206,10 @@ impl Described {
         let flexible = ApiKey::DescribeLogDirs.is_flexible(self.version);
         let logs = self.logs.get(first..first + count).unwrap_or_default();
         let Some(one) = logs.first() else { return Ok(()) };
-        put_string(w, flexible, one.topic_partition().topic())?;
+        put_string(w, flexible, one.name().topic())?;
         put_array_len(w, flexible, Some(logs.len()))?;
         for log in logs {
-            DescribeLogDirsPartition {
-                partition_index: log.topic_partition().partition(),
-                partition_size: signed(log.size_bytes()),
-                // Kafka's lag is that of the log end behind the local high watermark, which only a future replica has.
-                offset_lag: 0,
-                ..DescribeLogDirsPartition::default()
-            }
-            .encode(w, self.version)?;
+            log.describe().encode(w, self.version)?;
         }
         if flexible {
             put_empty_tags(w);

@@ -49,6 +49,10 @@ async fn send_window(
             let _permit = records.disk().reads.admit().await.map_err(io::Error::other)?;
             block_in_place(|| {
                 range.file.read_ahead(position);
+                // Readers share the files of the remote cache.
+                if !records.is_remote() && records.disk().page_cache.is_full() {
+                    range.file.evict_before(position);
+                }
                 send()
             })
         };

@@ -87,11 +87,15 @@ impl Observer {
             // During startup nobody holds memory that would come back.
             matches!(waiting.phase(), Phase::Running | Phase::ControlledShutdown) && waited < MEMORY_TIMEOUT
         });
-        let log = ObservedLog::open(shared, dir, options, &mut charge)?;
+        let log = ObservedLog::open(shared, dir, options, config.is_combined_node(), &mut charge)?;
         charge.cover(log.image()).map_err(MetadataLogError::Memory)?;
         Ok(Self {
             discovery: Discovery::new(discovery::configured(config), log.stored_epoch()),
-            replica_id: ReplicaId::new(config.node_id()),
+            replica_id: if config.is_combined_node() {
+                ReplicaId::anonymous()
+            } else {
+                ReplicaId::new(config.node_id())
+            },
             log,
             charge,
             dialer: member.link.dialer().named("metadata").counting(&member.channel_metrics),

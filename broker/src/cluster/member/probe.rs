@@ -56,7 +56,8 @@ pub(crate) async fn probe(config: &BrokerConfig, dialer: &Dialer) -> Result<Prob
         let advice = format!(
             "Check that the controllers are running, and controller.quorum.voters or \
              controller.quorum.bootstrap.servers and the security settings of listener {}. The controllers must be Apache \
-             Kafka: a weir node with process.roles=broker,controller is a standalone server, not a controller for other brokers",
+             Kafka or combined nodes: a single weir node with process.roles=broker,controller is a standalone server, not a \
+             controller for other brokers, unless it has kafka.controller.enable=true",
             dialer.listener_name()
         );
         if permanent == controllers.len() {

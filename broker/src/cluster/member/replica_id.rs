@@ -32,6 +32,11 @@ impl ReplicaId {
         Self { node_id, asked: None, decided: None }
     }
 
+    /// For a combined node, whose id is that of its controller.
+    pub(super) fn anonymous() -> Self {
+        Self::new(ANONYMOUS)
+    }
+
     /// For a request with this `current_leader_epoch`, which only that epoch's leader accepts.
     pub(super) fn in_epoch(&self, epoch: i32) -> i32 {
         self.decided.filter(|(decided, _)| *decided == epoch).map_or(ANONYMOUS, |(_, id)| id)
@@ -39,7 +44,8 @@ impl ReplicaId {
 
     /// The request for the leader of `epoch`, if one is due.
     pub(super) fn request(&mut self, epoch: i32, now: Instant) -> Option<DescribeQuorumRequest> {
-        if self.decided.is_some_and(|(decided, _)| decided == epoch)
+        if self.node_id == ANONYMOUS
+            || self.decided.is_some_and(|(decided, _)| decided == epoch)
             || self.asked.is_some_and(|(asked, at)| asked == epoch && now < at + RETRY_AFTER)
         {
             return None;

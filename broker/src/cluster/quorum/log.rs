@@ -57,14 +57,14 @@ pub(crate) enum MetadataLogError {
     #[error(
         "the metadata log in {0} belongs to a quorum with other controllers, and a standalone server \
          supports only a quorum of itself; for the directory of a broker in a cluster, set \
-         process.roles=broker"
+         process.roles=broker, and for that of a combined node, kafka.controller.enable=true"
     )]
     SharedQuorum(PathBuf),
     /// A cluster member found the log of a voter.
     #[error(
         "the metadata log in {dir} belongs to a standalone server or a controller (node {node_id} is a \
          voter of its quorum); start it with process.roles=broker,controller, or give this broker empty log \
-         directories. For one of several combined nodes, see docs/cluster-runbook.md, \"From combined nodes to separate \
+         directories. To take the controller role from a combined node, see docs/cluster-runbook.md, \"From combined nodes to separate \
          controllers\""
     )]
     OwnQuorum { dir: PathBuf, node_id: i32 },

@@ -32,7 +32,7 @@ use crate::telemetry::quorum::ControllerMetrics;
 
 pub(crate) use inspect::{Inspected, StoredQuorum, inspect, stored_quorum};
 pub(crate) use log::{MetadataLog, MetadataLogError, OpenOptions, TOPIC, TOPIC_ID};
-pub(crate) use observed::{ObservedLog, SnapshotId};
+pub(crate) use observed::{ObservedLog, SnapshotId, was_sole_voter};
 pub(crate) use voters::Voter;
 
 /// Commands that may wait; more wait in their handlers.

@@ -9,7 +9,7 @@
 //! crash in between leads to the same steps.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use weir_metadata::MetadataRecord;
@@ -55,6 +55,12 @@ pub(crate) struct ObservedLog {
     stored_epoch: i32,
 }
 
+/// Whether the metadata log in `log_dir` is that of a static quorum of this node alone.
+pub(crate) fn was_sole_voter(log_dir: &Path, node_id: i32) -> bool {
+    let state = read_state(&Disk::new(), &log_dir.join(format!("{TOPIC}-0")), node_id);
+    state.ok().flatten().is_some_and(|it| it.is_voter && it.is_alone && !it.is_observer)
+}
+
 impl ObservedLog {
     /// Refuses the directory of a controller or a standalone server. It writes nothing.
     pub(crate) fn check_is_observers(log_dir: &LogDir, node_id: i32) -> Result<(), MetadataLogError> {
@@ -84,13 +90,16 @@ impl ObservedLog {
     }
 
     /// Opens or creates the log and loads its newest snapshot. The records after it wait for a high watermark.
+    /// `is_beside_controller`: partition 0 is the log of this node's controller, so the copy is partition 1, which Kafka ignores.
     pub(crate) fn open(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
         options: &OpenOptions,
+        is_beside_controller: bool,
         charge: &mut ImageCharge,
     ) -> Result<Self, MetadataLogError> {
-        let dir = log_dir.path().join(format!("{TOPIC}-0"));
+        let topic_partition = TopicPartition::new(TOPIC, is_beside_controller.into());
+        let dir = log_dir.path().join(topic_partition.dir_name());
         let io_error = |error| MetadataLogError::Io { dir: dir.clone(), error };
         let disk = log_dir.disk().clone();
         disk.create_dir_all(&dir).map_err(io_error)?;
@@ -116,7 +125,7 @@ impl ObservedLog {
             }
         }
         let log_options = LogOptions {
-            topic_partition: TopicPartition::new(TOPIC, 0),
+            topic_partition,
             topic_id: Some(TOPIC_ID),
             dir: dir.clone(),
             config: Arc::clone(&options.config),

@@ -113,7 +113,10 @@ impl<C: Coordinator> Runtime<C> {
             && let Some((this, slot)) = self.this.upgrade().zip(slot.this.upgrade())
         {
             state.unwritten.writing_since_ms = Some(now_ms);
-            self.executor.spawn(this.write_queued(slot, Arc::clone(&self.writers)));
+            let _context = self.executor.enter();
+            self.services
+                .failure
+                .watch("a coordinator's writer", this.write_queued(slot, Arc::clone(&self.writers)));
         }
         None
     }

@@ -37,6 +37,7 @@ use self::load::Load;
 pub(super) use self::load::offset_after_corruption;
 use self::write::Uncommitted;
 use crate::replica::{Partition, Watch};
+use crate::runtime::failure::Failure;
 use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
 use crate::telemetry::Telemetry;
@@ -186,6 +187,7 @@ pub(crate) struct Services {
     pub(crate) receive: Budget,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) failure: Arc<Failure>,
     /// `skip.corrupt.coordinator.batches`.
     pub(crate) skips_corrupt_batches: bool,
     /// Set once both coordinators exist.

@@ -110,6 +110,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     };
     let memory = Budget::root("test", 16 << 20);
     let services = Services {
+        failure: Arc::default(),
         work: memory.clone(),
         receive: memory,
         image: Arc::new(ArcSwap::from_pointee(MetadataImage::empty())),

@@ -159,14 +159,38 @@ impl Partition {
 
     /// Ends both roles of a replica that leaves this broker, so that nothing waits for it any longer.
     pub(crate) fn resign(&self) {
+        self.end_roles(self.leader_epoch());
+    }
+
+    /// Resigns, and returns what a leader knew. That includes ISR changes that the metadata does not show yet, without which
+    /// the high watermark could pass a new member of the ISR.
+    pub(crate) fn hand_over(&self) -> Option<Leader> {
+        let role = self.leadership.get();
+        // A fetcher learns of its removal later, and appends as long as the epoch is its own.
+        self.end_roles(if role.is_leader { role.epoch } else { -1 })
+    }
+
+    fn end_roles(&self, epoch: i32) -> Option<Leader> {
         let no_append = self.leadership.fence(self.disk.dir());
-        self.leadership.set(Leadership { is_leader: false, ..self.leadership.get() });
-        if let Some(mut state) = self.state() {
+        self.leadership.set(Leadership { is_leader: false, epoch });
+        let leader = self.state().and_then(|mut state| {
             state.dismiss_followers();
-            (state.leader, state.is_in_isr) = (None, false);
-        }
+            state.is_in_isr = false;
+            state.leader.take()
+        });
         drop(no_append);
         self.watchers.wake();
+        leader
+    }
+
+    /// Makes a new replica with the same records lead in place of the one that has handed over.
+    pub(crate) fn continue_as(&self, leader: Leader, image: &PartitionImage, min_insync_replicas: i32) {
+        self.begin_leader_epoch(leader.epoch());
+        self.leadership.set(Leadership { is_leader: true, epoch: leader.epoch() });
+        if let Some(mut state) = self.state() {
+            state.leader = Some(leader);
+        }
+        self.apply_state(image.leader, image, min_insync_replicas);
     }
 
     /// Applies its topic's `min.insync.replicas`.

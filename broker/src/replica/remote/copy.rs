@@ -1,16 +1,14 @@
 //! Copies a partition's oldest segment that is not in remote storage yet.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::time::Instant;
 
 use weir_protocol::wire::Uuid;
 use weir_storage::leader_epoch::EpochEntry;
 use weir_storage::{SealedSegment, Tiering};
-use weir_tier::layout::{self, Part};
 use weir_tier::metadata::record::Change;
-use weir_tier::metadata::{RemoteSegment, SegmentState};
-use weir_tier::store::{ErrorKind, Source, StoreError, UploadSlot};
+use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
+use weir_tier::store::{ErrorKind, UploadSlot};
 
 use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::runtime::now_ms;
@@ -44,6 +42,10 @@ impl RemoteLogManager {
         if !self.metadata.exists() {
             return Ok(false);
         }
+        if let Some((_, error)) = remote.state.lock().copy_refusal.as_deref().filter(|it| it.0 == lead.epoch)
+        {
+            return Err(error.clone().into());
+        }
         let log = Arc::clone(lead.partition.log());
         self.copy_quota.wait().await;
         self.verify_before_copy(remote).await?;
@@ -75,6 +77,12 @@ impl RemoteLogManager {
         self.reads.counters.copy_requests.inc();
         let copied = self.copy(remote, &lead, sealed, slot).await;
         remote.state.lock().uploading = None;
+        // As in Kafka: every further copy would be uploaded in vain.
+        if let Err(TaskError::Store(error)) = &copied
+            && error.kind() == ErrorKind::TooLarge
+        {
+            remote.state.lock().copy_refusal = Some(Box::new((lead.epoch, error.clone())));
+        }
         copied?;
         remote.state.lock().waiting_since = None;
         Ok(remote.copied_end(&log) > from)
@@ -84,9 +92,13 @@ impl RemoteLogManager {
         &self,
         remote: &Arc<RemoteLog>,
         lead: &Lead,
-        sealed: SealedSegment,
+        mut sealed: SealedSegment,
         slot: Option<&UploadSlot>,
     ) -> Result<(), TaskError> {
+        // From a plug-in, an empty index looks like a lost one.
+        sealed
+            .transaction_index
+            .take_if(|file| self.has_plugin() && file.metadata().is_ok_and(|it| it.len() == 0));
         let mut own_epochs = sealed.leader_epochs.clone();
         own_epochs.truncate_from_start(sealed.base_offset);
         // Kafka cannot read a record without an epoch.
@@ -104,21 +116,30 @@ impl RemoteLogManager {
         let segment = {
             let mut state = remote.state.lock();
             // The broker that started another copy may still write or delete its objects.
-            let is_own = |it: &RemoteSegment| !remote.is_replicated || state.own_copy == Some(it.id);
+            let owns_all = !remote.is_replicated && !self.has_plugin();
+            let is_own = |it: &RemoteSegment| owns_all || state.own_copy == Some(it.id);
             let segment = state.table.unfinished_copy(&new, epochs).filter(is_own).unwrap_or(new);
             (state.uploading, state.own_copy) = (Some(segment.id), Some(segment.id));
             segment
         };
         if segment.id == new.id {
             self.in_turn(self.metadata.write(remote, &[Change::Added(segment, epochs.to_vec())])).await?;
+        } else {
+            self.discard_copy(&remote.describe(&segment)).await;
         }
+        let mut described = remote.describe(&segment);
         let size_bytes = sealed.size_bytes;
-        let uploaded = self.upload(remote, &segment, sealed, slot).await;
+        let uploaded = self.upload(remote, lead, &mut described, sealed, slot).await;
         if lead.is_deposed() {
+            self.discard_copy(&described).await;
             self.metadata.refresh(remote).await?;
         } else {
             uploaded?;
             self.verify_copy(remote, &segment).await?;
+            if self.has_plugin() {
+                // The record may be committed although its write fails. A repeated copy would then delete a finished one.
+                remote.state.lock().own_copy = None;
+            }
             let finished = [Change::Moved(segment.id, SegmentState::CopyFinished)];
             self.in_turn(self.metadata.write(remote, &finished)).await?;
         }
@@ -128,7 +149,7 @@ impl RemoteLogManager {
             // The next leader deletes it.
             Some(SegmentState::CopyStarted) => return Ok(()),
             // The next leader has deleted it, perhaps before the last object was written.
-            _ => return self.delete_objects(remote, &segment).await,
+            _ => return self.delete_objects(remote, &described).await,
         }
         self.reads.counters.copy_bytes.inc_by(size_bytes);
         tracing::info!(
@@ -140,34 +161,31 @@ impl RemoteLogManager {
         Ok(())
     }
 
+    /// Leaves the copy's custom metadata in `described` and in the table.
     async fn upload(
         &self,
         remote: &RemoteLog,
-        segment: &RemoteSegment,
+        lead: &Lead,
+        described: &mut Described,
         sealed: SealedSegment,
         slot: Option<&UploadSlot>,
-    ) -> Result<(), StoreError> {
-        let key = |part| layout::key(&remote.id, segment, part);
-        self.store
-            .upload_in(slot, &key(Part::Log), Source::file(Arc::new(sealed.log), 0, sealed.size_bytes))
-            .await?;
-        for (part, file) in [
-            (Part::OffsetIndex, Some(sealed.offset_index)),
-            (Part::TimeIndex, Some(sealed.time_index)),
-            (Part::TransactionIndex, sealed.transaction_index),
-            (Part::ProducerSnapshot, Some(sealed.producer_snapshot)),
-        ] {
-            if let Some(file) = file {
-                self.upload_whole(slot, &key(part), file).await?;
-            }
-        }
-        self.store
-            .upload_in(slot, &key(Part::LeaderEpochs), Source::bytes(sealed.leader_epochs.format()))
-            .await
+    ) -> Result<(), TaskError> {
+        let annotate = |described: &mut Described, custom_metadata| {
+            described.annotation = Annotation::new(self.node_id, now_ms(), custom_metadata);
+            remote.state.lock().table.annotate(described.segment.id, described.annotation.clone())
+        };
+        annotate(described, None)?;
+        let custom_metadata =
+            self.store.copy_segment(slot, described, sealed, lead.partition.log().dir()).await?;
+        Ok(annotate(described, custom_metadata)?)
     }
 
-    async fn upload_whole(&self, slot: Option<&UploadSlot>, key: &str, file: File) -> Result<(), StoreError> {
-        let length = file.metadata().map_err(|error| StoreError::new(ErrorKind::Local, key, error))?.len();
-        self.store.upload_in(slot, key, Source::file(Arc::new(file), 0, length)).await
+    /// Removes a plug-in's unfinished copy. It may be unable to overwrite one, and no other broker knows its custom metadata.
+    async fn discard_copy(&self, described: &Described) {
+        if self.has_plugin()
+            && let Err(error) = self.store.delete_segment(described).await
+        {
+            tracing::debug!(partition = %described.partition, "cannot delete an unfinished copy: {error}");
+        }
     }
 }

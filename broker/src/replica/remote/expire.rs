@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use weir_storage::Tiering;
-use weir_tier::layout::{self, Part};
 use weir_tier::metadata::record::Change;
-use weir_tier::metadata::{RemoteSegment, SegmentState};
+use weir_tier::metadata::{Described, RemoteSegment, SegmentState};
 
 use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
@@ -45,8 +44,12 @@ impl RemoteLogManager {
         self.metadata.write(remote, &started).await?;
         let (mut finished, mut outcome) = (Vec::new(), Ok(true));
         for segment in &due {
-            if let Err(error) = self.delete_objects(remote, segment).await {
+            if let Err(error) = self.delete_objects(remote, &remote.describe(segment)).await {
                 outcome = Err(error);
+                // A plug-in may never be able to delete an unfinished copy, which has no custom metadata.
+                if self.has_plugin() {
+                    continue;
+                }
                 break;
             }
             finished.push(moved(segment, SegmentState::DeleteFinished));
@@ -70,13 +73,11 @@ impl RemoteLogManager {
     pub(super) async fn delete_objects(
         &self,
         remote: &RemoteLog,
-        segment: &RemoteSegment,
+        described: &Described,
     ) -> Result<(), TaskError> {
         self.reads.counters.delete_requests.inc();
-        for part in Part::ALL {
-            self.store.delete(&layout::key(&remote.id, segment, part)).await?;
-        }
-        self.forget_cached(remote, segment);
+        self.store.delete_segment(described).await?;
+        self.forget_cached(remote, &described.segment);
         Ok(())
     }
 
@@ -85,7 +86,7 @@ impl RemoteLogManager {
         // The map and this task hold the only references: no partition is left, and no copy is running.
         let is_unused = || Arc::strong_count(remote) == 2 && remote.state.lock().table.is_empty();
         if self.is_deleted(remote) && is_unused() {
-            self.store.delete_prefix(&layout::partition_prefix(&remote.id)).await?;
+            self.store.delete_partition(&remote.id).await?;
             self.logs.lock().remove(&remote.key());
         }
         Ok(())

@@ -22,11 +22,11 @@ use weir_tier::layout;
 use weir_tier::segment::{AbortedSearch, Segments, SendTurns, truncate_ranges};
 use weir_tier::store::{ErrorKind, StoreError};
 
-use super::quota::Quota;
 use super::read_failures::ReadFailures;
 use super::{RemoteCounters, RemoteLog};
 use crate::replica::errors::storage_code;
 use crate::replica::partition::PartitionRead;
+use crate::replica::quota::Quota;
 use crate::replica::record_source::RemoteRecords;
 use crate::replica::remote_log::Alarm;
 use crate::replica::{Partition, RecordSource};

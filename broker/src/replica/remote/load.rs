@@ -12,8 +12,26 @@ use weir_storage::checkpoint::RECOVERY_POINT_CHECKPOINT;
 use weir_storage::{LOG_SUFFIX, LogDir, LogManager, TopicPartition};
 use weir_tier::metadata::record::{self, Change, DECODE_FACTOR};
 use weir_tier::metadata::{PartitionId, SegmentState, SegmentTable};
+use weir_tier::store::Store;
 
 use crate::replica::replay::{ReplayError, StoredBatch, for_each_batch_in};
+
+/// Makes the tables for the segments of one store.
+pub(crate) struct Tables {
+    pub(super) budget: Budget,
+    has_plugin: bool,
+}
+
+impl Tables {
+    pub(crate) fn new(budget: &Budget, store: &Store) -> Self {
+        Self { budget: budget.clone(), has_plugin: store.child().is_some() }
+    }
+
+    pub(crate) fn empty(&self) -> SegmentTable {
+        let lease = self.budget.empty_lease(Holder::new("remote segments", 0));
+        if self.has_plugin { SegmentTable::with_annotations(lease) } else { SegmentTable::new(lease) }
+    }
+}
 
 /// The content of the metadata topic.
 #[derive(Default)]
@@ -45,12 +63,12 @@ pub(crate) enum LoadError {
     Unusable(String),
 }
 
-/// Builds the tables, charged to `segments`. `work` covers the batch that is being read.
+/// Builds the tables. `work` covers the batch that is being read.
 pub(crate) fn load(
     logs: &LogManager,
     image: &MetadataImage,
     node_id: i32,
-    segments: &Budget,
+    tables: &Tables,
     work: &Budget,
 ) -> Result<Loaded, LoadError> {
     let mut loaded = Loaded::default();
@@ -68,7 +86,7 @@ pub(crate) fn load(
             )));
         }
         let mut replay =
-            Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work, keeps: &|_| true };
+            Replay { loaded: &mut loaded, name: &name, next_offset: 0, tables, work, keeps: &|_| true };
         let outcome = dir.map_or(Ok(()), |dir| replay.partition(dir));
         let (end, synced) = (replay.next_offset, synced.iter().filter_map(|it| it.get(&name)).max().copied());
         let has_crashed = dir.is_some_and(|dir| !dir.had_clean_shutdown());
@@ -94,7 +112,7 @@ pub(crate) fn survey(
     logs: &LogManager,
     image: &MetadataImage,
     keeps: &dyn Fn(&PartitionId) -> bool,
-    segments: &Budget,
+    tables: &Tables,
     work: &Budget,
 ) -> Loaded {
     let mut loaded = Loaded::default();
@@ -103,7 +121,7 @@ pub(crate) fn survey(
         let name = TopicPartition::new(METADATA_TOPIC, index);
         let holds = |dir: &LogDir| dir.is_online() && dir.path().join(name.dir_name()).is_dir();
         let Some(dir) = logs.partition_dirs().find(|dir| holds(dir)) else { continue };
-        let mut replay = Replay { loaded: &mut loaded, name: &name, next_offset: 0, segments, work, keeps };
+        let mut replay = Replay { loaded: &mut loaded, name: &name, next_offset: 0, tables, work, keeps };
         if let Err(error) = replay.partition(dir) {
             tracing::info!(partition = %name, "skipping the rest of a replica of the remote log metadata: {error}");
         }
@@ -116,7 +134,7 @@ struct Replay<'a> {
     loaded: &'a mut Loaded,
     name: &'a TopicPartition,
     next_offset: i64,
-    segments: &'a Budget,
+    tables: &'a Tables,
     work: &'a Budget,
 }
 
@@ -171,11 +189,13 @@ impl Replay<'_> {
         let _lease = (value.len() > SMALL_BYTES).then(lease).transpose()?;
         let decoded = record::decode(value)
             .map_err(|error| LoadError::Unusable(format!("{what} at offset {offset}: {error}")));
-        let Some(record) = decoded?.filter(|record| (self.keeps)(&record.partition)) else { return Ok(()) };
+        let Some(mut record) = decoded?.filter(|record| (self.keeps)(&record.partition)) else {
+            return Ok(());
+        };
         let key = (record.partition.topic_id, record.partition.partition);
         let partition = self.loaded.partitions.entry(key).or_insert_with(|| LoadedPartition {
-            id: record.partition,
-            table: SegmentTable::new(self.segments.empty_lease(Holder::new("remote segments", 0))),
+            id: record.partition.clone(),
+            table: self.tables.empty(),
             home,
             has_custom_metadata: false,
         });
@@ -188,18 +208,13 @@ impl Replay<'_> {
         partition.has_custom_metadata |= record.has_custom_metadata;
         // Kafka writes its records with an idempotent producer.
         let is_own = !batch.header.has_producer_id();
-        match record.change {
-            Change::Added(mut segment, epochs) => {
-                segment.record_offset = offset;
-                segment.has_txn_index = is_own && !segment.txn_index_empty;
-                partition.table.add(segment, &epochs)?;
-            }
-            // Kafka drops illegal transitions too. A segment that is unknown was deleted and trimmed.
-            Change::Moved(id, state) => {
-                let is_finished = partition.table.advance(id, state) && state == SegmentState::CopyFinished;
-                self.loaded.has_own_copies |= is_finished && is_own;
-            }
+        if let Change::Added(segment, _) = &mut record.change {
+            segment.record_offset = offset;
+            segment.has_txn_index = is_own && !segment.txn_index_empty;
         }
+        let finishes = matches!(record.change, Change::Moved(_, SegmentState::CopyFinished));
+        // Kafka drops illegal transitions too. A segment that is unknown was deleted and trimmed.
+        self.loaded.has_own_copies |= partition.table.apply(record)? && finishes && is_own;
         if partition.table.is_empty() {
             self.loaded.partitions.remove(&key);
         }

@@ -170,7 +170,7 @@ impl MetadataClient {
         if !remote.state.lock().replay.has_records {
             self.check_first_record(remote, home)?;
         }
-        let records = Some(batch_of(&remote.id, changes, self.node_id)?);
+        let records = Some(batch_of(&remote.id, changes, self.node_id, |id| remote.custom_metadata(id))?);
         let request = ProduceRequest {
             acks: -1,
             timeout_ms: PRODUCE_TIMEOUT_MS,
@@ -440,7 +440,8 @@ mod tests {
     #[test]
     fn a_response_cut_anywhere_yields_its_whole_batches() {
         let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
-        let batch = batch_of(&id, &[Change::Moved(Uuid([2; 16]), SegmentState::CopyFinished)], 1).unwrap();
+        let batch =
+            batch_of(&id, &[Change::Moved(Uuid([2; 16]), SegmentState::CopyFinished)], 1, |_| None).unwrap();
         let three = batch.repeat(3);
         for length in 0..=three.len() {
             assert_eq!(whole_batches_bytes(&three[..length]), length / batch.len() * batch.len());

@@ -54,7 +54,7 @@ impl MetadataLog {
         let mut ends = self.ends.lock().await;
         let partition = self.partition_of(remote)?;
         let index = *remote.home.get_or_init(|| partition.index()) as usize;
-        let bytes = batch_of(&remote.id, changes, self.node_id)?;
+        let bytes = batch_of(&remote.id, changes, self.node_id, |id| remote.custom_metadata(id))?;
         let header =
             BatchHeader::parse_prefix(&bytes).and_then(Result::ok).expect("a built batch has a header");
         // A new segment takes its memory first: what was recorded must fit at the next startup.

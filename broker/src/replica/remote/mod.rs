@@ -13,7 +13,6 @@ mod load;
 mod lookup;
 mod metadata_client;
 mod metadata_log;
-mod quota;
 mod read_failures;
 mod restore;
 mod status;
@@ -26,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
-use weir_budget::{Budget, Holder};
+use weir_budget::Budget;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::tiering::{METADATA_TOPIC, TopicTiering, metadata_partitions};
 use weir_metadata::properties::{BrokerConfig, keys};
@@ -36,18 +35,18 @@ use weir_storage::{Log, StorageError, Tiering};
 use weir_tier::cache::Cache;
 use weir_tier::layout;
 use weir_tier::metadata::record::{self, Change};
-use weir_tier::metadata::{PartitionId, RemoteSegment, SegmentTable};
+use weir_tier::metadata::{Annotation, PartitionId, RemoteSegment};
 use weir_tier::segment::Segments;
 use weir_tier::store::Store;
 
 pub(crate) use self::fetch::{RemoteFetch, RemoteReads};
-pub(crate) use self::load::{Loaded, load, survey};
+pub(crate) use self::load::{Loaded, Tables, load, survey};
 pub(crate) use self::lookup::{LookupError, find_timestamp};
 use self::metadata_client::MetadataClient;
 use self::metadata_log::MetadataLog;
-use self::quota::Quota;
 pub(crate) use self::restore::LeaderStart;
 pub(crate) use self::status::{RemoteCounters, RemoteStatus};
+use super::quota::Quota;
 use super::remote_log::{RemoteLog, TaskError};
 use super::{Partition, Topics};
 use crate::net::peer::Peers;
@@ -60,10 +59,20 @@ fn unavailable(reason: impl ToString) -> TaskError {
 }
 
 /// The batch that records `changes`.
-pub(super) fn batch_of(id: &PartitionId, changes: &[Change], node_id: i32) -> Result<Vec<u8>, TaskError> {
+pub(super) fn batch_of(
+    id: &PartitionId,
+    changes: &[Change],
+    node_id: i32,
+    custom_metadata: impl Fn(Uuid) -> Option<Box<[u8]>>,
+) -> Result<Vec<u8>, TaskError> {
     let mut batch = BatchBuilder::new(Codec::None);
     for change in changes {
-        let value = record::encode(id, change, node_id, now_ms()).map_err(unavailable)?;
+        let custom = match change {
+            Change::Added(..) => None,
+            Change::Moved(segment, _) => custom_metadata(*segment),
+        };
+        let value = record::encode_annotated(id, change, Annotation::new(node_id, now_ms(), custom))
+            .map_err(unavailable)?;
         batch.append(now_ms(), None, Some(&value), &[]).map_err(unavailable)?;
     }
     batch.build().map_err(unavailable)
@@ -137,7 +146,7 @@ pub(crate) struct Opened {
 /// The remote logs of all partitions, and the work on them.
 pub(crate) struct RemoteLogManager {
     pub(crate) reads: Arc<RemoteReads>,
-    store: Store,
+    pub(crate) store: Store,
     topics: Arc<Topics>,
     node_id: i32,
     metadata: MetadataTopic,
@@ -147,7 +156,7 @@ pub(crate) struct RemoteLogManager {
     is_store_verified: AtomicBool,
     /// By topic id and partition. That of a deleted topic stays until its objects are gone.
     logs: Mutex<HashMap<(Uuid, i32), Arc<RemoteLog>>>,
-    segment_memory: Budget,
+    tables: Tables,
     /// Lends the memory of copies beyond those that the store's reserve covers.
     upload_memory: Budget,
     max_borrowed_copies: usize,
@@ -200,13 +209,13 @@ impl RemoteLogManager {
         let manager = Self {
             logs: Mutex::new(logs.collect()),
             reads,
+            tables: Tables::new(&budgets.segments, &store),
             store,
             node_id,
             metadata,
             behind: Notify::new(),
             is_store_verified: AtomicBool::new(false),
             topics,
-            segment_memory: budgets.segments.clone(),
             upload_memory: budgets.uploads.clone(),
             max_borrowed_copies,
             copy_turns: Semaphore::new(tasks::CONCURRENCY),
@@ -215,7 +224,14 @@ impl RemoteLogManager {
             idle: tasks::IdleMeter::default(),
         };
         manager.set_quotas(config);
-        Some(Arc::new(manager))
+        let manager = Arc::new(manager);
+        let own = Arc::downgrade(&manager);
+        manager.store.set_catalog(move |named| {
+            let remote = own.upgrade()?.logs.lock().get(&named.partition).cloned()?;
+            let table = &remote.state.lock().table;
+            Some(table.describe(&remote.id, table.get(named.start_offset, named.id)?))
+        });
+        Some(manager)
     }
 
     pub(crate) fn set_quotas(&self, config: &BrokerConfig) {
@@ -258,7 +274,7 @@ impl RemoteLogManager {
         };
         let remote = Arc::clone(self.logs.lock().entry(key).or_insert_with(|| {
             let id = PartitionId::new(Arc::clone(name.topic_shared()), topic_id, name.partition());
-            let table = SegmentTable::new(self.segment_memory.empty_lease(Holder::new("remote segments", 0)));
+            let table = self.tables.empty();
             Arc::new(RemoteLog::new(
                 id,
                 table,
@@ -291,6 +307,10 @@ impl RemoteLogManager {
             }
             MetadataTopic::Replicated(client) => self.follow_cluster(client, image),
         }
+    }
+
+    fn has_plugin(&self) -> bool {
+        self.store.child().is_some()
     }
 
     fn is_replicated(&self) -> bool {

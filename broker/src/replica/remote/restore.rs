@@ -56,7 +56,7 @@ impl RemoteLogManager {
             let reaching = state.table.iter().filter(|it| it.is_finished() && it.end_offset >= last_remote);
             reaching.take(MAX_CANDIDATES).copied().collect()
         };
-        let mut lease = self.segment_memory.empty_lease(Holder::new("remote leader epochs", 0));
+        let mut lease = self.tables.budget.empty_lease(Holder::new("remote leader epochs", 0));
         for segment in candidates {
             let key = layout::key(&remote.id, &segment, Part::LeaderEpochs);
             let range = until_ready(|| self.reads.segments.cache().whole(&key)).await?;

@@ -1,7 +1,8 @@
 //! Checks that the store is the one that the metadata describes, before a segment is copied to it or deleted from it.
 //!
 //! An unmounted volume is an empty directory, and a wrong prefix accepts uploads. Either can begin at any time, so every
-//! step looks for a segment that was copied earlier.
+//! step looks for a segment that was copied earlier. A plug-in need not tell a missing segment from a failure, and could not be
+//! asked for the confirmation, so only its new copies are checked.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -95,6 +96,9 @@ impl RemoteLogManager {
     }
 
     async fn find_recorded_segment(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
+        if self.has_plugin() {
+            return Ok(());
+        }
         loop {
             let (last, oldest) = (newest(remote), remote.state.lock().table.iter().find(is_stored).copied());
             let oldest = oldest.filter(|it| Some(it.id) != last.map(|last| last.id));

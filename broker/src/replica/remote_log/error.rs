@@ -23,7 +23,9 @@ pub(crate) enum TaskError {
     Metadata(String),
     #[error("cannot use {METADATA_TOPIC}: {0}")]
     Replay(#[from] ReplayError),
-    #[error("its remote segments were written by a storage plug-in whose layout weir cannot read")]
+    #[error(
+        "its remote segments were written by a storage plug-in whose layout weir cannot read; configure that plug-in"
+    )]
     ForeignLayout,
     #[error(
         "the store has none of the recorded segments: its volume is not mounted, or it is not the store that the other \

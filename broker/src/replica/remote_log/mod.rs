@@ -13,7 +13,8 @@ use weir_protocol::records::BatchHeader;
 use weir_protocol::wire::Uuid;
 use weir_storage::{Log, StorageError, Tiering};
 use weir_tier::metadata::record::Record;
-use weir_tier::metadata::{PartitionId, Readable, SegmentTable};
+use weir_tier::metadata::{Described, PartitionId, Readable, RemoteSegment, SegmentTable};
+use weir_tier::store::StoreError;
 
 pub(super) use self::error::CONFIRMATION_KEY;
 pub(crate) use self::error::TaskError;
@@ -51,8 +52,10 @@ pub(super) struct State {
     pub(super) table: SegmentTable,
     /// The segment whose objects are being written; they must not be deleted meanwhile.
     pub(super) uploading: Option<Uuid>,
-    /// The last copy that this process started.
+    /// The last copy that this process started, while it may be repeated under its id.
     pub(super) own_copy: Option<Uuid>,
+    /// Why nothing more is copied in this leader epoch.
+    pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
     /// Unused by a standalone server.
     pub(super) replay: Replay,
     /// Since when a closed segment has waited without any being copied.
@@ -83,6 +86,7 @@ impl RemoteLog {
                 table,
                 uploading: None,
                 own_copy: None,
+                copy_refusal: None,
                 replay: Replay::default(),
                 waiting_since: None,
                 errors: Default::default(),
@@ -130,6 +134,16 @@ impl RemoteLog {
             return Ok(());
         }
         replay.apply(table, record, (from, offset), batch)
+    }
+
+    /// A segment that the table has just lost is described as far as `segment` goes.
+    pub(super) fn describe(&self, segment: &RemoteSegment) -> Described {
+        let table = &self.state.lock().table;
+        table.describe(&self.id, table.get(segment.start_offset, segment.id).unwrap_or(segment))
+    }
+
+    pub(super) fn custom_metadata(&self, segment: Uuid) -> Option<Box<[u8]>> {
+        self.state.lock().table.annotation(segment)?.custom_metadata.clone()
     }
 
     /// The segment that serves `offset`.

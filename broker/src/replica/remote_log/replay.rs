@@ -90,22 +90,21 @@ impl Replay {
     pub(in crate::replica) fn apply(
         &mut self,
         table: &mut SegmentTable,
-        record: Record,
+        mut record: Record,
         (from, offset): (i64, i64),
         batch: &BatchHeader,
     ) -> Result<(), TaskError> {
         if !(from..=offset).contains(&self.position) {
             return Ok(());
         }
-        if record.has_custom_metadata {
+        if record.has_custom_metadata && !table.has_annotations() {
             return Err(TaskError::ForeignLayout);
         }
         self.has_records = true;
         match record.change {
-            Change::Added(mut segment, epochs) => {
+            Change::Added(ref mut segment, _) => {
                 // Kafka writes its records with an idempotent producer.
                 segment.has_txn_index = !batch.has_producer_id() && !segment.txn_index_empty;
-                table.add(segment, &epochs)?;
             }
             Change::Moved(id, state) => {
                 // A deposed leader's retention can delete a segment that this leader's log start still includes.
@@ -115,9 +114,9 @@ impl Replay {
                 {
                     self.unsettle();
                 }
-                table.advance(id, state);
             }
         }
+        table.apply(record)?;
         self.position = offset + 1;
         if !self.may_delete_all()
             && let Some((since, _)) = &mut self.deleted
@@ -152,7 +151,8 @@ mod tests {
         /// Offers the records of one fetch.
         fn fetch(&mut self, log: &[Change], from: usize, next: usize) -> Result<(), TaskError> {
             let id = PartitionId::new("t".into(), Uuid([1; 16]), 0);
-            let header = BatchHeader::parse_prefix(&batch_of(&id, &log[..1], 1).unwrap()).unwrap().unwrap();
+            let header =
+                BatchHeader::parse_prefix(&batch_of(&id, &log[..1], 1, |_| None).unwrap()).unwrap().unwrap();
             for (offset, change) in log.iter().enumerate().take(next).skip(from) {
                 let record = record::decode(&record::encode(&id, change, 1, 0).unwrap()).unwrap().unwrap();
                 self.replay.apply(&mut self.table, record, (from as i64, offset as i64), &header)?;

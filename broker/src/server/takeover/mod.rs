@@ -1,8 +1,9 @@
 //! Whether weir can replace a Kafka node: startup's checks, and the budget that the node's state needs.
 //!
-//! Invariant: nothing is locked, written or contacted, so the node may be running.
+//! Invariant: nothing is locked, written or contacted, so the node may be running. Only [`try_plugin`] contacts the remote store.
 
 mod differences;
+mod plugin;
 mod sizing;
 mod survey;
 
@@ -10,6 +11,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
+use weir_jvm::Program;
 use weir_metadata::controller::unsupported_features;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::metadata_version::FEATURE_NAME;
@@ -20,8 +22,9 @@ use weir_storage::MetaProperties;
 use weir_storage::disk::Disk;
 use weir_storage::log_dir::META_PROPERTIES;
 
+pub use self::plugin::try_plugin;
 pub use self::sizing::Budget;
-use super::{config, plan_of, release, tiering};
+use super::{children, config, plan_of, release, tiering};
 use crate::cluster::member::check_features;
 use crate::cluster::quorum::{self, Inspected};
 use crate::net::peer::Dialer;
@@ -38,7 +41,7 @@ const MAX_NAMED: usize = 5;
 #[non_exhaustive]
 pub struct Finding {
     /// The subject, for programs: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`, `tls`, `sasl`,
-    /// `tiered-storage`, `budget`, `topics`, `requests` or `metrics`.
+    /// `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
     pub id: &'static str,
     /// What was found and what to do.
     pub text: String,
@@ -59,8 +62,10 @@ pub struct Node {
     pub node_id: i32,
     /// From `meta.properties`.
     pub cluster_id: String,
-    /// Whether its controllers are separate (`process.roles=broker`).
+    /// Whether it follows Apache Kafka's controllers.
     pub is_member: bool,
+    /// Whether one of those is its own child.
+    pub is_combined: bool,
     /// The level of `metadata.version`.
     pub metadata_version: i16,
     /// Whose defaults and validation weir will follow.
@@ -95,6 +100,8 @@ pub struct Report {
     pub warnings: Vec<Finding>,
     /// What only startup can check.
     pub not_checked: Vec<Finding>,
+    /// What was tried on request, and worked.
+    pub verified: Vec<Finding>,
 }
 
 impl Report {
@@ -124,7 +131,10 @@ pub fn check(config: &BrokerConfig) -> Report {
     let (quorum_error, unsupported) = if config.is_cluster_member() {
         let text = "the connection and the login to the controllers and the other brokers";
         report.not_checked.push(Finding::new("quorum", text));
-        (cannot_observe, member_features(config, &image).err())
+        if config.is_combined_node() {
+            check_controller(config, &image, &mut report);
+        }
+        (cannot_observe.filter(|_| !config.is_combined_node()), member_features(config, &image).err())
     } else {
         check_alone(config, &image, &mut report);
         (cannot_lead, unsupported_features(&image))
@@ -144,6 +154,7 @@ pub fn check(config: &BrokerConfig) -> Report {
         node_id: config.node_id(),
         cluster_id,
         is_member: config.is_cluster_member(),
+        is_combined: config.is_combined_node(),
         metadata_version: image.features().metadata_version(),
         release: config.release(),
         topics: image.topics().len() as u64,
@@ -238,6 +249,24 @@ fn member_features(config: &BrokerConfig, image: &MetadataImage) -> Result<(), S
     check_features(levels.chain([(FEATURE_NAME, features.metadata_version())]), &controller)
 }
 
+fn check_controller(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
+    if let Err(reason) =
+        super::combined::check_voters(config).and(children::installation(config, Program::Controller))
+    {
+        report.block("quorum", reason);
+    }
+    // An estimate: 10,000 partitions took 16 MiB, and a snapshot that is being loaded doubles that.
+    let (partitions, key) = (image.topics().partition_count() as i64, keys::KAFKA_CONTROLLER_HEAP_BYTES);
+    let advised_mib = 64 + partitions / 256;
+    if config.get(key) >> 20 < advised_mib {
+        let name = key.name;
+        report.warn(
+            "budget",
+            format!("for the cluster's {partitions} partitions, set {name}={advised_mib}MiB or more"),
+        );
+    }
+}
+
 /// A standalone server opens no controller listener and replicates nothing.
 fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     let replicas =
@@ -247,8 +276,8 @@ fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report
         replicas.chain(active).copied().filter(|id| *id != config.node_id()).collect();
     if !others.is_empty() {
         let text = format!(
-            "this node is the controller of other brokers ({}), and weir cannot be; move the controller role to a separate \
-             Kafka node, then take over with process.roles=broker",
+            "this node is the controller of other brokers ({}), and a standalone server cannot be; set \
+             kafka.controller.enable=true to run Kafka's controller beside weir",
             some_of(others)
         );
         report.block("quorum", text);
@@ -304,6 +333,9 @@ fn check_tiering(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
     if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         if let Err(reason) = tiering::check_remote_store(config) {
             report.block(ID, reason);
+        }
+        if children::plugin_class(config).is_some() {
+            return plugin::check(config, report);
         }
         let text = "access to the remote store, the layout of its objects, and 64 B of budget per remote segment; \
                     startup refuses a layout that it cannot read";

@@ -88,7 +88,10 @@ pub(super) fn partitions(
     for (names, text) in [
         (Vec::from_iter(missing), "partitions of this node have no directory; check log.dirs and the mounts"),
         (strays, "directories are duplicates or belong to no partition of this node, and will not be used"),
-        (moving, "replicas are moving between log directories; let Kafka finish that first"),
+        (
+            moving,
+            "replicas are moving between log directories; let Kafka finish that first, or weir copies them again",
+        ),
     ] {
         if !names.is_empty() {
             report.warn("partitions", format!("{} {text}: {}", names.len(), some_of(&names)));

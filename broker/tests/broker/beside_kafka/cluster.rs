@@ -11,11 +11,12 @@ pub(crate) fn compare(pair: &mut Pair) {
         advertised_versions(pair);
     }
     type Family = fn(&mut Pair, i16);
-    let families: [(ApiKey, Family); 13] = [
+    let families: [(ApiKey, Family); 14] = [
         (ApiKey::ApiVersions, api_versions),
         (ApiKey::DescribeCluster, describe_cluster),
         (ApiKey::DescribeQuorum, describe_quorum),
         (ApiKey::DescribeLogDirs, describe_log_dirs),
+        (ApiKey::AlterReplicaLogDirs, alter_log_dirs),
         (ApiKey::ElectLeaders, elect_leaders),
         (ApiKey::AlterPartitionReassignments, reassign),
         (ApiKey::ListPartitionReassignments, list_reassignments),
@@ -218,6 +219,21 @@ fn describe_log_dirs(pair: &mut Pair, version: i16) {
     ask(pair, Some(&[("no-such-topic", &[0])]));
     ask(pair, Some(&[]));
     ask(pair, None);
+}
+
+/// The two brokers have no path in common.
+pub(super) fn absent_log_dir(topic: &str, partitions: &[i32]) -> AlterReplicaLogDir {
+    let topic =
+        AlterReplicaLogDirTopic { name: topic.into(), partitions: partitions.into(), ..Default::default() };
+    AlterReplicaLogDir { path: "/absent".into(), topics: vec![topic], ..Default::default() }
+}
+
+fn alter_log_dirs(pair: &mut Pair, version: i16) {
+    for (topic, partition) in [("cluster-a", 0), ("cluster-a", 5), ("no-such-topic", 0)] {
+        pair.scene(format!("move {topic}-{partition} to an absent directory"));
+        let dirs = vec![absent_log_dir(topic, &[partition])];
+        pair.ask(version, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
+    }
 }
 
 fn elect_leaders(pair: &mut Pair, version: i16) {

@@ -435,6 +435,36 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::DescribeConfigs, "describe 4 \"7\""),
         "results[].configs[]!",
+        ("absent", "{name: \"initial.controllers"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
+        ("absent", "{name: \"kafka.controller."),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
+        ("absent", "{name: \"kafka.jvm.options"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
+        ("absent", "{name: \"kafka.libs"),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
+        ("absent", "{name: \"remote.log.storage.plugin."),
+        "a property of weir's own",
+    ),
+    intended(
+        (ApiKey::DescribeConfigs, "describe 4 \"7\""),
+        "results[].configs[]!",
         ("absent", "{name: \"scrub.bytes.per.second"),
         "a property of weir's own",
     ),

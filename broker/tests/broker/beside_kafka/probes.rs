@@ -517,6 +517,11 @@ fn cluster(side: &mut Side, api: ApiKey, random: &mut fastrand::Rng) -> bool {
                 filters: vec![DeleteAclsFilter { resource_type_filter: 6, ..all_acls() }; 2]
             }
         )),
+        ApiKey::AlterReplicaLogDirs => drop(ask!(
+            side,
+            AlterReplicaLogDirsResponse,
+            AlterReplicaLogDirsRequest { dirs: vec![super::cluster::absent_log_dir("a", &[0])] }
+        )),
         ApiKey::DescribeLogDirs => drop(ask!(
             side,
             DescribeLogDirsResponse,

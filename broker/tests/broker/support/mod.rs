@@ -69,6 +69,7 @@ calls! {
     DescribeClusterRequest => DescribeClusterResponse;
     DescribeConfigsRequest => DescribeConfigsResponse;
     DescribeGroupsRequest => DescribeGroupsResponse;
+    AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
     DescribeLogDirsRequest => DescribeLogDirsResponse;
     DescribeProducersRequest => DescribeProducersResponse;
     DescribeQuorumRequest => DescribeQuorumResponse;

@@ -23,7 +23,7 @@ fn open(dir: &Path) -> (ObservedLog, ImageCharge) {
     let config = Arc::new(LogConfig { retention_bytes: -1, retention_ms: -1, ..LogConfig::default() });
     let options = OpenOptions { node_id: 1, config, clean: false, now_ms: 1 };
     let (log_dir, mut charge) = (Arc::new(LogDir::lock(&disk, dir).unwrap()), charge(8 << 20));
-    (ObservedLog::open(Arc::new(shared), log_dir, &options, &mut charge).unwrap(), charge)
+    (ObservedLog::open(Arc::new(shared), log_dir, &options, false, &mut charge).unwrap(), charge)
 }
 
 fn id(number: u64) -> Uuid {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(super) struct Quota(Mutex<Bucket>);
+pub(crate) struct Quota(Mutex<Bucket>);
 
 #[derive(Default)]
 struct Bucket {
@@ -38,22 +38,22 @@ impl Bucket {
 }
 
 impl Quota {
-    pub(super) fn set_rate(&self, bytes_per_second: i64) {
+    pub(crate) fn set_rate(&self, bytes_per_second: i64) {
         let mut bucket = self.0.lock();
         bucket.delay(Instant::now());
         bucket.bytes_per_second = bytes_per_second.max(1) as f64;
     }
 
-    pub(super) fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         !self.0.lock().delay(Instant::now()).is_zero()
     }
 
-    pub(super) fn take(&self, bytes: u64) {
+    pub(crate) fn take(&self, bytes: u64) {
         self.0.lock().take(bytes, Instant::now());
     }
 
     /// Takes `bytes` unless the quota is exceeded, in one step.
-    pub(super) fn try_take(&self, bytes: u64) -> bool {
+    pub(crate) fn try_take(&self, bytes: u64) -> bool {
         let (mut bucket, now) = (self.0.lock(), Instant::now());
         let is_free = bucket.delay(now).is_zero();
         if is_free {
@@ -63,7 +63,7 @@ impl Quota {
     }
 
     /// Waits until bytes may be taken. It notices a new rate within a second.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         loop {
             let delay = self.0.lock().delay(Instant::now());
             if delay.is_zero() {
@@ -74,7 +74,7 @@ impl Quota {
     }
 
     /// The average delay that was imposed, in milliseconds.
-    pub(super) fn average_throttle_ms(&self) -> f64 {
+    pub(crate) fn average_throttle_ms(&self) -> f64 {
         let (count, sum) = self.0.lock().throttled;
         sum.as_secs_f64() * 1000.0 / count.max(1) as f64
     }

@@ -18,34 +18,48 @@ pub(crate) fn memory_limit() -> Option<MemoryLimit> {
     limit_below(Path::new("/"))
 }
 
+/// Whether less than a quarter of the machine's or a cgroup's memory is unused. The page cache counts as used.
+pub(crate) fn lacks_free_memory() -> bool {
+    limits_below(Path::new("/")).iter().any(|(limit, used)| *used > limit.bytes / 4 * 3)
+}
+
 fn limit_below(root: &Path) -> Option<MemoryLimit> {
-    let machine = read_to_string(root.join("proc/meminfo")).ok().and_then(|text| {
-        let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        let bytes = kib.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)?;
-        Some(MemoryLimit { bytes, of: "the machine" })
-    });
+    limits_below(root).into_iter().map(|(limit, _)| limit).min_by_key(|limit| limit.bytes)
+}
+
+/// Each limit, with the bytes that count against it.
+fn limits_below(root: &Path) -> Vec<(MemoryLimit, u64)> {
+    let meminfo = read_to_string(root.join("proc/meminfo")).unwrap_or_default();
+    let field = |name| {
+        let kib = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+        kib.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+    };
+    let used = |total: u64| field("MemFree:").map_or(0, |free| total.saturating_sub(free));
+    let machine = field("MemTotal:").map(|bytes| (MemoryLimit { bytes, of: "the machine" }, used(bytes)));
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let grouped = groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         match controllers {
-            "" => limits_of_group(&root.join("sys/fs/cgroup"), path, "memory.max"),
+            "" => limits_of_group(&root.join("sys/fs/cgroup"), path, ["memory.max", "memory.current"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                limits_of_group(&root.join("sys/fs/cgroup/memory"), path, "memory.limit_in_bytes")
+                let files = ["memory.limit_in_bytes", "memory.usage_in_bytes"];
+                limits_of_group(&root.join("sys/fs/cgroup/memory"), path, files)
             }
             _ => Vec::new(),
         }
     });
-    let grouped = grouped.map(|bytes| MemoryLimit { bytes, of: "the cgroup" });
-    machine.into_iter().chain(grouped).min_by_key(|limit| limit.bytes)
+    machine.into_iter().chain(grouped).collect()
 }
 
 /// The limits of a group and of the groups around it. Inside a container the path may be one of the host, which is not
 /// there: the mount itself is the group then.
-fn limits_of_group(mount: &Path, path: &str, file: &str) -> Vec<u64> {
-    let path = Path::new(path.trim_start_matches('/'));
-    let limit = |group: &Path| read_to_string(mount.join(group).join(file)).ok()?.trim().parse().ok();
-    path.ancestors().filter_map(limit).collect()
+fn limits_of_group(mount: &Path, path: &str, [limit, usage]: [&str; 2]) -> Vec<(MemoryLimit, u64)> {
+    let read = |group: &Path, file| read_to_string(mount.join(group).join(file)).ok()?.trim().parse().ok();
+    let of = |group| {
+        Some((MemoryLimit { bytes: read(group, limit)?, of: "the cgroup" }, read(group, usage).unwrap_or(0)))
+    };
+    Path::new(path.trim_start_matches('/')).ancestors().filter_map(of).collect()
 }
 
 /// The mount point in `/etc/fstab` at or above `path` on which nothing is mounted, if there is one.

@@ -1,0 +1,25 @@
+//! Whether the page cache can still grow. Once it cannot, a reader of a backlog evicts what it has passed.
+//!
+//! With free memory it evicts nothing, so records that are read again stay cached.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::runtime::machine;
+
+/// A fast disk reads a few tens of MiB in this time.
+const VALID_FOR: Duration = Duration::from_millis(20);
+
+/// The last result, and its time.
+#[derive(Debug, Default)]
+pub(crate) struct PageCache(Mutex<Option<(bool, Instant)>>);
+
+impl PageCache {
+    /// It reads files of `/proc` and `/sys`, so ask only after a miss.
+    pub(crate) fn is_full(&self) -> bool {
+        let mut last = self.0.lock();
+        last.take_if(|(_, at)| at.elapsed() >= VALID_FOR);
+        last.get_or_insert_with(|| (machine::lacks_free_memory(), Instant::now())).0
+    }
+}

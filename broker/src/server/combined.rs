@@ -1,0 +1,83 @@
+//! Starts Apache Kafka's controller on a combined node's metadata log, and formats a new node.
+//!
+//! The controller takes over the lock of the metadata directory. While it restarts, a second broker for this node still
+//! cannot touch a partition: it opens its logs only once it is registered, which this broker's session prevents.
+
+use weir_jvm::{Launch, Program, Supervisor};
+use weir_metadata::properties::combined::{controller_properties, format_properties};
+use weir_metadata::properties::{BrokerConfig, keys};
+use weir_storage::LogManager;
+
+use super::error::ServerError;
+use super::{children, config, directories};
+use crate::cluster::member::{check_features, millis};
+use crate::cluster::quorum;
+
+/// Returns once the controller listens. `None` on any other kind of node.
+pub(super) async fn start_controller(
+    config: &BrokerConfig,
+    logs: &LogManager,
+) -> Result<Option<Supervisor>, ServerError> {
+    if !config.is_combined_node() {
+        return Ok(None);
+    }
+    let launch = children::launch(config, Program::Controller, controller_properties(config));
+    let mut launch = launch.map_err(ServerError::Cluster)?;
+    launch.timeout = launch.timeout.max(millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS));
+    if directories::is_first_start(&config::directories(config).0) {
+        logs.dirs().iter().try_for_each(|dir| directories::refuse_unnamed(logs, dir, config.node_id()))?;
+        drop(start(storage_tool(config).map_err(ServerError::Identity)?).await?);
+        directories::mark_unconfirmed(logs)?;
+    }
+    // First, so that a directory of another node or cluster is refused before anything votes with it.
+    directories::identify(logs, config)?;
+    check_voters(config).map_err(ServerError::Cluster)?;
+    directories::metadata_dir(logs, config).lend_lock()?;
+    start(launch).await.map(Some)
+}
+
+/// Refuses to grow a static quorum of one. The new voters could elect each other, and replace this node's metadata.
+pub(super) fn check_voters(config: &BrokerConfig) -> Result<(), String> {
+    let dir = config.metadata_log_dir();
+    if config.get(keys::CONTROLLER_QUORUM_VOTERS).len() > 1
+        && quorum::was_sole_voter(dir.as_ref(), config.node_id())
+    {
+        return Err(format!(
+            "the metadata log in {dir} has this node as its only voter, but controller.quorum.voters names several, and a \
+             static quorum cannot grow; see docs/cluster-runbook.md, \"Move a standalone server into a cluster\""
+        ));
+    }
+    Ok(())
+}
+
+async fn start(launch: Launch) -> Result<Supervisor, ServerError> {
+    tracing::info!("starting {}", launch.program);
+    let child = Supervisor::start(launch)
+        .map_err(|error| ServerError::System { what: "cannot start a thread", error })?;
+    child.session().await.map_err(ServerError::Cluster)?;
+    Ok(child)
+}
+
+fn storage_tool(config: &BrokerConfig) -> Result<Launch, String> {
+    let cluster_id = config.get(keys::CLUSTER_ID).ok_or(
+        "the log directories of this combined node are not formatted: set cluster.id (or CLUSTER_ID) to the same id on all \
+         nodes, or format them with kafka-storage.sh",
+    )?;
+    let mut launch = children::launch(config, Program::StorageTool, format_properties(config))?;
+    launch.arguments = vec!["format".to_owned(), format!("--cluster-id={cluster_id}")];
+    if config.get(keys::CONTROLLER_QUORUM_VOTERS).is_empty() {
+        let voters = config.get(keys::INITIAL_CONTROLLERS).filter(|it| !it.is_empty()).ok_or(
+            "the log directories of this combined node are not formatted, and its quorum is dynamic: set \
+             initial.controllers for a new cluster, or format them with kafka-storage.sh",
+        )?;
+        launch.arguments.push(format!("--initial-controllers={voters}"));
+    }
+    // Kafka 4.2 and later would enable features that this broker lacks. Older tools refuse their names.
+    let installation = children::installation(config, Program::StorageTool)?;
+    if !["3.", "4.0."].iter().any(|old| installation.version().starts_with(old)) {
+        let defaults = [("share.version", 2), ("streams.version", 1)].into_iter();
+        let lacking = defaults.filter(|level| check_features([*level], "").is_err());
+        launch.arguments.extend(lacking.map(|(name, _)| format!("--feature={name}=0")));
+    }
+    Ok(launch)
+}

@@ -1,0 +1,80 @@
+package weir.host;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedInputStream;
+import java.io.DataInputStream;
+import java.io.FileDescriptor;
+import java.io.FileInputStream;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.nio.ByteBuffer;
+
+/** The socket to weir, which is standard input. jvm/src/frame.rs describes the frames. */
+final class Parent {
+    static final long START_ID = 0;
+    static final long HEARTBEAT_ID = -1;
+
+    private static final int MAX_CAUSES = 8;
+    private static final int MAX_MESSAGE_CHARS = 4000;
+
+    /** In the order of their codes. */
+    enum Status { DONE, FAILED, NOT_FOUND, TOO_LARGE, LOCAL_FAILURE }
+
+    /** A request, whose fields are read in order. */
+    static final class Request {
+        final long id;
+        final ByteBuffer body;
+
+        Request(long id, ByteBuffer body) {
+            this.id = id;
+            this.body = body;
+        }
+
+        byte[] bytes() {
+            byte[] bytes = new byte[body.getInt()];
+            body.get(bytes);
+            return bytes;
+        }
+
+        String string() {
+            return new String(bytes(), UTF_8);
+        }
+    }
+
+    private final DataInputStream in = new DataInputStream(new BufferedInputStream(new FileInputStream(FileDescriptor.in)));
+    private final OutputStream out = new FileOutputStream(FileDescriptor.in);
+
+    Request read() throws IOException {
+        long id = in.readLong();
+        byte[] body = new byte[in.readInt()];
+        in.readFully(body);
+        return new Request(id, ByteBuffer.wrap(body));
+    }
+
+    synchronized void respond(long id, Status status, byte... payload) {
+        ByteBuffer frame = ByteBuffer.allocate(13 + payload.length);
+        frame.putLong(id).put((byte) status.ordinal()).putInt(payload.length).put(payload);
+        try {
+            out.write(frame.array());
+        } catch (IOException closed) {
+            // weir has stopped reading, and is ending this process.
+        }
+    }
+
+    /** Responds with the messages of an exception and its causes. After an OutOfMemoryError it halts instead. */
+    void fail(long id, Status status, Throwable error) {
+        StringBuilder message = new StringBuilder();
+        Throwable cause = error;
+        for (int depth = 0; cause != null && depth < MAX_CAUSES; depth++, cause = cause.getCause()) {
+            // ExitOnOutOfMemoryError does not cover direct buffers and threads.
+            if (cause instanceof OutOfMemoryError) {
+                System.err.println(cause);
+                Runtime.getRuntime().halt(3);
+            }
+            message.append(depth == 0 ? "" : ", caused by ").append(cause);
+        }
+        respond(id, status, message.substring(0, Math.min(message.length(), MAX_MESSAGE_CHARS)).getBytes(UTF_8));
+    }
+}

@@ -1,0 +1,108 @@
+//! The frames on a child's socket. `java/weir/host/Parent.java` is the other end.
+//!
+//! A request is an int64 id and a body. A response is that id, a status byte and a payload. Bodies, payloads and strings
+//! have an int32 length in front. All numbers are big-endian.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, BufMut};
+
+/// The largest payload of a response.
+pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
+/// The id of the first request, which has the properties. Its response ends the child's startup.
+pub(crate) const START_ID: u64 = 0;
+/// The id of the response that a child sends once a second without a request.
+pub(crate) const HEARTBEAT_ID: u64 = u64::MAX;
+
+/// How a call ended. The payload of a failure is its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// It succeeded.
+    Done,
+    /// It threw an exception.
+    Failed,
+    /// What it asked for does not exist.
+    NotFound,
+    /// Its result exceeds a limit, and would again.
+    TooLarge,
+    /// A file of weir could not be written.
+    LocalFailure,
+}
+
+/// A child's response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Response {
+    /// How the call ended.
+    pub status: Status,
+    /// The result or the message.
+    pub payload: Vec<u8>,
+}
+
+/// Appends `bytes` with their length.
+pub fn put_bytes(body: &mut Vec<u8>, bytes: impl AsRef<[u8]>) {
+    body.put_u32(bytes.as_ref().len() as u32);
+    body.put_slice(bytes.as_ref());
+}
+
+pub(crate) fn request(id: u64, body: &[u8]) -> Vec<u8> {
+    let mut frame = id.to_be_bytes().to_vec();
+    put_bytes(&mut frame, body);
+    frame
+}
+
+/// The next response and its id. Input is untrusted.
+pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response)> {
+    let mut header = [0; 13];
+    socket.read_exact(&mut header)?;
+    let mut header = header.as_slice();
+    let (id, code, length) = (header.get_u64(), header.get_u8(), header.get_u32() as usize);
+    let statuses = [Status::Done, Status::Failed, Status::NotFound, Status::TooLarge, Status::LocalFailure];
+    let Some(&status) = statuses.get(usize::from(code)).filter(|_| length <= MAX_PAYLOAD_BYTES) else {
+        let reason = format!("a response has status {code} and {length} bytes");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    };
+    let mut payload = vec![0; length];
+    socket.read_exact(&mut payload)?;
+    Ok((id, Response { status, payload }))
+}
+
+/// What a child writes to its socket.
+#[doc(hidden)]
+pub fn fuzz_child_response(mut data: &[u8]) {
+    while let Ok((_, response)) = read_response(&mut data) {
+        assert!(response.payload.len() <= MAX_PAYLOAD_BYTES);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(length: usize) -> Vec<u8> {
+        let mut frame = vec![0, 0, 0, 0, 0, 0, 0, 7, 2];
+        put_bytes(&mut frame, vec![1; length]);
+        frame
+    }
+
+    #[test]
+    fn a_payload_is_limited() {
+        let (id, read) = read_response(&mut response(MAX_PAYLOAD_BYTES).as_slice()).unwrap();
+        assert_eq!((id, read.status, read.payload.len()), (7, Status::NotFound, MAX_PAYLOAD_BYTES));
+        let error = read_response(&mut response(MAX_PAYLOAD_BYTES + 1).as_slice()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[test]
+    fn a_cut_response_is_an_error_and_a_changed_one_no_panic() {
+        let mut random = weir_testkit::rng();
+        for _ in 0..2000 {
+            let mut frame = response(random.usize(..20));
+            let at = random.usize(..frame.len());
+            assert!(read_response(&mut &frame[..at]).is_err());
+            frame[at] = random.u8(..);
+            fuzz_child_response(&frame);
+        }
+    }
+}

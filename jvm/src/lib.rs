@@ -1,0 +1,15 @@
+//! Supervises the child JVMs that run Kafka's controller and RemoteStorageManager plug-ins. Internal to weir.
+//!
+//! A child runs the classes of `java/` on the operator's Kafka jars. Its standard input is a socket that only this process
+//! has, and carries its properties and all calls. It is restarted when it ends, and never outlives this process.
+
+mod frame;
+mod launch;
+mod output;
+mod session;
+mod supervisor;
+
+pub use frame::{MAX_PAYLOAD_BYTES, Response, Status, fuzz_child_response, put_bytes};
+pub use launch::{Installation, Launch, Program, memory_bytes};
+pub use session::Session;
+pub use supervisor::{Health, Supervisor};

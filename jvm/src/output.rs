@@ -1,0 +1,57 @@
+//! Copies a child's output into weir's log, at a limited rate.
+
+use std::io::{BufRead, BufReader, Read};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::Launch;
+
+const MAX_LINE_BYTES: u64 = 4096;
+const LINES_PER_PERIOD: u64 = 200;
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Reads until the output ends. `last` keeps the latest line that is no frame of a stack trace.
+pub(crate) fn forward(output: impl Read, launch: &Launch, last: &Mutex<String>) {
+    let (mut output, process) = (BufReader::new(output), launch.program.id());
+    let (mut since, mut count) = (Instant::now(), 0_u64);
+    while let Some(line) = next_line(&mut output) {
+        if since.elapsed() >= PERIOD {
+            if count > LINES_PER_PERIOD {
+                tracing::warn!(process, suppressed = count - LINES_PER_PERIOD, "lines were left out");
+            }
+            (since, count) = (Instant::now(), 0);
+        }
+        let text = launch.redact(&line);
+        count += 1;
+        if count <= LINES_PER_PERIOD && !text.is_empty() {
+            tracing::warn!(process, "{text}");
+        }
+        if line.first().is_some_and(|it| !it.is_ascii_whitespace()) {
+            *last.lock() = text;
+        }
+    }
+}
+
+/// The rest of a long line is dropped.
+fn next_line(output: &mut impl BufRead) -> Option<Vec<u8>> {
+    let mut line = Vec::new();
+    output.take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()?;
+    if *line.last()? != b'\n' {
+        output.skip_until(b'\n').ok()?;
+    }
+    Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_line_is_cut() {
+        let text = format!("{}\nshort\nend", "x".repeat(100_000));
+        let mut output = text.as_bytes();
+        let lengths: Vec<_> = std::iter::from_fn(|| next_line(&mut output)).map(|it| it.len()).collect();
+        assert_eq!(lengths, [MAX_LINE_BYTES as usize, 6, 3]);
+    }
+}

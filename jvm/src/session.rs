@@ -1,0 +1,88 @@
+//! Calls to one child process.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::frame::{self, Response};
+
+/// The connection to one process. A restarted child has a new one.
+#[derive(Debug)]
+pub struct Session {
+    pub(crate) socket: UnixStream,
+    writing: Mutex<()>,
+    calls: Mutex<Calls>,
+    /// Why weir ended it.
+    pub(crate) verdict: OnceLock<String>,
+}
+
+#[derive(Debug, Default)]
+struct Calls {
+    last_id: u64,
+    /// Callers limit their number.
+    pending: BTreeMap<u64, oneshot::Sender<Response>>,
+    /// Why the process is gone.
+    ended: Option<String>,
+}
+
+impl Session {
+    pub(crate) fn new(socket: UnixStream) -> Self {
+        Self { socket, writing: Mutex::default(), calls: Mutex::default(), verdict: OnceLock::new() }
+    }
+
+    /// Returns once the child has responded or is gone, so that nothing of the call runs any more.
+    ///
+    /// # Errors
+    /// Why the child is gone.
+    pub async fn call(&self, body: &[u8]) -> Result<Response, String> {
+        let (sender, response) = oneshot::channel();
+        let id = {
+            let calls = &mut *self.calls.lock();
+            if let Some(reason) = &calls.ended {
+                return Err(reason.clone());
+            }
+            calls.last_id += 1;
+            calls.pending.insert(calls.last_id, sender);
+            calls.last_id
+        };
+        self.send(id, body);
+        response.await.map_err(|_| self.calls.lock().ended.clone().unwrap_or_default())
+    }
+
+    /// Has the child killed and restarted. `reason` continues a sentence that begins with the child's name.
+    pub fn restart(&self, reason: String) {
+        self.verdict.get_or_init(|| reason);
+        self.close();
+    }
+
+    /// Ends the supervisor's read.
+    pub(crate) fn close(&self) {
+        // It fails only if the socket is closed already.
+        let _ = self.socket.shutdown(Shutdown::Read);
+    }
+
+    /// One thread of the child does nothing but read, so this waits only for a child that is stuck.
+    pub(crate) fn send(&self, id: u64, body: &[u8]) {
+        let _alone = self.writing.lock();
+        if (&self.socket).write_all(&frame::request(id, body)).is_err() {
+            self.close();
+        }
+    }
+
+    pub(crate) fn deliver(&self, id: u64, response: Response) {
+        if let Some(caller) = self.calls.lock().pending.remove(&id) {
+            // A caller that has gone needs no response.
+            let _ = caller.send(response);
+        }
+    }
+
+    /// Call it once the process is gone.
+    pub(crate) fn fail_calls(&self, reason: &str) {
+        *self.calls.lock() = Calls { ended: Some(reason.to_owned()), ..Calls::default() };
+    }
+}

@@ -1,0 +1,278 @@
+//! Starts a child, watches it, restarts it and stops it, on a thread that lives as long as the child may.
+
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, ExitStatus};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bytes::BufMut;
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use crate::frame::{HEARTBEAT_ID, START_ID, Status, put_bytes, read_response};
+use crate::{Launch, Session, memory_bytes, output};
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A failure is reported, and raises the backoff, until a child has run for this long.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
+/// How long a child gets between SIGTERM and SIGKILL.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a child that has closed its socket gets to exit, and its last output to arrive.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Keeps a child running until it is stopped or dropped.
+pub struct Supervisor {
+    shared: Arc<Shared>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// What monitoring shows of a child.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Health {
+    /// Why it is down, or was restarted a short time ago.
+    pub problem: Option<String>,
+    /// How often it has ended without being stopped.
+    pub failures: u64,
+    /// Its anonymous memory, at most a second ago.
+    pub memory_bytes: u64,
+}
+
+struct Shared {
+    launch: Launch,
+    state: watch::Sender<State>,
+}
+
+#[derive(Default)]
+struct State {
+    session: Option<Arc<Session>>,
+    /// When the current process completed its startup.
+    ready_since: Option<Instant>,
+    last_failure: Option<String>,
+    failures: u64,
+    memory_bytes: u64,
+    is_stopping: bool,
+}
+
+impl State {
+    fn is_stable(&self) -> bool {
+        self.ready_since.is_some_and(|since| since.elapsed() >= STABLE_AFTER)
+    }
+}
+
+impl Supervisor {
+    /// What it takes in this process: two threads and their buffers.
+    pub const MEMORY_BYTES: u64 = 256 * 1024;
+
+    /// Starts the child without waiting for it.
+    ///
+    /// # Errors
+    /// No thread could be started.
+    pub fn start(launch: Launch) -> io::Result<Self> {
+        let shared = Arc::new(Shared { launch, state: watch::Sender::default() });
+        let own = Arc::clone(&shared);
+        let thread = thread::Builder::new().name("weir-jvm".to_owned()).spawn(move || own.supervise())?;
+        Ok(Self { shared, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// How the child is started.
+    pub fn launch(&self) -> &Launch {
+        &self.shared.launch
+    }
+
+    /// The running child. It waits only for the first startup.
+    ///
+    /// # Errors
+    /// Why none is running.
+    pub async fn session(&self) -> Result<Arc<Session>, String> {
+        let mut changes = self.shared.state.subscribe();
+        let is_decided = |it: &State| it.ready_since.is_some() || it.failures > 0 || it.is_stopping;
+        let state = changes.wait_for(is_decided).await.map_err(|error| error.to_string())?;
+        let session = state.session.clone().filter(|_| state.ready_since.is_some());
+        session.ok_or_else(|| state.last_failure.clone().unwrap_or_else(|| "weir is stopping".to_owned()))
+    }
+
+    /// The child's state now.
+    pub fn health(&self) -> Health {
+        let state = self.shared.state.borrow();
+        let outcome = if state.ready_since.is_some() { "was restarted" } else { "is being restarted" };
+        let failure = state.last_failure.as_ref().filter(|_| !state.is_stable());
+        Health {
+            problem: failure.map(|reason| format!("{reason}; it {outcome}")),
+            failures: state.failures,
+            memory_bytes: state.memory_bytes,
+        }
+    }
+
+    /// Lets the child shut down, and blocks until it is gone.
+    pub fn stop(&self) {
+        self.shared.state.send_modify(|state| {
+            state.is_stopping = true;
+            state.session.iter().for_each(|session| session.close());
+        });
+        if let Some(thread) = self.thread.lock().take() {
+            thread.thread().unpark();
+            // The panic hook has logged a panic, and the child has died with the thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl Shared {
+    fn is_stopping(&self) -> bool {
+        self.state.borrow().is_stopping
+    }
+
+    fn supervise(self: Arc<Self>) {
+        let mut backoff = FIRST_BACKOFF;
+        while !self.is_stopping() {
+            let what = self.run_once().unwrap_or_else(|error| format!("cannot be started: {error}"));
+            let reason = format!("{} {what}", self.launch.program);
+            if !self.is_stopping() {
+                tracing::warn!("{reason}");
+            }
+            self.state.send_modify(|state| {
+                backoff = if state.is_stable() { FIRST_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+                if let Some(session) = state.session.take() {
+                    session.fail_calls(&reason);
+                }
+                (state.ready_since, state.memory_bytes) = (None, 0);
+                (state.last_failure, state.failures) = (Some(reason), state.failures + 1);
+            });
+            if !self.is_stopping() {
+                thread::park_timeout(backoff);
+            }
+        }
+    }
+
+    /// Runs one process to its end, and returns what became of it.
+    fn run_once(self: &Arc<Self>) -> io::Result<String> {
+        let private = PermissionsExt::from_mode(0o700);
+        let jar_dir = tempfile::Builder::new().prefix("weir-jvm-").permissions(private).tempdir()?;
+        let ((socket, input), (output, writer)) = (UnixStream::pair()?, io::pipe()?);
+        socket.set_read_timeout(Some(self.launch.timeout))?;
+        socket.set_write_timeout(Some(self.launch.timeout))?;
+        let last_line = Arc::new(Mutex::default());
+        let (own, last) = (Arc::clone(self), Arc::clone(&last_line));
+        let forwarder = (thread::Builder::new().name("weir-jvm-output".to_owned()))
+            .spawn(move || output::forward(output, &own.launch, &last))?;
+        let mut child = (self.launch.command(jar_dir.path())?)
+            .stdin(OwnedFd::from(input))
+            .stdout(writer.try_clone()?)
+            .stderr(writer)
+            .spawn()?;
+        let session = Arc::new(Session::new(socket));
+        self.state.send_modify(|state| state.session = Some(Arc::clone(&session)));
+        let verdict = self.serve(&session, &child, jar_dir).err().or_else(|| session.verdict.get().cloned());
+        let status = self.end(&mut child, verdict.is_some())?;
+        wait_until(EXIT_TIMEOUT, || forwarder.is_finished());
+        Ok(verdict.unwrap_or_else(|| self.describe_exit(status, &last_line.lock())))
+    }
+
+    /// Delivers responses until the socket ends. An error is a reason to kill the child.
+    fn serve(&self, session: &Session, child: &Child, jar_dir: TempDir) -> Result<(), String> {
+        let (began, timeout, mut starting) = (Instant::now(), self.launch.timeout, Some(jar_dir));
+        session.send(START_ID, &self.start_request());
+        while !self.is_stopping() {
+            let (id, response) = match read_response(&mut &session.socket) {
+                Ok(read) => read,
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    return Err(format!("is broken: {error}"));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Err(format!("has sent no heartbeat for {} ms", timeout.as_millis()));
+                }
+                Err(_) => break,
+            };
+            match id {
+                START_ID if response.status == Status::Done => {
+                    // The JVM has the jar open, so even kill -9 leaves no file behind.
+                    starting = None;
+                    tracing::info!(pid = child.id(), "{} has started", self.launch.program);
+                    self.state.send_modify(|state| state.ready_since = Some(Instant::now()));
+                }
+                START_ID => {
+                    return Err(format!("failed to start: {}", self.launch.redact(&response.payload)));
+                }
+                HEARTBEAT_ID if starting.is_some() && began.elapsed() > timeout => {
+                    return Err(format!("did not start within {} ms", timeout.as_millis()));
+                }
+                HEARTBEAT_ID => self.check_memory(child)?,
+                _ => session.deliver(id, response),
+            }
+        }
+        Ok(())
+    }
+
+    fn start_request(&self) -> Vec<u8> {
+        let (Launch { arguments, properties, .. }, mut body) = (&self.launch, Vec::new());
+        body.put_u32(arguments.len() as u32);
+        arguments.iter().for_each(|argument| put_bytes(&mut body, argument));
+        body.put_u32(properties.len() as u32);
+        properties.iter().flat_map(|(name, value)| [name, value]).for_each(|text| put_bytes(&mut body, text));
+        body
+    }
+
+    /// The JVM limits its heap and its direct buffers, but not threads, classes or native libraries.
+    fn check_memory(&self, child: &Child) -> Result<(), String> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
+        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
+        let bytes = kib.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) * 1024;
+        self.state.send_modify(|state| state.memory_bytes = bytes);
+        let (limit, property) = (memory_bytes(self.launch.heap.0), self.launch.heap.1);
+        if bytes <= limit {
+            return Ok(());
+        }
+        Err(format!(
+            "took {} MiB of memory, above the {} MiB that {property} allows",
+            bytes >> 20,
+            limit >> 20
+        ))
+    }
+
+    /// Ends the child and the processes that it started. Signals fail only for a process that is gone.
+    fn end(&self, child: &mut Child, is_faulty: bool) -> io::Result<ExitStatus> {
+        let pid = Pid::from_child(child);
+        // Not reaped yet, so that its id stays that of its group.
+        let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let has_exited = || !matches!(waitid(WaitId::Pid(pid), peek), Ok(None));
+        if self.is_stopping() {
+            let _ = kill_process(pid, Signal::TERM);
+            wait_until(STOP_TIMEOUT, has_exited);
+        } else if !is_faulty {
+            wait_until(EXIT_TIMEOUT, has_exited);
+        }
+        let _ = kill_process_group(pid, Signal::KILL);
+        child.wait()
+    }
+
+    fn describe_exit(&self, status: ExitStatus, last_line: &str) -> String {
+        if last_line.contains("OutOfMemoryError") {
+            format!("ran out of memory ({last_line}); unless it leaks, raise {}", self.launch.heap.1)
+        } else if last_line.is_empty() || status.code().is_none() {
+            format!("ended with {status}")
+        } else {
+            format!("ended with {status}; its last output was: {last_line}")
+        }
+    }
+}
+
+fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() && began.elapsed() < timeout {
+        thread::sleep(Duration::from_millis(10));
+    }
+}

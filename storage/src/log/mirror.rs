@@ -1,0 +1,168 @@
+//! Copies a log's files into another directory in passes, while the log is in use. A pass after it is closed makes the copy exact.
+//!
+//! A file is skipped while its inode, length and change time stay the same. The copy of a segment is continued while the log
+//! has the same segment and was not truncated. Any other file is copied whole.
+
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::UNIX_EPOCH;
+
+use crate::error::{IoContext, StorageError};
+use crate::log::Log;
+use crate::log::recovery::files::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX};
+use crate::segment::{LOG_SUFFIX, Segment};
+
+const STEP_BYTES: u64 = 256 << 10;
+/// Limits the dirty pages that a copy puts in front of the target directory's own syncs.
+const SYNC_EVERY_BYTES: u64 = 32 << 20;
+/// A file that changed more recently may change again within the same tick of the file system's clock.
+const SETTLED_SECONDS: i64 = 2;
+
+/// Inode, length and change time.
+type Stamp = (u64, u64, i64, i64);
+
+/// Hears the bytes of each step, and may wait. False ends the pass with an error.
+pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
+
+/// A file of the log at one moment.
+#[derive(Debug, Default)]
+struct Version {
+    /// `None` if an equal stamp would not prove equal content.
+    stamp: Option<Stamp>,
+    /// For the records of a segment: that segment, and the log's count of truncations.
+    segment: Option<(Weak<Segment>, u64)>,
+    length: u64,
+}
+
+impl Version {
+    /// How many of its bytes are the beginning of `segment`.
+    fn prefix_of(&self, (segment, truncations): &(Weak<Segment>, u64)) -> u64 {
+        let is_same =
+            self.segment.as_ref().is_some_and(|(own, count)| own.ptr_eq(segment) && count == truncations);
+        if is_same { self.length } else { 0 }
+    }
+}
+
+/// A copy in progress.
+#[derive(Debug)]
+pub(crate) struct Mirror {
+    log: Arc<Log>,
+    dir: PathBuf,
+    /// What each file of the copy holds, by name.
+    files: BTreeMap<String, Version>,
+}
+
+impl Mirror {
+    /// `dir` exists and is empty.
+    pub(crate) fn new(log: Arc<Log>, dir: PathBuf) -> Self {
+        Self { log, dir, files: BTreeMap::new() }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Bytes of records that the copy lacks.
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        let truncations = *self.log.truncations.read();
+        let missing = |segment: &Arc<Segment>| {
+            let copied = self.files.get(&format!("{:020}{LOG_SUFFIX}", segment.base_offset));
+            let copied = copied.map_or(0, |it| it.prefix_of(&(Arc::downgrade(segment), truncations)));
+            segment.size_bytes().saturating_sub(copied)
+        };
+        self.log.all_segments().iter().map(missing).sum()
+    }
+
+    /// Copies and syncs what has changed.
+    pub(crate) fn pass(&mut self, pace: Pace<'_>) -> Result<(), StorageError> {
+        let (disk, is_closed) = (self.log.shared.handles.disk().clone(), self.log.is_out_of_service());
+        let entries = disk.list(self.log.dir()).context("list", self.log.dir())?;
+        // Recovery decides by the cleaner's other files whether it completes a swap.
+        let is_swapping = entries.iter().any(|(name, _)| name.ends_with(SWAP_SUFFIX));
+        let is_wanted =
+            |name: &str| is_swapping || !(name.ends_with(CLEANED_SUFFIX) || name.ends_with(DELETED_SUFFIX));
+        let mut names: Vec<_> =
+            entries.into_iter().filter(|(name, is_dir)| !is_dir && is_wanted(name)).map(|it| it.0).collect();
+        names.sort_unstable();
+        for (name, _) in self.files.extract_if(.., |name, _| names.binary_search(name).is_err()) {
+            let path = self.dir.join(name);
+            disk.remove_file(&path).context("remove", &path)?;
+        }
+        for name in names {
+            let before = self.files.remove(&name).unwrap_or_default();
+            let version = match self.copy_file(&name, &before, pace) {
+                // Deleted or truncated meanwhile.
+                Err(error)
+                    if !is_closed
+                        && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) =>
+                {
+                    Version::default()
+                }
+                copied => copied.context("copy", &self.log.dir().join(&name))?,
+            };
+            self.files.insert(name, version);
+        }
+        disk.sync_dir(&self.dir).context("sync", &self.dir)
+    }
+
+    fn open(&self, name: &str) -> io::Result<(File, Metadata, Version)> {
+        let (truncations, _no_swap) = (self.log.truncations.read(), self.log.pin_files());
+        let file = self.log.shared.handles.disk().open_read(&self.log.dir().join(name))?;
+        let base_offset = name.strip_suffix(LOG_SUFFIX).and_then(|digits| digits.parse().ok());
+        let segment =
+            base_offset.map(|it| self.log.segment_for(it).0).filter(|it| Some(it.base_offset) == base_offset);
+        let found = file.metadata()?;
+        // Bytes after a segment's size belong to an append that may yet fail.
+        let length = segment.as_ref().map_or(found.len(), |it| it.size_bytes().min(found.len()));
+        let now_seconds = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
+        let is_settled = length == found.len() && now_seconds - found.ctime() >= SETTLED_SECONDS;
+        let version = Version {
+            stamp: is_settled.then_some((found.ino(), length, found.ctime(), found.ctime_nsec())),
+            segment: segment.map(|it| (Arc::downgrade(&it), *truncations)),
+            length,
+        };
+        Ok((file, found, version))
+    }
+
+    fn copy_file(&self, name: &str, before: &Version, pace: Pace<'_>) -> io::Result<Version> {
+        let (source, found, version) = self.open(name)?;
+        if version.stamp.is_some() && version.stamp == before.stamp {
+            return Ok(version);
+        }
+        let (disk, from, to) =
+            (self.log.shared.handles.disk(), self.log.dir().join(name), self.dir.join(name));
+        let kept =
+            version.segment.as_ref().map_or(0, |segment| before.prefix_of(segment)).min(version.length);
+        let target = disk.open_write(&to)?;
+        disk.set_length(&target, &to, kept)?;
+        for start in (kept..version.length).step_by(STEP_BYTES as usize) {
+            let end = version.length.min(start + STEP_BYTES);
+            if !pace(end - start) {
+                return Err(ErrorKind::Interrupted.into());
+            }
+            disk.copy((&source, &from), (&target, &to), 0, start..end)?;
+            if (end - kept).is_multiple_of(SYNC_EVERY_BYTES) {
+                disk.sync_data(&target, &to)?;
+            }
+        }
+        // Retention goes by it for records without timestamps.
+        target.set_modified(found.modified()?)?;
+        disk.sync_data(&target, &to)?;
+        Ok(version)
+    }
+}
+
+impl Log {
+    /// Ends a log that is about to be opened again, whose producers must not count twice.
+    pub(crate) fn abandon_for_successor(&self) {
+        self.abandon();
+        let mut writer = self.writer.lock();
+        // Without its producers, a refresh would let readers past the open transactions.
+        self.is_first_unstable_stale.store(false, std::sync::atomic::Ordering::Release);
+        writer.producers.clear(self.log_end_offset().get());
+    }
+}

@@ -1,0 +1,240 @@
+//! Moves one replica to another log directory: copies it while it is in use, then closes it and switches.
+//!
+//! The copy grows inside a `-delete` directory, which a startup of weir or Kafka removes. It gets the partition's name only
+//! when it is exact and synced, and the original loses that name afterwards. A crash thus leaves the original, the copy, or
+//! two equal logs, of which startup opens the one that the metadata names. Until the metadata names the target, a file in
+//! the source does, so that the log does not begin anew while the target is missing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use weir_budget::Lease;
+use weir_protocol::wire::Uuid;
+
+use super::delete::unique;
+use super::planned_moves::{MoveError, PlannedMove};
+use super::{LogManager, PendingDelete, Unopened};
+use crate::dir::log_dir::LogDir;
+use crate::error::{IoContext, StorageError};
+use crate::log::mirror::Mirror;
+use crate::log::tiered::Tiering;
+use crate::log::{Log, LogOptions};
+use crate::topic_partition::TopicPartition;
+
+/// The most records that are left for the pass during which the replica is closed.
+const SWITCH_BYTES: u64 = 16 << 20;
+/// What a move leaves free in its target.
+const RESERVE_BYTES: u64 = 16 << 20;
+/// The names of a segment's five files in a listing, and in the copy's table.
+const MEMORY_BYTES_PER_SEGMENT: u64 = 2048;
+
+/// The copy of a replica. Unless it replaces the original, it is deleted after its drop.
+#[derive(Debug)]
+pub struct MovingLog<'a> {
+    manager: &'a LogManager,
+    planned: Arc<PlannedMove>,
+    mirror: Mirror,
+    staging: PathBuf,
+    lease: Lease,
+}
+
+impl LogManager {
+    /// Begins an empty copy. `lease` grows with the log's segments.
+    ///
+    /// # Errors
+    /// [`MoveError::Storage`].
+    pub fn begin_move(&self, planned: Arc<PlannedMove>, lease: Lease) -> Result<MovingLog<'_>, MoveError> {
+        let (name, target) = (planned.log.topic_partition(), Arc::clone(&planned.target));
+        let staging = target.path().join(name.delete_dir_name(&unique()));
+        // One level down, because Kafka recovers the segments of a directory before it deletes that.
+        let mirror = Mirror::new(Arc::clone(&planned.log), staging.join("copy"));
+        let moving = MovingLog { manager: self, planned, mirror, staging, lease };
+        moving.check_directories()?;
+        for dir in [&moving.staging, moving.mirror.dir()] {
+            target.disk().create_dir(dir).context("create", dir)?;
+        }
+        Ok(moving)
+    }
+
+    /// Refuses to create a log in the directory that it has left for one that cannot be used now.
+    pub(super) fn check_has_not_left(
+        &self,
+        dir: &LogDir,
+        name: &TopicPartition,
+        topic_id: Option<Uuid>,
+    ) -> Result<(), StorageError> {
+        // A cluster member then has lost any other directory for good, and copies the replica from its leader.
+        if self.is_replicated() && self.partition_dirs().all(|dir| dir.is_online()) {
+            return Ok(());
+        }
+        let path = departure(dir, name, topic_id);
+        let target =
+            dir.disk().read_small(&path, 16).context("read", &path)?.and_then(|id| id.try_into().ok());
+        match target.map(Uuid).filter(|id| self.dir_with_id(*id).is_none()) {
+            Some(directory) => Err(StorageError::HomeOffline { topic_partition: name.clone(), directory }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl PlannedMove {
+    /// To be called after the switch, once the metadata names the replica's directory.
+    pub fn confirm(&self) {
+        let source = self.log.log_dir();
+        // A file that stays matters only if the metadata names this directory again and the log is missing.
+        let _ =
+            source.disk().remove_file(&departure(source, self.log.topic_partition(), self.log.topic_id()));
+    }
+}
+
+impl MovingLog<'_> {
+    fn check_directories(&self) -> Result<(), StorageError> {
+        [self.planned.log.log_dir(), &self.planned.target].into_iter().try_for_each(|dir| {
+            dir.offline_reason()
+                .map_or_else(|| dir.check_responsive(), |reason| Err(StorageError::NoLogDir { reason }))
+        })
+    }
+
+    /// Copies until little is missing. `pace` hears the bytes of each step and may wait; false ends the copy.
+    ///
+    /// # Errors
+    /// See [`MoveError`]. The log is untouched.
+    pub fn catch_up(
+        &mut self,
+        now_ms: impl Fn() -> i64,
+        mut pace: impl FnMut(u64) -> bool,
+    ) -> Result<(), MoveError> {
+        let planned = Arc::clone(&self.planned);
+        let (log, mut missing) = (&planned.log, self.mirror.missing_bytes());
+        let mut has_warned = false;
+        loop {
+            self.check_directories()?;
+            self.lease.try_cover((log.segment_count() as u64 + 4) * MEMORY_BYTES_PER_SEGMENT)?;
+            let (_, free_bytes) = planned.target.space_bytes()?;
+            if free_bytes < missing + RESERVE_BYTES {
+                return Err(MoveError::NoSpace(free_bytes));
+            }
+            planned.copied_bytes.store(log.size_bytes().saturating_sub(missing), Ordering::Relaxed);
+            self.mirror.pass(&mut |bytes| {
+                planned.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
+                pace(bytes) && !planned.is_over()
+            })?;
+            // Closing syncs the log, and should find little to write.
+            log.flush(now_ms())?;
+            let before = std::mem::replace(&mut missing, self.mirror.missing_bytes());
+            if missing <= SWITCH_BYTES {
+                return Ok(self.check_directories()?);
+            } else if missing >= before && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    partition = %log.topic_partition(),
+                    "a replica grows faster than it is moved, and other moves wait for it; raise the throttle or cancel the move"
+                );
+            }
+        }
+    }
+
+    /// Closes the log, completes the copy, and opens that in its place. Nothing may write to the log any more.
+    ///
+    /// # Errors
+    /// See [`MoveError`]. In any case, [`LogManager::get_or_create`] returns the log to go on with.
+    pub fn switch(mut self, now_ms: i64) -> Result<(), MoveError> {
+        let (manager, planned) = (self.manager, Arc::clone(&self.planned));
+        let (log, name) = (&planned.log, planned.log.topic_partition());
+        let turn = manager.changes.lock();
+        if planned.is_over() {
+            return Err(MoveError::Cancelled);
+        }
+        manager.remove_record(&planned)?;
+        let closed = log.close(now_ms, true);
+        let is_clean = closed.is_ok();
+        let copied = closed.and_then(|()| self.mirror.pass(&mut |_| true));
+        log.abandon_for_successor();
+        let place_in =
+            |dir| manager.unopened.lock().insert(name.clone(), reopening(log, dir, is_clean, now_ms));
+        let switched = copied.and_then(|()| {
+            place_in(&planned.target);
+            self.exchange()
+        });
+        if switched.is_err() {
+            place_in(log.log_dir());
+            planned.target.set_log_start(name, None);
+        }
+        // Until here, the checkpoints of the source name it too.
+        manager.logs.write().remove(name);
+        manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
+        manager.forget_move(&planned);
+        drop(turn);
+        let opened = manager.get_or_create(name, log.topic_id(), None, log.config(), now_ms)?;
+        if let Some(offset) = log.cleaner_checkpoint() {
+            opened.restore_cleaner_checkpoint(offset);
+        }
+        log.damages().into_iter().for_each(|damage| opened.record_corruption(damage));
+        Ok(switched?)
+    }
+
+    /// After an error, the original has the partition's name.
+    fn exchange(&self) -> Result<(), StorageError> {
+        let (manager, PlannedMove { log, target, .. }) = (self.manager, &*self.planned);
+        let (name, source, disk) = (log.topic_partition(), log.log_dir(), target.disk());
+        let path = target.path().join(name.dir_name());
+        target.set_log_start(name, Some(log.log_start_offset().get()));
+        manager.checkpoint_one(target)?;
+        manager.retry_renames(Instant::now(), Some(&path))?;
+        let departure = departure(source, name, log.topic_id());
+        match disk.replace(&departure, &target.id().unwrap_or_default().0, true) {
+            // Moving a replica away is the remedy for a full disk.
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
+            written => written.context("write", &departure)?,
+        }
+        disk.rename(self.mirror.dir(), &path).context("rename", self.mirror.dir())?;
+        let delay = Duration::from_millis(log.config().file_delete_delay_ms.clamp(0, i32::MAX.into()) as u64);
+        let retired = (disk.sync_dir(target.path()).context("sync", target.path()))
+            .and_then(|()| manager.rename_and_queue_delete(source, log.dir(), name, Instant::now() + delay));
+        if let Err(error) = retired {
+            if manager.discard(target, &path, name).is_err() {
+                let named = Some((Arc::clone(target), name.clone()));
+                manager.deletes.lock().push_back(PendingDelete { path, due: Instant::now(), named });
+            }
+            return Err(error);
+        }
+        if let Err(error) = disk.sync_dir(source.path()) {
+            tracing::warn!(dir = %source.path().display(), %error, "cannot sync the directory that a replica has left");
+        }
+        Ok(())
+    }
+}
+
+impl Drop for MovingLog<'_> {
+    fn drop(&mut self) {
+        self.manager.queue_delete(std::mem::take(&mut self.staging), Instant::now());
+    }
+}
+
+/// How to open a closed log again, in `dir`.
+fn reopening(log: &Log, dir: &Arc<LogDir>, clean: bool, now_ms: i64) -> Box<Unopened> {
+    Box::new(Unopened {
+        dir: Arc::clone(dir),
+        options: LogOptions {
+            topic_partition: log.topic_partition().clone(),
+            topic_id: log.topic_id(),
+            dir: dir.path().join(log.topic_partition().dir_name()),
+            config: log.config(),
+            clean,
+            recovery_point: log.recovery_point().get(),
+            log_start_offset: log.log_start_offset().get(),
+            compacted: !log.is_contiguous(),
+            synced_appends: false,
+            now_ms,
+        },
+        is_tiered: log.tiering() != Tiering::Off,
+        high_watermark: log.high_watermark().get(),
+        is_deferred: false,
+    })
+}
+
+/// The file with the id of the directory for which a replica has left `source`.
+fn departure(source: &LogDir, name: &TopicPartition, topic_id: Option<Uuid>) -> PathBuf {
+    source.path().join(format!(".weir-moved-{}-{}", topic_id.unwrap_or_default(), name.partition()))
+}

@@ -1,0 +1,252 @@
+//! Which replicas are to move to another log directory.
+//!
+//! An empty `-future` directory in the target records a move, so that weir or Kafka resumes it after a restart. Kafka replaces
+//! a log with its future log if the metadata names the latter's log directory. That record must therefore not exist while the
+//! metadata names its target.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use weir_budget::{BudgetError, Lease};
+
+use super::delete::unique;
+use super::{Claim, LogManager, LogTopics};
+use crate::dir::log_dir::LogDir;
+use crate::dir::partition_metadata;
+use crate::error::{IoContext, StorageError};
+use crate::log::Log;
+use crate::segment::LOG_SUFFIX;
+use crate::topic_partition::TopicPartition;
+
+/// A replica that waits for its move, or is being copied.
+#[derive(Debug)]
+pub struct PlannedMove {
+    pub(super) log: Arc<Log>,
+    pub(super) target: Arc<LogDir>,
+    pub(super) copied_bytes: AtomicU64,
+    /// Completes the name of its record.
+    unique: [u8; 16],
+    is_over: AtomicBool,
+    _lease: Option<Lease>,
+}
+
+impl PlannedMove {
+    /// With its entry in a tree whose nodes may be half empty.
+    const MEMORY_BYTES: u64 = size_of::<Self>() as u64 + 96;
+
+    /// The log in its present place.
+    pub fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    /// Where it goes.
+    pub fn target(&self) -> &Arc<LogDir> {
+        &self.target
+    }
+
+    /// About how much of it is there.
+    pub fn copied_bytes(&self) -> u64 {
+        self.copied_bytes.load(Ordering::Relaxed).min(self.log.size_bytes())
+    }
+
+    /// Whether it was completed or cancelled.
+    pub fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Acquire)
+    }
+
+    fn record(&self) -> Result<PathBuf, MoveError> {
+        let name = self.log.topic_partition().future_dir_name(&self.unique);
+        name.map(|name| self.target.path().join(name)).ok_or(MoveError::NameTooLong)
+    }
+}
+
+/// Why a replica stays where it is.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MoveError {
+    /// As in Kafka, the `-future` directory must have the whole name.
+    #[error("the topic's name is too long")]
+    NameTooLong,
+    /// Another request, or the deletion of the replica, has ended the move.
+    #[error("the move was cancelled")]
+    Cancelled,
+    /// Filling the target would fail its other replicas too.
+    #[error("the target has only {0} bytes free")]
+    NoSpace(u64),
+    /// The budget has too little memory.
+    #[error("not enough memory; raise memory.budget.bytes: {0}")]
+    Memory(#[from] BudgetError),
+    /// One of the two directories cannot be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// A `-future` directory that startup has found.
+pub(super) struct Future {
+    dir: Arc<LogDir>,
+    name: TopicPartition,
+    path: PathBuf,
+}
+
+impl LogManager {
+    /// Records that `log` is to move to `target`, which the metadata must not name as its directory. It replaces an earlier
+    /// move; the log's own directory only cancels that. `lease` grows to cover the entry.
+    ///
+    /// # Errors
+    /// See [`MoveError`].
+    pub fn plan_move(&self, log: &Arc<Log>, target: &Arc<LogDir>, mut lease: Lease) -> Result<(), MoveError> {
+        if !Arc::ptr_eq(log.log_dir(), target) {
+            lease.try_cover(PlannedMove::MEMORY_BYTES)?;
+        }
+        self.record_move(log, target, Some(lease))
+    }
+
+    fn record_move(
+        &self,
+        log: &Arc<Log>,
+        target: &Arc<LogDir>,
+        _lease: Option<Lease>,
+    ) -> Result<(), MoveError> {
+        let (_turn, name) = (self.changes.lock(), log.topic_partition());
+        if log.is_out_of_service() {
+            return Err(MoveError::Cancelled);
+        } else if self.planned_move(name).is_some_and(|earlier| Arc::ptr_eq(&earlier.target, target)) {
+            return Ok(());
+        }
+        self.end_move_of(name);
+        if Arc::ptr_eq(log.log_dir(), target) {
+            return Ok(());
+        }
+        let planned = PlannedMove {
+            log: Arc::clone(log),
+            target: Arc::clone(target),
+            copied_bytes: AtomicU64::new(0),
+            unique: unique(),
+            is_over: AtomicBool::new(false),
+            _lease,
+        };
+        // Kafka refuses to start with a future log that has no topic id, so the record gets its name last.
+        let (record, disk) = (planned.record()?, target.disk());
+        let draft = target.path().join(name.delete_dir_name(&planned.unique));
+        disk.create_dir(&draft).context("create", &draft)?;
+        if let Some(topic_id) = log.topic_id() {
+            partition_metadata::ensure(disk, &draft, topic_id, true)?;
+            partition_metadata::sync(disk, &draft)?;
+        }
+        disk.rename(&draft, &record).context("rename", &draft)?;
+        self.moves.lock().insert(name.clone(), Arc::new(planned));
+        Ok(disk.sync_dir(target.path()).context("sync", target.path())?)
+    }
+
+    /// The move of one replica.
+    pub fn planned_move(&self, name: &TopicPartition) -> Option<Arc<PlannedMove>> {
+        self.moves.lock().get(name).cloned()
+    }
+
+    /// The first move, by name, that `is_ready`. That must not block.
+    pub fn next_move(&self, is_ready: impl Fn(&PlannedMove) -> bool) -> Option<Arc<PlannedMove>> {
+        self.moves.lock().values().find(|planned| is_ready(planned)).cloned()
+    }
+
+    /// Gives a move up, unless it is over.
+    pub fn cancel_move(&self, planned: &PlannedMove) {
+        let _turn = self.changes.lock();
+        if !planned.is_over() {
+            self.end_move_of(planned.log.topic_partition());
+        }
+    }
+
+    /// The caller holds `changes`.
+    pub(super) fn end_move_of(&self, name: &TopicPartition) {
+        let Some(planned) = self.planned_move(name) else { return };
+        if let Err(error) = self.remove_record(&planned) {
+            tracing::warn!(partition = %name, "cannot remove the record of a move, will retry: {error}");
+            if let Ok(record) = planned.record() {
+                self.queue_delete(record, Instant::now());
+            }
+        }
+        self.forget_move(&planned);
+    }
+
+    pub(super) fn forget_move(&self, planned: &PlannedMove) {
+        planned.is_over.store(true, Ordering::Release);
+        self.moves.lock().remove(planned.log.topic_partition());
+    }
+
+    pub(super) fn remove_record(&self, planned: &PlannedMove) -> Result<(), MoveError> {
+        planned.target.check_responsive()?;
+        Ok(self.discard(&planned.target, &planned.record()?, planned.log.topic_partition())?)
+    }
+
+    /// Durably takes away a directory that is not the partition's log.
+    pub(super) fn discard(
+        &self,
+        dir: &LogDir,
+        path: &Path,
+        name: &TopicPartition,
+    ) -> Result<(), StorageError> {
+        let doomed = dir.path().join(name.delete_dir_name(&unique()));
+        dir.disk().rename(path, &doomed).context("rename", path)?;
+        self.queue_delete(doomed, Instant::now());
+        dir.disk().sync_dir(dir.path()).context("sync", dir.path())
+    }
+
+    /// Before the logs are opened. A future log of Kafka that had already replaced its log gets that log's name.
+    pub(super) fn find_futures(&self, topics: &dyn LogTopics) -> Result<Vec<Future>, StorageError> {
+        let (online, mut futures) = (|| self.partition_dirs().filter(|dir| dir.is_online()), Vec::new());
+        for dir in online() {
+            let visit = |entry: String, _| {
+                let found = |name| Future { dir: Arc::clone(dir), name, path: dir.path().join(&entry) };
+                futures.extend(TopicPartition::of_future(&entry).map(found));
+            };
+            dir.disk().visit_entries(dir.path(), visit).context("list", dir.path())?;
+        }
+        let has_replaced = |it: &mut Future| {
+            it.is_home(topics)
+                && it.has_segments()
+                && !online().any(|dir| dir.path().join(it.name.dir_name()).is_dir())
+        };
+        for Future { dir, name, path } in futures.extract_if(.., has_replaced) {
+            tracing::info!(partition = %name, "completing a move between log directories that Kafka had begun");
+            dir.disk().rename(&path, &dir.path().join(name.dir_name())).context("rename", &path)?;
+        }
+        Ok(futures)
+    }
+
+    /// After the logs are opened. Each move starts from its beginning.
+    pub(super) fn resume_moves(&self, futures: Vec<Future>, topics: &dyn LogTopics) {
+        for future in futures {
+            if let Err(error) = self.resume_move(&future, topics) {
+                tracing::warn!(path = %future.path.display(), "cannot resume a move between log directories: {error}");
+            }
+        }
+    }
+
+    fn resume_move(&self, future: &Future, topics: &dyn LogTopics) -> Result<(), MoveError> {
+        let (Future { dir, name, path }, log) = (future, self.get(&future.name));
+        // The records that Kafka has copied may be the only ones left.
+        if log.is_none() && future.has_segments() && matches!(topics.claim(name), Claim::Open { .. }) {
+            return Ok(self.rename_stray(path, name).map(drop)?);
+        }
+        let topic_id = partition_metadata::read(dir.disk(), path)?;
+        self.discard(dir, path, name)?;
+        let resumed = log.filter(|log| log.topic_id() == topic_id && !future.is_home(topics));
+        // Its entry had fitted in the budget, and is a small part of what the open log is charged.
+        resumed.map_or(Ok(()), |log| self.record_move(&log, dir, None))
+    }
+}
+
+impl Future {
+    fn is_home(&self, topics: &dyn LogTopics) -> bool {
+        self.dir.id().is_some() && topics.home(&self.name) == self.dir.id()
+    }
+
+    fn has_segments(&self) -> bool {
+        self.dir
+            .disk()
+            .list(&self.path)
+            .is_ok_and(|all| all.iter().any(|(name, _)| name.ends_with(LOG_SUFFIX)))
+    }
+}

@@ -1,0 +1,190 @@
+//! A move between log directories keeps the log, whatever happens to it meanwhile and wherever the process dies.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use weir_budget::{Budget, Lease};
+use weir_protocol::wire::Uuid;
+use weir_storage::disk::{Disk, Op};
+use weir_storage::faults::Faults;
+use weir_storage::{
+    Claim, Log, LogConfig, LogManager, LogManagerConfig, LogTopics, MetaProperties, MoveError, TopicPartition,
+};
+
+use crate::common::{Batch, NOW, read_all};
+
+const TOPIC_ID: Option<Uuid> = Some(Uuid([9; 16]));
+const DIR_IDS: [Uuid; 2] = [Uuid([1; 16]), Uuid([2; 16])];
+
+/// The metadata, with the index of the partition's directory.
+struct Home(usize);
+
+impl LogTopics for Home {
+    fn claim(&self, _: &TopicPartition) -> Claim {
+        Claim::Open { config: config(), topic_id: TOPIC_ID }
+    }
+
+    fn home(&self, _: &TopicPartition) -> Option<Uuid> {
+        Some(DIR_IDS[self.0])
+    }
+}
+
+fn config() -> Arc<LogConfig> {
+    Arc::new(LogConfig { segment_bytes: 2000, file_delete_delay_ms: 0, ..LogConfig::default() })
+}
+
+fn open(root: &Path, disk: &Disk, home: usize) -> (LogManager, Arc<Log>) {
+    let manager =
+        LogManager::lock(disk, &[root.join("a"), root.join("b")], &LogManagerConfig::default()).unwrap();
+    for (dir, id) in
+        manager.dirs().iter().zip(DIR_IDS).filter(|(dir, _)| dir.meta_properties().unwrap().is_none())
+    {
+        let (cluster_id, other) = Default::default();
+        dir.write_meta_properties(&MetaProperties { cluster_id, node_id: 1, directory_id: Some(id), other })
+            .unwrap();
+    }
+    let summary = manager.load(&Home(home), NOW, &|_, _| {}).unwrap();
+    assert!(summary.failed.is_empty() && summary.gone.is_empty(), "{summary:?}");
+    let log = log_of(&manager);
+    (manager, log)
+}
+
+fn log_of(manager: &LogManager) -> Arc<Log> {
+    manager.get_or_create(&TopicPartition::new("t", 0), TOPIC_ID, Some(DIR_IDS[0]), config(), NOW).unwrap()
+}
+
+/// Two segments, a start within the first, and an open transaction.
+fn fill(log: &Log) {
+    for batch in [Batch::new(1, 900, NOW), Batch::new(1, 900, NOW), Batch::transactional(2, 7, 0, 0)] {
+        batch.append(log).unwrap();
+    }
+    log.delete_records(1).unwrap();
+}
+
+fn state(log: &Log) -> (i64, i64, usize, Vec<u8>) {
+    let start = log.log_start_offset().get();
+    (start, log.last_stable_offset().get(), log.producer_count(), read_all(log, start).unwrap())
+}
+
+fn lease(limit: u64) -> Lease {
+    Budget::root("test", limit).empty_lease(Default::default())
+}
+
+fn move_log(
+    manager: &LogManager,
+    log: &Arc<Log>,
+    memory: u64,
+    mut meanwhile: impl FnMut(),
+) -> Result<(), MoveError> {
+    manager.plan_move(log, &manager.dirs()[1], lease(memory))?;
+    let mut moving = manager.begin_move(manager.next_move(|_| true).unwrap(), lease(memory))?;
+    moving.catch_up(
+        || NOW,
+        |_| {
+            meanwhile();
+            true
+        },
+    )?;
+    meanwhile();
+    moving.switch(NOW)
+}
+
+#[test]
+fn appends_truncations_and_deletions_during_a_move_are_followed() {
+    for seed in weir_testkit::seeds(12) {
+        let (root, mut random) = (tempfile::tempdir().unwrap(), weir_testkit::Rng::with_seed(seed));
+        let (manager, log) = open(root.path(), &Disk::new(), 0);
+        let mut expected = state(&log);
+        let mut change = || {
+            let within = random.i64(log.log_start_offset().get()..=log.log_end_offset().get());
+            match random.u8(..6) {
+                0 => _ = log.truncate_to(within, NOW).unwrap(),
+                1 => _ = (log.delete_records(within).unwrap(), log.apply_retention(NOW).unwrap()),
+                _ => {}
+            }
+            // Of one size, so that only the content tells a rewritten segment from its copy.
+            (0..3).for_each(|_| _ = Batch::new(1, 300, NOW + random.i64(0..1000)).append(&log).unwrap());
+            expected = state(&log);
+        };
+        (0..4).for_each(|_| change());
+        move_log(&manager, &log, 1 << 20, change).unwrap();
+        assert_eq!(log_of(&manager).dir(), root.path().join("b/t-0"));
+        assert!(state(&log_of(&manager)) == expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_move_loses_nothing() {
+    for step in 1.. {
+        let (root, faults) = (tempfile::tempdir().unwrap(), Arc::new(Faults::new()));
+        let (manager, log) = open(root.path(), &Disk::with_hook(faults.clone()), 0);
+        fill(&log);
+        let expected = state(&log);
+        faults.crash_at(step, 0);
+        let outcome = move_log(&manager, &log, 1 << 20, || {});
+        drop((manager, log));
+        let (manager, log) = open(root.path(), &Disk::new(), 0);
+        assert!(state(&log) == expected, "step {step}");
+        assert_eq!(manager.run_deletes(Instant::now()), 0);
+        assert_ne!(root.path().join("a/t-0").exists(), root.path().join("b/t-0").exists(), "step {step}");
+        if !faults.has_crashed() {
+            return assert!(
+                outcome.is_ok() && step > 20 && log.dir().ends_with("b/t-0"),
+                "{step} {outcome:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_move_that_fails_leaves_the_log_in_service() {
+    for (op, suffix, memory) in [
+        (Op::Sync, "copy", 100),
+        (Op::Sync, "copy", 1000),
+        (Op::SyncDir, "copy", 1 << 20),
+        (Op::Rename, "t-0", 1 << 20),
+    ] {
+        let (root, faults) = (tempfile::tempdir().unwrap(), Arc::new(Faults::new()));
+        let (manager, log) = open(root.path(), &Disk::with_hook(faults.clone()), 0);
+        fill(&log);
+        let expected = state(&log);
+        faults.fail(&[op], suffix, 5, 0);
+        let error = move_log(&manager, &log, memory, || {}).unwrap_err();
+        assert_eq!(matches!(error, MoveError::Memory(_)), memory < 1 << 20, "{error}");
+        let log = log_of(&manager);
+        assert!(state(&log) == expected && log.dir().ends_with("a/t-0"), "{error}");
+        Batch::transactional(1, 7, 0, 2).append(&log).unwrap();
+    }
+}
+
+#[test]
+fn a_future_log_that_kafka_had_promoted_becomes_the_log() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, log) = open(root.path(), &Disk::new(), 0);
+    Batch::new(3, 10, NOW).append(&log).unwrap();
+    let expected = state(&log);
+    drop((manager, log));
+    std::fs::rename(root.path().join("a/t-0"), root.path().join("b/t-0.0123abcd-future")).unwrap();
+    assert!(state(&open(root.path(), &Disk::new(), 1).1) == expected);
+}
+
+#[test]
+fn a_moved_log_does_not_begin_anew_while_its_target_is_missing() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, log) = open(root.path(), &Disk::new(), 0);
+    fill(&log);
+    let (expected, name) = (state(&log), log.topic_partition().clone());
+    move_log(&manager, &log, 1 << 20, || {}).unwrap();
+    drop((manager, log));
+    let manager =
+        LogManager::lock(&Disk::new(), &[root.path().join("a")], &LogManagerConfig::default()).unwrap();
+    manager.dirs()[0].meta_properties().unwrap();
+    manager.load(&Home(0), NOW, &|_, _| {}).unwrap();
+    let error = manager.get_or_create(&name, TOPIC_ID, Some(DIR_IDS[0]), config(), NOW).unwrap_err();
+    assert!(
+        matches!(error, weir_storage::StorageError::HomeOffline { directory, .. } if directory == DIR_IDS[1])
+    );
+    drop(manager);
+    assert!(state(&open(root.path(), &Disk::new(), 0).1) == expected);
+}

@@ -1,0 +1,58 @@
+"""A reader of a backlog does not evict the end of a log from a container's page cache."""
+
+import contextlib
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from weirtest import wire
+from weirtest.kit import Skipped, check, equal
+from weirtest.tiered import produce_all
+from weirtest.weir import Weir
+
+MIB = 1 << 20
+BATCH = wire.batch([bytes(1_000_000)])
+
+
+@contextlib.contextmanager
+def memory_group(limit_bytes):
+    """A prefix that runs a command in a new cgroup, within this process's own."""
+    own = Path("/proc/self/cgroup").read_text()
+    if first := re.search(r":memory:(.*)", own):
+        parent, limit = f"/sys/fs/cgroup/memory{first[1]}", "memory.limit_in_bytes"
+    else:
+        parent, limit = "/sys/fs/cgroup" + own.split("0::")[1].strip(), "memory.max"
+    group = Path(parent, f"weir-test-{os.getpid()}")
+    with contextlib.ExitStack() as cleanup:
+        try:
+            group.mkdir()
+            cleanup.callback(group.rmdir)
+            (group / limit).write_text(str(limit_bytes))
+        except OSError as error:
+            raise Skipped(f"cannot create a memory cgroup: {error}") from error
+        yield ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")]
+
+
+def cached_mib(path):
+    return int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output", "RES", path])) / MIB
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.external
+def test_a_backlog_does_not_evict_the_tail(test):
+    with memory_group(192 * MIB) as prefix, contextlib.ExitStack() as cleanup:
+        server = Weir(test, prefix=prefix, overrides={"scrub.bytes.per.second": 0, "log.flush.interval.messages": 16})
+        cleanup.callback(server.kill)
+        client = server.wire()
+        for topic, count in (("backlog", 640), ("tail", 32)):
+            equal(client.create_topic(topic), 0, "CreateTopics")
+            produce_all(client, topic, 0, [BATCH] * count)
+        for offset in range(400):
+            equal(len(wire.batches(client.fetch("backlog", 0, offset)[4])), 1, f"batches at offset {offset}")
+        kept = cached_mib(*server.segments("tail"))
+        check(kept > 24, f"only {kept:.0f} of the tail's 31 MiB are cached")
+        test.prove(f"in 192 MiB, {kept:.0f} of the tail's 31 MiB stay cached while a backlog of 381 MiB is read")

@@ -1,0 +1,259 @@
+//! Calls a Java RemoteStorageManager in a child process.
+//!
+//! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
+//! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
+
+mod request;
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use weir_jvm::{Launch, MAX_PAYLOAD_BYTES, Session, Status, Supervisor};
+use weir_storage::SealedSegment;
+
+use super::attempt::Attempt;
+use super::error::Failure;
+use super::{ErrorKind, Fetched, Request};
+use crate::layout::{self, Named, Part};
+use crate::metadata::Described;
+
+/// A copy shows no progress, so it gets the time that this rate would take, in addition to the timeout.
+const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
+/// Fewer failures in a row do not restart the child, however far apart they are.
+const MIN_FAILURES: u32 = 3;
+
+/// A plug-in, and how to host it.
+#[non_exhaustive]
+pub struct PluginConfig {
+    /// `remote.log.storage.manager.class.path`.
+    pub class_path: String,
+    /// How long a call may make no progress, and how long calls may only fail.
+    pub timeout: Duration,
+    /// `remote.log.metadata.custom.metadata.max.bytes`.
+    pub max_custom_bytes: usize,
+    /// Where a crash may have left downloads of this broker, which are removed.
+    pub cache_dir: Option<PathBuf>,
+    pub(super) class_name: String,
+    broker_id: i32,
+    launch: Launch,
+}
+
+impl PluginConfig {
+    /// The properties of `launch` are those after `rsm.config.`.
+    pub fn new(class_name: String, broker_id: i32, launch: Launch) -> Self {
+        let (class_path, timeout) = (String::new(), launch.timeout);
+        Self { class_path, timeout, max_custom_bytes: 128, cache_dir: None, class_name, broker_id, launch }
+    }
+}
+
+type Catalog = Box<dyn Fn(&Named) -> Option<Described> + Send + Sync>;
+
+pub(super) struct Plugin {
+    pub(super) child: Supervisor,
+    pub(super) catalog: OnceLock<Catalog>,
+    timeout: Duration,
+    max_custom_bytes: usize,
+    /// A file of the cache has a name, with this beginning, while the child writes it.
+    download_prefix: String,
+    /// When the current run of failed calls began, and its length.
+    failures: Mutex<Option<(Instant, u32)>>,
+    running_copies: AtomicUsize,
+    threads: Handle,
+}
+
+enum Call {
+    Copy {
+        size_bytes: u64,
+    },
+    /// Its progress is the growth of `target`. Any count of bytes but `expected` is a failure.
+    Read {
+        target: Option<File>,
+        expected: Option<u64>,
+    },
+    Delete,
+}
+
+fn count_in(payload: &[u8]) -> Result<u64, Failure> {
+    payload.try_into().map(u64::from_be_bytes).map_err(Failure::unavailable)
+}
+
+impl Plugin {
+    /// Call it within the store's runtime.
+    pub(super) fn start(config: PluginConfig) -> io::Result<Arc<Self>> {
+        let PluginConfig { mut launch, class_name, class_path, broker_id, .. } = config;
+        launch.arguments = vec![class_name, class_path, broker_id.to_string()];
+        let download_prefix = format!(".weir-download-{broker_id}-");
+        let entries = config.cache_dir.and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
+        for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with(&download_prefix)) {
+            // It only takes space.
+            let _ = std::fs::remove_file(entry.path());
+        }
+        Ok(Arc::new(Self {
+            child: Supervisor::start(launch)?,
+            catalog: OnceLock::new(),
+            timeout: config.timeout,
+            max_custom_bytes: config.max_custom_bytes.min(MAX_PAYLOAD_BYTES - 1),
+            download_prefix,
+            failures: Mutex::default(),
+            running_copies: AtomicUsize::new(0),
+            threads: Handle::current(),
+        }))
+    }
+
+    pub(super) async fn copy(
+        self: &Arc<Self>,
+        described: &Described,
+        sealed: &SealedSegment,
+        dir: &Path,
+        attempt: Attempt,
+    ) -> Result<Option<Box<[u8]>>, Failure> {
+        let body = request::copy(described, sealed, dir, self.max_custom_bytes);
+        let payload = self.call(body, Call::Copy { size_bytes: sealed.size_bytes }, attempt).await?;
+        Ok(payload.split_first().map(|(_, custom)| custom.into()))
+    }
+
+    pub(super) async fn delete(
+        self: &Arc<Self>,
+        described: &Described,
+        attempt: Attempt,
+    ) -> Result<(), Failure> {
+        match self.call(request::delete(described), Call::Delete, attempt).await {
+            Err(failure) if failure.kind != ErrorKind::NotFound => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    /// Serves a request for a key.
+    pub(super) async fn serve(
+        self: &Arc<Self>,
+        key: &str,
+        request: &Request,
+        attempt: Attempt,
+    ) -> Result<(u64, Option<Fetched>), Failure> {
+        let found = layout::named_by(key).and_then(|named| Some((self.catalog.get()?(&named)?, named.part)));
+        let (described, part) =
+            found.ok_or(Failure::new(ErrorKind::NotFound, "no such segment is recorded"))?;
+        match request {
+            Request::Size => Ok((self.size(&described, part, attempt).await?, None)),
+            Request::Fetch { range, size_bytes, cache_dir } => {
+                Ok((*size_bytes, Some(self.fetch(&described, part, range, cache_dir, attempt).await?)))
+            }
+            _ => Err(Failure::unavailable("a plug-in writes and deletes only whole segments")),
+        }
+    }
+
+    /// A plug-in reports no sizes. An index is counted, and a log must have its last recorded byte.
+    async fn size(
+        self: &Arc<Self>,
+        described: &Described,
+        part: Part,
+        attempt: Attempt,
+    ) -> Result<u64, Failure> {
+        let log_bytes = u64::from(described.segment.size_bytes);
+        let (position, expected) =
+            if part == Part::Log { (log_bytes.saturating_sub(1), Some(log_bytes.min(1))) } else { (0, None) };
+        let body = request::read(described, part, position, expected.unwrap_or(u32::MAX.into()), None);
+        let count = count_in(&self.call(body, Call::Read { target: None, expected }, attempt).await?)?;
+        Ok(position + count)
+    }
+
+    async fn fetch(
+        self: &Arc<Self>,
+        described: &Described,
+        part: Part,
+        range: &Range<u64>,
+        cache_dir: &Path,
+        attempt: Attempt,
+    ) -> Result<Fetched, Failure> {
+        let local =
+            |error| Failure::local(format!("cannot write to the cache in {}: {error}", cache_dir.display()));
+        let create = || tempfile::Builder::new().prefix(&self.download_prefix).tempfile_in(cache_dir);
+        let created = create().or_else(|_| std::fs::create_dir_all(cache_dir).and_then(|()| create()));
+        let (file, name) = created.map_err(local)?.into_parts();
+        let length = range.end - range.start;
+        // One more byte shows whether the stream in which an index was counted had ended early.
+        let max_bytes = length + u64::from(part != Part::Log);
+        let body = request::read(described, part, range.start, max_bytes, Some(&name));
+        let call = Call::Read { target: Some(file.try_clone().map_err(local)?), expected: Some(length) };
+        self.call(body, call, attempt).await?;
+        if part == Part::TransactionIndex && length == 0 {
+            return Err(Failure::new(ErrorKind::NotFound, "the plug-in returned an empty stream"));
+        }
+        Ok(Fetched { file, position: 0 })
+    }
+
+    /// Returns the payload of the response. The call goes on if this future is dropped.
+    async fn call(self: &Arc<Self>, body: Vec<u8>, call: Call, attempt: Attempt) -> Result<Vec<u8>, Failure> {
+        let plugin = Arc::clone(self);
+        let task = self.threads.spawn(async move {
+            let _slot = attempt;
+            let session = plugin.child.session().await.map_err(Failure::unavailable)?;
+            let copies = usize::from(matches!(call, Call::Copy { .. }));
+            plugin.running_copies.fetch_add(copies, Ordering::Relaxed);
+            let outcome = plugin.exchange(&session, &body, &call).await;
+            plugin.running_copies.fetch_sub(copies, Ordering::Relaxed);
+            plugin.note(&session, outcome.as_ref().err().filter(|it| it.kind == ErrorKind::Unavailable));
+            outcome
+        });
+        task.await.map_err(Failure::unavailable)?
+    }
+
+    async fn exchange(&self, session: &Session, body: &[u8], call: &Call) -> Result<Vec<u8>, Failure> {
+        let (what, extra_seconds, target) = match call {
+            Call::Copy { size_bytes } => ("copy", size_bytes / MIN_COPY_BYTES_PER_SECOND, None),
+            Call::Read { target, .. } => ("read", 0, target.as_ref()),
+            Call::Delete => ("deletion", 0, None),
+        };
+        let timeout = self.timeout.saturating_add(Duration::from_secs(extra_seconds));
+        let (mut pending, mut written) = (pin!(session.call(body)), 0);
+        let response = loop {
+            if let Ok(response) = tokio::time::timeout(timeout, &mut pending).await {
+                break response.map_err(Failure::unavailable)?;
+            }
+            let length = target.and_then(|file| file.metadata().ok()).map_or(0, |it| it.len());
+            if std::mem::replace(&mut written, length) == length {
+                let ms = timeout.as_millis();
+                session
+                    .restart(format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)"));
+            }
+        };
+        let kind = match (response.status, call) {
+            (Status::Done, Call::Read { expected: Some(expected), .. })
+                if count_in(&response.payload)? != *expected =>
+            {
+                let count = count_in(&response.payload)?;
+                return Err(Failure::unavailable(format!(
+                    "the plug-in returned {count} bytes instead of {expected}"
+                )));
+            }
+            (Status::Done, _) => return Ok(response.payload),
+            (Status::NotFound, _) => ErrorKind::NotFound,
+            (Status::TooLarge, _) => ErrorKind::TooLarge,
+            (Status::LocalFailure, _) => ErrorKind::Local,
+            _ => ErrorKind::Unavailable,
+        };
+        Err(Failure::new(kind, self.child.launch().redact(&response.payload)))
+    }
+
+    /// Restarts a child whose calls only fail, as they do once it has leaked its descriptors or connections.
+    fn note(&self, session: &Session, failure: Option<&Failure>) {
+        let mut run = self.failures.lock();
+        let Some(Failure { detail, .. }) = failure else { return *run = None };
+        let (since, count) = run.get_or_insert((Instant::now(), 0));
+        *count = count.saturating_add(1);
+        // One unreadable segment must not keep a long copy from ever finishing.
+        let is_copying = self.running_copies.load(Ordering::Relaxed) > 0;
+        if *count >= MIN_FAILURES && since.elapsed() >= self.timeout && !is_copying {
+            session.restart(format!("failed {count} calls in a row, the last because {detail}"));
+            *run = None;
+        }
+    }
+}
