@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Replays a production incident: three brokers, SASL, 79 MiB batches, replica fetchers and 200 readers of tiered storage, all at once.
 
-1. Kafka 3.9.2 fails with "Cannot reserve N bytes of direct buffer memory".
+1. Kafka 3.9.2 tiers to HDFS through a plug-in, and fails with "Cannot reserve N bytes of direct buffer memory".
 2. weir doctor names the thread groups and the fix.
-3. weir takes over the directories and properties, and serves the full load in 64 MiB per broker.
-4. weir serves the same load with HDFS as the store.
+3. weir takes over the directories, properties and HDFS files, and serves the full load in 64 MiB per broker.
+4. Kafka's own producers and consumers repeat a part of the load, at their default timeouts.
+5. Kafka takes the cluster back, and reads what either has tiered.
 
 Prints a table, writes docs/replay.svg, and exits with 1 if a step does not hold. docs/replay.md describes the method.
 Needs tests/setup.sh and tests/tier/setup.sh, 10 GiB of memory and 24 GB in TMPDIR. WEIR_BIN names the binary."""
@@ -30,15 +31,17 @@ from weirtest import measure
 
 measure.in_venv()
 
-from incident import chart, deployment
+from incident import chart, deployment, stock
 from incident.chart import size_text
 from incident.clients import TIMEOUT_S, Client, Load, is_remote_only, write_history
 from incident.data import History, Values, verify_consumed
-from incident.deployment import BATCH_BYTES, BUDGET_MIB, CLIENT_LISTENER, FETCH_BYTES, HISTORY, LARGE, MIB, Form
+from incident.deployment import BATCH_BYTES, BUDGET_MIB, CHILD_MIB, CLIENT_LISTENER, FETCH_BYTES, HISTORY, LARGE, LATER, MIB, Form
 from incident.sampler import Samples, sampling, status_bytes
-from weirtest import stores
+from weirtest import plugins, stores
 from weirtest.cluster import JVM, WEIR, Cluster
 from weirtest.kit import Failed, Test, check, equal, wait_until
+from weirtest.node import Node
+from weirtest.tiered import await_offloaded, produce_all
 
 WEIR_BIN = Path(os.environ.get("WEIR_BIN", ROOT / "target" / "release" / "weir"))
 CHART = ROOT / "docs" / "replay.svg"
@@ -92,13 +95,14 @@ class Replay:
         self.say(f"  {what}: {result}")
 
     def run(self) -> tuple[Samples, Samples, Samples]:
+        """Returns the memory of Kafka, of weir, and of weir's children."""
         self.begin("1 Kafka 3.9.2")
-        plugin: dict[str, object] = {
-            "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
-            "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR, "rsm.config.dir": self.scratch / "kafka" / "store",
-            "remote.log.metadata.manager.listener.name": "BROKER"}
-        check(stores.LOCAL_TIERED_STORAGE_JAR.exists(), f"{stores.LOCAL_TIERED_STORAGE_JAR} is missing: run tests/tier/setup.sh")
-        with deployment.new_cluster(self.test, "kafka", JVM, self.form, plugin) as cluster:
+        with contextlib.ExitStack() as running:
+            hdfs = stores.Hdfs(self.scratch / "hdfs")
+            running.callback(hdfs.stop)
+            plugin = plugins.on_hdfs(hdfs) | {
+                "kafka.libs": None, "rsm.config.staging.dir": self.scratch, "remote.log.metadata.manager.listener.name": "BROKER"}
+            cluster = running.enter_context(deployment.new_cluster(self.test, self.form, plugin))
             self.fill(cluster)
             failed = Load(cluster, self.form, self.history, 0)
             kafka, requested_bytes = self.exhaust(cluster, failed)
@@ -106,19 +110,25 @@ class Replay:
             self.diagnose(cluster, requested_bytes)
             self.begin("3 weir takes over")
             self.take_over(cluster)
-            takeover = self.serve(cluster, stored_records(cluster, failed))
-        shutil.rmtree(cluster.directory)
+            samples = self.serve(cluster, stored_records(cluster, failed), hdfs)
+            self.begin("4 Java clients")
+            self.report("default timeouts", stock.run(cluster, self.form, self.history))
+            self.begin("5 Kafka takes back")
+            self.hand_back(cluster, hdfs)
+        return kafka, [(at, sizes[:3]) for at, sizes in samples], [(at, sizes[3:]) for at, sizes in samples]
 
-        self.begin("4 weir on HDFS")
-        store = stores.Hdfs(self.scratch / "hdfs")
-        try:
-            with deployment.new_cluster(self.test, "weir", WEIR, self.form, store.properties()) as cluster:
-                self.report("differs", "new directories; remote.log.storage.url names Hadoop 3.3.6, with one DataNode")
-                self.fill(cluster)
-                hdfs = self.serve(cluster, {}, store)
-        finally:
-            store.stop()
-        return kafka, takeover, hdfs
+    def hand_back(self, cluster: Cluster, hdfs: stores.Hdfs) -> None:
+        """Broker 1 leads the tiered topics, and reads them through Kafka's own code."""
+        cluster.create_topic([[1, 2, 3]], deployment.tiered_config(4 * MIB), LATER)
+        with contextlib.closing(cluster[1].wire()) as client:
+            produce_all(client, LATER, 0, [self.history.batch(0, offset) for offset in range(9)])
+        equal([await_offloaded(node, LATER) for node in cluster.brokers.values()], [8] * 3, "the local log starts")
+        self.roll(cluster, JVM, list(cluster.brokers.values())[:self.form.handed_back])
+        for topic, values in ((HISTORY, self.history.values), (LATER, {(0, n): self.history.values[0, n] for n in range(9)})):
+            verify_consumed(WEIR_BIN, cluster[1].addresses[CLIENT_LISTENER], topic, values)
+        cluster.alter(LATER, {"retention.bytes": 1})
+        wait_until(lambda: not any(f"/{LATER}-" in key for key in hdfs.objects()), "Kafka deletes weir's segments", pause=0.5)
+        self.report("rollback", f"of {self.form.handed_back} of the brokers; Kafka reads the history, and reads and deletes what weir has tiered")
 
     def fill(self, cluster: Cluster) -> None:
         self.say("  writing the tiered topic")
@@ -130,7 +140,6 @@ class Replay:
         form, broker = self.form, cluster[1]
         self.report("scaled", f"heap and direct memory limit of {size_text(form.heap_mib * MIB)} for 16 GiB (1/{(16 << 10) // form.heap_mib}); "
                               f"only {form.kafka_clients_at_once} of the {len(load.clients)} clients at a time")
-        self.report("differs", "the store is a directory, read by Kafka's LocalTieredStorage instead of an HDFS plug-in")
         load.enough.set()
         runs = []
         with ThreadPoolExecutor(form.kafka_clients_at_once) as pool:
@@ -179,23 +188,30 @@ class Replay:
     def take_over(self, cluster: Cluster) -> None:
         """The runbook's rolling swap, beginning with the failed broker."""
         for node in cluster.brokers.values():
-            weir("plan", "--takeover", node.file, "--override", f"memory.budget.bytes={BUDGET_MIB}MiB")
-        self.report("weir plan --takeover", "accepts all three brokers while Kafka runs")
-        for node in cluster.brokers.values():
             node.properties |= deployment.weir_properties(node)
-            node.swap(WEIR)
+            node.write_properties()
+            checked = weir("plan", "--takeover", node.file, *["--try-plugin"] * (node.id == 1))
+            check(node.id != 1 or "read offsets" in checked, checked)
+        self.report("weir plan --takeover", "accepts all three brokers while Kafka runs, and reads a segment through the plug-in")
+        self.roll(cluster, WEIR, list(cluster.brokers.values()))
+        self.report("differs", f"added {', '.join(deployment.weir_properties(cluster[1]))}; no property changed or removed")
+
+    @staticmethod
+    def roll(cluster: Cluster, kind: str, nodes: list[Node]) -> None:
+        for node in nodes:
+            node.swap(kind)
             cluster.wait_in_sync(timeout=TIMEOUT_S)
         wait_until(lambda: not cluster.elect(), "the preferred leaders are elected")
         cluster.wait_partitions(None, lambda it: all(p["leader"] == p["replicas"][0] for p in it.values()), "the preferred leaders")
         for topic in (HISTORY, LARGE):
             cluster.wait_serving(topic)
-        self.report("differs", f"added {' and '.join(deployment.weir_properties(cluster[1]))}; no property changed or removed")
 
-    def serve(self, cluster: Cluster, earlier: Values, hdfs: stores.Hdfs | None = None) -> Samples:
+    def serve(self, cluster: Cluster, earlier: Values, hdfs: stores.Hdfs) -> Samples:
         """Starts all clients together. The readers continue until the last batch is acknowledged."""
         nodes, load = list(cluster.brokers.values()), Load(cluster, self.form, self.history, 1)
         check(is_remote_only(cluster, self.history), "a broker has the history on its disk")
-        leaders, before, store_before = leaderships(cluster), counters(cluster), hdfs.read_bytes() if hdfs else 0
+        leaders, before, store_before = leaderships(cluster), counters(cluster), hdfs.read_bytes()
+        children = [pid for node in nodes for pid in node.children()]
         start = threading.Barrier(len(load.clients) + 1)
         for client in load.clients:
             client.connect()
@@ -203,7 +219,7 @@ class Replay:
             producer.readers = load.readers
         self.report("load", f"{len(load.producers)} batches of {size_text(BATCH_BYTES)} ({'/'.join(map(str, self.form.producers))} by leader) "
                             f"with acks=all to 3 replicas, and {len(load.readers)} readers of {size_text(FETCH_BYTES)} on broker 1")
-        with sampling([node.pid for node in nodes]) as samples, ThreadPoolExecutor(len(load.clients)) as pool:
+        with sampling([node.pid for node in nodes] + children) as samples, ThreadPoolExecutor(len(load.clients)) as pool:
             try:
                 runs = [pool.submit(client.run, start) for client in load.clients]
                 start.wait()
@@ -231,11 +247,9 @@ class Replay:
         check(remote_bytes >= load.read_bytes() and is_remote_only(cluster, self.history),
               f"only {remote_bytes:.0f} of {load.read_bytes()} bytes came from the remote store")
         remote = f"{size_text(load.read_bytes())} compared byte for byte, from {size_text(sum(map(len, self.history.logs)))} that no broker has in its log"
-        if hdfs:
-            # Hadoop caches its metrics for 10 s.
-            wait_until(lambda: hdfs.read_bytes() - store_before >= FETCH_BYTES, "the DataNode counts the reads", pause=0.5)
-            remote += f"; the DataNode sent at least {size_text(hdfs.read_bytes() - store_before)}"
-        self.report("remote reads", remote)
+        # Hadoop caches its metrics for 10 s.
+        wait_until(lambda: hdfs.read_bytes() - store_before >= FETCH_BYTES, "the DataNode counts the reads", pause=0.5)
+        self.report("remote reads", f"{remote}; the DataNode sent at least {size_text(hdfs.read_bytes() - store_before)}")
 
         large = {**earlier, **{(it.partition, it.offset or 0): it.value for it in load.producers}}
         equal(len(large), len(earlier) + len(load.producers), "batches with an offset of their own")
@@ -254,12 +268,16 @@ class Replay:
         check(max(peaks) <= BUDGET_MIB * MIB, f"peak RssAnon of {peaks} bytes exceeds the budget")
         self.report("peak RssAnon", f"{', '.join(f'{peak / MIB:.1f}' for peak in peaks)} of {BUDGET_MIB} MiB; with mapped files (VmHWM) "
                                     f"{size_text(max(status_bytes(node.pid, 'VmHWM') for node in nodes))}")
+        equal([pid for node in nodes for pid in node.children()], children, "the plug-in's processes")
+        largest = max(status_bytes(pid, "VmHWM") for pid in children)
+        check(largest < CHILD_MIB * MIB, f"a plug-in's JVM took {largest} bytes")
+        self.report("the plug-in's JVM", f"at most {size_text(max(max(sizes[3:]) for _, sizes in samples))}; with mapped files {size_text(largest)}")
         return samples
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--short", action="store_true", help="all four steps with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
+    parser.add_argument("--short", action="store_true", help="all steps with 8 batches, 25 readers, and a smaller heap and history; writes no chart")
     parser.add_argument("--keep", action="store_true", help="keep the doctor's report, and the logs and data of the last step")
     options = parser.parse_args()
     scratch = Path(tempfile.mkdtemp(prefix="weir-replay-"))

@@ -2,12 +2,15 @@
 """Measures remote reads beside their peers, in one run. Needs tests/setup.sh and tests/tier/setup.sh.
 
 file://  24 readers of 55 MiB fetches: MiB per broker CPU-second, beside a warm Kafka 3.9.2 with LocalTieredStorage.
+plug-in  The same through the tests' plug-in on HDFS, including weir's child. Once with a cache that holds the data, and once with
+         readers that share nothing, on 2.6 times as much data as the cache holds.
 MinIO    One reader with a cold cache: MiB/s beside a plain download of the same objects, directly and through a proxy that
          adds 30 ms to every request.
 
 Each figure is the median of three rounds. With --check, a missed gate gives exit code 1."""
 
 import argparse
+import contextlib
 import http.client
 import statistics
 import sys
@@ -21,7 +24,7 @@ from weirtest import measure
 measure.in_venv()
 
 import page_supply
-from weirtest import records, stores
+from weirtest import jvm, plugins, records, stores
 from weirtest.brokers import Broker
 from weirtest.kit import wait_until
 from weirtest.proxy import Proxy
@@ -31,6 +34,10 @@ from weirtest.wire import Wire
 MIB = 1 << 20
 SEGMENTS, READERS, ROUNDS = 4, 24, 3
 TOPIC = "history"
+# With the tests' intervals of 100 ms, the idle background tasks would count against the reads.
+INTERVALS = {"remote.log.manager.task.interval.ms": 1000, "log.retention.check.interval.ms": 1000}
+# With the default send buffer, Kafka needs three times the CPU.
+FOR_KAFKA = {"remote.log.metadata.manager.listener.name": "PLAINTEXT", "remote.fetch.max.wait.ms": 30_000, "socket.send.buffer.bytes": MIB}
 # A name, weir's figure, the peer's, the gate and the goal.
 Result = tuple[str, float, float, float, float]
 
@@ -46,18 +53,13 @@ def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
     if kind == "weir":
         settings = stores.Directory(directory / "store").properties()
     else:
-        # With the default send buffer, Kafka needs three times the CPU.
         settings = {
             "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
             "remote.log.storage.manager.class.path": stores.LOCAL_TIERED_STORAGE_JAR,
-            "remote.log.metadata.manager.listener.name": "PLAINTEXT",
             "rsm.config.dir": directory / "store",
-            "remote.fetch.max.wait.ms": 30_000,
-            "socket.send.buffer.bytes": MIB,
+            **FOR_KAFKA,
         }
-    # With the tests' intervals of 100 ms, the idle background tasks would count against the reads.
-    intervals = {"remote.log.manager.task.interval.ms": 1000, "log.retention.check.interval.ms": 1000}
-    broker = Broker(kind, directory, {**QUICK, **intervals, **settings}, heap="3g", budget="64MiB")
+    broker = Broker(kind, directory, {**QUICK, **INTERVALS, **settings}, heap="3g", budget="64MiB")
     try:
         end, figures = fill(broker, segment_mib), []
         # Two rounds warm the JVM up, and its compiler's time is left out.
@@ -69,6 +71,33 @@ def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
     finally:
         broker.kill()
         broker.remove()
+
+
+def through_plugin(directory: Path) -> list[Result]:
+    """Both brokers run side by side and take turns. Each partition has one segment of 55 MiB."""
+    def cpu_seconds(broker: Any) -> float:
+        return float(sum(measure.cpu_seconds(pid) - measure.compiler_seconds(pid) for pid in (broker.pid, *jvm.children(broker.pid))))
+
+    with contextlib.ExitStack() as running:
+        hdfs = stores.Hdfs(directory / "hdfs")
+        running.callback(hdfs.stop)
+        settings = {**QUICK, **INTERVALS, **FOR_KAFKA, **plugins.on_hdfs(hdfs), "remote.log.cache.bytes": 512 * MIB}
+        both = [Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB") for kind in ("weir", "kafka-3.9.2")]
+        for broker in both:
+            running.callback(broker.kill)
+            end = records.write(Wire(broker.bootstrap), TOPIC, READERS, 1, 55, MIB)
+        wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in both), "both have offloaded the topic", 600)
+        results: list[Result] = []
+        for name, partitions in (("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)):
+            figures: list[list[float]] = [[], []]
+            for _ in range(2 + ROUNDS):
+                for broker, own in zip(both, figures, strict=True):
+                    before = cpu_seconds(broker)
+                    read = records.read_at_once(broker, TOPIC, partitions, end, READERS, end, verify=False)
+                    own.append(read["bytes"] / MIB / (cpu_seconds(broker) - before))
+            ours, kafka = (statistics.median(own[-ROUNDS:]) for own in figures)
+            results.append((f"plug-in, {name}, MiB per CPU-second", ours, kafka, 1, 2))
+        return results
 
 
 def plain_download(store: Any, port: int) -> float:
@@ -113,14 +142,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--segment-mib", type=int, default=128, help=f"of each of the {SEGMENTS} segments")
-    parser.add_argument("--only", choices=("file", "minio"))
+    parser.add_argument("--only", choices=("file", "plugin", "minio"))
     options = parser.parse_args()
     results: list[Result] = []
     with tempfile.TemporaryDirectory(prefix="weir-tier-bench-") as scratch:
-        if options.only != "minio":
+        if options.only in (None, "file"):
             ours, kafka = (mib_per_cpu_second(kind, Path(scratch, kind), options.segment_mib) for kind in ("weir", "kafka-3.9.2"))
             results.append(("file://, MiB per CPU-second beside Kafka 3.9.2", ours, kafka, 2, 5))
-        if options.only != "file":
+        if options.only in (None, "plugin"):
+            results += through_plugin(Path(scratch))
+        if options.only in (None, "minio"):
             results += [cold_reader(Path(scratch, f"minio-{delay_ms}"), options.segment_mib, delay_ms) for delay_ms in (0, 30)]
     rows = [["", "weir", "peer", "ratio", "gate", "goal"]]
     for name, ours, peer, *limits in results:

@@ -18,9 +18,9 @@ def size_text(size_bytes: float) -> str:
     return f"{size_bytes / (1 << 30):.1f} GiB" if size_bytes >= 1 << 30 else f"{size_bytes / MIB:.0f} MiB"
 
 
-def draw(kafka: Samples, takeover: Samples, hdfs: Samples) -> str:
+def draw(kafka: Samples, takeover: Samples, children: Samples) -> str:
     """Each line shows the largest of its brokers. A point is the highest sample among those that it stands for."""
-    longest_s = max(samples[-1][0] for samples in (kafka, takeover, hdfs))
+    longest_s = max(samples[-1][0] for samples in (kafka, takeover, children))
     tick_s = next(step for step in (1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 3600) if longest_s / step <= 8)
 
     def x(seconds: float) -> int:
@@ -53,11 +53,11 @@ def draw(kafka: Samples, takeover: Samples, hdfs: Samples) -> str:
     end_x, end_y, budget_y = x(kafka[-1][0]), y(max(kafka[-1][1])), y(BUDGET_MIB * MIB)
     parts += [
         text((LEFT + RIGHT) // 2, HEIGHT - 8, "seconds under load", anchor="middle"),
-        text(LEFT + 6, budget_y - 7, "weir's budget"),
-        line(kafka, RED), line(hdfs, GREEN), line(takeover, BLUE),
+        text(LEFT + 6, budget_y + 14, "weir's budget"),
+        line(kafka, RED), line(children, GREEN), line(takeover, BLUE),
         f'<path d="M{end_x - 5} {end_y - 5}l10 10m0 -10l-10 10" stroke="{RED}" stroke-width="3"/>',
         text(min(end_x + 12, RIGHT - 360), end_y + 22, f"Kafka 3.9.2 fails at {size_text(peak_bytes(kafka))}: “Cannot reserve …”", RED),
-        text(RIGHT, budget_y - 23, f"weir on Kafka's directories: peak {size_text(peak_bytes(takeover))}, no errors", BLUE, "end"),
-        text(RIGHT, budget_y - 7, f"weir on HDFS: peak {size_text(peak_bytes(hdfs))}, no errors", GREEN, "end"),
+        text(RIGHT, y(peak_bytes(takeover)) - 7, f"weir: peak {size_text(peak_bytes(takeover))}, no errors", BLUE, "end"),
+        text(RIGHT, y(peak_bytes(children)) - 7, f"the JVM of its HDFS plug-in: peak {size_text(peak_bytes(children))}", GREEN, "end"),
         "</svg>\n"]
     return "\n".join(parts)

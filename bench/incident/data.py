@@ -9,7 +9,7 @@ from pathlib import Path
 
 import google_crc32c
 
-from incident.deployment import BATCH_BYTES, MIB, PASSWORD, USER, Form
+from incident.deployment import BATCH_BYTES, LOGIN, MIB, Form
 from weirtest import batches
 from weirtest.brokers import DIE_WITH_PARENT
 from weirtest.kit import check
@@ -63,8 +63,7 @@ def verify_consumed(weir: Path, bootstrap: str, topic: str, expected: Values) ->
     """`weir consume` must print each of these records once, in the order of its partition, and no other."""
     command = [*DIE_WITH_PARENT, str(weir), "consume", "-b", bootstrap, "-t", topic, "--from-beginning", "--exit", "--timeout-ms", "300000",
                "--property", "print.partition=true", "--property", "print.offset=true", "--property", "key.separator=\n",
-               "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X",
-               f'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="{USER}" password="{PASSWORD}";']
+               "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", f"sasl.jaas.config={LOGIN}"]
     ends: dict[int, int] = {}
     with tempfile.TemporaryFile() as errors, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors) as consumer:
         output = consumer.stdout

@@ -8,11 +8,12 @@ from weirtest.kit import Test
 from weirtest.node import Node
 
 MIB = 1 << 20
-BUDGET_MIB = 64
+BUDGET_MIB, CHILD_MIB = 64, 160
 FETCH_BYTES, BATCH_BYTES = 55 * MIB, 79 * MIB
-HISTORY, LARGE = "history", "large"
+HISTORY, LARGE, LATER = "history", "large", "later"
 CLIENT_LISTENER = "SASL_PLAINTEXT"
 USER, PASSWORD = "alice", "replay"
+LOGIN = f'org.apache.kafka.common.security.plain.PlainLoginModule required username="{USER}" password="{PASSWORD}";'
 
 # The values in the incident's report.
 INCIDENT = {
@@ -37,6 +38,8 @@ class Form:
     heap_mib: int  # of Kafka's broker 1, and therefore its limit of direct memory
     other_heap_mib: int
     reads_per_batch: int  # in Kafka's step, for each batch that broker 1 gets
+    stock_clients: tuple[int, int]  # Java producers and consumers
+    handed_back: int  # brokers that return to Kafka
 
     @property
     def leaders(self) -> list[int]:
@@ -48,16 +51,16 @@ class Form:
         return self.reads_per_batch + 2
 
 
-FULL = Form((40, 16, 16), 200, 4, 2, 128 * MIB, 2048, 1024, 8)
-SHORT = Form((6, 1, 1), 25, 1, 1, 64 * MIB, 1024, 640, 4)
+FULL = Form((40, 16, 16), 200, 4, 2, 128 * MIB, 2048, 1024, 8, (16, 40), 3)
+SHORT = Form((6, 1, 1), 25, 1, 1, 64 * MIB, 1024, 640, 4, (1, 3), 1)
 
 
-def new_cluster(test: Test, name: str, kind: str, form: Form, store: dict[str, object]) -> Cluster:
-    """A Kafka 3.9.2 controller and three running brokers of one kind."""
+def new_cluster(test: Test, form: Form, store: dict[str, object]) -> Cluster:
+    """A controller and three running brokers of Kafka 3.9.2."""
     def add_brokers(cluster: Cluster) -> None:
         for node_id in (1, 2, 3):
             # The last listener is the one that the test kit uses.
-            node = Node(cluster, node_id, kind, [CLIENT_LISTENER, "BROKER"], f"{form.heap_mib if node_id == 1 else form.other_heap_mib}m")
+            node = Node(cluster, node_id, JVM, [CLIENT_LISTENER, "BROKER"], f"{form.heap_mib if node_id == 1 else form.other_heap_mib}m")
             node.properties = {
                 "process.roles": "broker", "node.id": node_id, "log.dirs": node.data, "controller.listener.names": "CONTROLLER",
                 "controller.quorum.voters": cluster[101].properties["controller.quorum.voters"],
@@ -66,25 +69,27 @@ def new_cluster(test: Test, name: str, kind: str, form: Form, store: dict[str, o
                 "inter.broker.listener.name": "BROKER", "sasl.enabled.mechanisms": "PLAIN",
                 "listener.name.sasl_plaintext.plain.sasl.jaas.config":
                     f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{USER}="{PASSWORD}";',
-                **INCIDENT, **HARNESS, **store, **({} if kind == JVM else weir_properties(node))}
-            if kind == JVM and node_id == 1:
+                **INCIDENT, **HARNESS, **store}
+            if node_id == 1:
                 quick = [option for option in jvm.QUICK if option != "-XX:+UseSerialGC"]
                 node.java_options = [*brokers.JVM_PERFORMANCE, *quick, f"-XX:SharedArchiveFile={jvm.archive(KAFKA_3)}"]
             node.format()
             cluster.brokers[node_id] = cluster.nodes[node_id] = node
 
-    return Cluster(test, [], KAFKA_3, controller_properties=CONTROLLER, budget_mib=BUDGET_MIB, name=name, prepare=add_brokers)
+    return Cluster(test, [], KAFKA_3, controller_properties=CONTROLLER, budget_mib=BUDGET_MIB, prepare=add_brokers)
 
 
 def weir_properties(node: Node) -> dict[str, object]:
     """All that is added for weir. The default HTTP port would do if the brokers did not share a host."""
-    return {"memory.budget.bytes": f"{BUDGET_MIB}MiB", "http.listener": node.http}
+    return {"memory.budget.bytes": f"{BUDGET_MIB}MiB", "kafka.libs": jvm.libs(KAFKA_3), "http.listener": node.http}
+
+
+def tiered_config(segment_bytes: int) -> dict[str, object]:
+    return {"min.insync.replicas": 2, "remote.storage.enable": "true", "segment.bytes": segment_bytes, "local.retention.bytes": 1, "retention.ms": -1}
 
 
 def create_topics(cluster: Cluster, form: Form) -> None:
     """Broker 1 leads all of the tiered topic, so that it gets all readers."""
-    cluster.create_topic([[1, 2, 3]] * form.history_partitions, name=HISTORY, config={
-        "min.insync.replicas": 2, "remote.storage.enable": "true", "segment.bytes": form.segment_bytes, "local.retention.bytes": 1,
-        "retention.ms": -1})
+    cluster.create_topic([[1, 2, 3]] * form.history_partitions, tiered_config(form.segment_bytes), HISTORY)
     cluster.create_topic([[(leader + n - 1) % 3 + 1 for n in range(3)] for leader in form.leaders], name=LARGE, config={
         "min.insync.replicas": 2, "max.message.bytes": 100 * MIB})
