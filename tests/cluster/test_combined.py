@@ -72,7 +72,7 @@ def test_weir_does_not_vote_and_restarts_its_controller(test):
         contains(run(test, "server", leader.file, code=1).stderr, "log.dirs")
         leader.kill()
         with socket.create_server(("127.0.0.1", leader.ports["CONTROLLER"])):
-            contains(leader.start_fails(), "Kafka's controller failed to start", "Address already in use")
+            contains(leader.start_fails(), "weir: Kafka's controller ended", "Address already in use")
         leader.start()
         cluster.wait_in_sync(topic)
         test.prove("over SASL_SSL: one controller and three brokers are no majority; killed controllers return; a taken port refuses startup")

@@ -55,3 +55,17 @@ def test_a_change_leaves_a_partition_without_a_leader(test: Context, change: str
         equal(cluster.elect(topic, unclean=True), [], "the unclean election")
         cluster.wait_leader(topic)
         test.prove(f"after a change of {change}, the last leader returns and needs an unclean election")
+
+
+def test_a_deleted_topic_keeps_a_broker_from_registering(test: Context) -> None:
+    """ClearElrRecord leaves the broker in the controller's index of eligible leader replicas, and so does the deletion."""
+    with Cluster(test, [JVM, JVM]) as cluster:
+        topic, controller = cluster.create_topic([[2, 1]], {"min.insync.replicas": 2}), cluster.controller()
+        cluster[1].kill()
+        cluster.wait_isr(topic, 0, [2])
+        cluster.alter(topic, {"min.insync.replicas": 1})
+        cluster.delete_topic(topic)
+        cluster[1].launch()
+        wait_until(lambda: controller.log.read_text().count("existed in isrMembers") > 3, "failed registrations")
+        cluster[1].kill()
+        test.prove("each registration after an unclean shutdown makes the controller resign")
