@@ -22,7 +22,8 @@ def run(cluster: Cluster, form: Form, history: History) -> str:
     done = subprocess.run(list(map(str, command)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     check(done.returncode == 0, f"the Java clients failed:\n{done.stderr[-3000:]}")
     rows = [list(map(int, line.split()[1:])) for line in done.stdout.splitlines()]
-    equal([row[1] for row in rows], [0] * (producers + consumers), "each client's retries or closed connections")
+    equal(len(rows), producers + consumers, "clients that have finished")
+    check(not any(row[1] for row in rows), f"(slowest request in ms, retries or closed connections): {[row[:2] for row in rows]}\n{done.stderr[-1500:]}")
     checksums = [zlib.crc32(b"".join(history.values[n, offset] for offset in range(history.end))) for n in range(form.history_partitions)]
     check(all(checksum == checksums[partition] for *_, partition, checksum in rows[producers:]), "a consumer got other records")
     slowest = [max(row[0] for row in part) / 1000 for part in (rows[:producers], rows[producers:])]
