@@ -89,12 +89,7 @@ done
 # An id in Kafka's text form, which must not begin with a dash.
 new_id() { { printf '\x10'; head -c 15 /dev/urandom; } | base64 | tr '+/' '-_' | tr -d =; }
 if [ ! -e "$dir/controller/meta.properties" ]; then
-  # weir hosts neither share nor streams groups. Only the releases that have these features accept their names.
-  features=()
-  if compgen -G "$libs/kafka-metadata-4.[1-9]*.jar" >/dev/null; then
-    features=(--feature share.version=0 --feature streams.version=0)
-  fi
-  "${java[@]}" kafka.tools.StorageTool format -t "$(new_id)" -c "$dir/controller.properties" "${features[@]}" >"$dir/controller.log" 2>&1 ||
+  "${java[@]}" kafka.tools.StorageTool format -t "$(new_id)" -c "$dir/controller.properties" >"$dir/controller.log" 2>&1 ||
     die "cannot format the controller's directory: $(tail -5 "$dir/controller.log")"
 fi
 for n in 1 2 3; do

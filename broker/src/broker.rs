@@ -12,6 +12,7 @@ use weir_budget::ChunkPool;
 use weir_metadata::image::{MetadataImage, Partition};
 use weir_metadata::properties::{BrokerConfig, SecurityProtocol, keys};
 use weir_net::SocketBuffers;
+use weir_net::sasl::delegation::TokenKey;
 use weir_protocol::messages::api_key::VersionRange;
 use weir_protocol::messages::{ApiKey, ErrorCode};
 use weir_storage::{Log, LogManager};
@@ -20,6 +21,7 @@ pub(crate) use self::role::{MemberRole, Role, StandaloneRole};
 use crate::cluster::Assignment;
 use crate::cluster::topic_creation::TopicCreator;
 use crate::coordinators::groups::Groups;
+use crate::coordinators::share::ShareStates;
 use crate::coordinators::transactions::{LocalMarkers, Transactions};
 use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
@@ -29,7 +31,9 @@ use crate::replica::cleaner::Cleaner;
 use crate::replica::disk::Disks;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
+use crate::replica::read::Sources;
 use crate::replica::remote::RemoteLogManager;
+use crate::replica::share::{ShareLeaders, ShareSessions};
 use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::failure::Failure;
 use crate::runtime::watchdog::Watchdog;
@@ -80,6 +84,11 @@ pub(crate) struct Broker {
     pub(crate) groups: Arc<Groups>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) markers: LocalMarkers,
+    pub(crate) share_states: Arc<ShareStates>,
+    pub(crate) share_sessions: ShareSessions,
+    pub(crate) share_leaders: ShareLeaders,
+    /// `None` while delegation tokens are disabled.
+    pub(crate) token_key: Option<TokenKey>,
     pub(crate) logs: LogManager,
     /// Admits the disk calls of requests.
     pub(crate) disks: Disks,
@@ -219,6 +228,16 @@ impl Broker {
             _ if property == keys::MAX_SEGMENTS.name => (property, count + put_off),
             _ => (property, count),
         })
+    }
+
+    /// Where a fetch finds records.
+    pub(crate) fn sources(&self) -> Sources<'_> {
+        Sources {
+            topics: &self.topics,
+            telemetry: &self.telemetry,
+            files: &self.logs.shared().handles,
+            remote: self.remote.as_ref().map(|it| &it.reads),
+        }
     }
 
     pub(crate) fn topic_creator(&self) -> TopicCreator<'_> {

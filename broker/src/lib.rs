@@ -15,6 +15,7 @@ mod replica;
 mod runtime;
 mod security;
 mod server;
+mod share;
 mod telemetry;
 
 pub use runtime::failure::log_panics;

@@ -12,7 +12,9 @@ use crate::group::Group;
 use crate::offsets::topic_charge_bytes;
 use crate::records::{self, Decoded};
 use crate::shard::Shard;
+use crate::share::snapshot_charge_bytes;
 use crate::transaction::stored_id;
+use crate::typed_group::TypedRecord;
 use crate::uncommitted::hash_of;
 
 #[derive(Debug, Clone, Copy)]
@@ -59,15 +61,28 @@ impl StateEstimate {
                 (group, bytes)
             }
             Ok(Decoded::Other(_)) => {
-                let Ok(Some((group, change))) = consumer_records::decode(key, value) else { return };
-                let bytes = consumer_bytes(&group, &change);
-                (group, bytes)
+                if let Ok(Some((group, change))) = consumer_records::decode(key, value) {
+                    let bytes = consumer_bytes(&group, &change);
+                    (group, bytes)
+                } else if let Ok(Some(record)) = TypedRecord::parse(key, value) {
+                    let bytes = record.estimate_bytes();
+                    (record.group_id, bytes)
+                } else {
+                    return;
+                }
             }
             Err(_) => return,
         };
         self.put(hash_of(key), bytes);
         // A group that outlives one of its tombstones is counted again with its next record.
         self.put(hash_of(&group), value.map(|_| Group::charge_bytes_of(&group)));
+    }
+
+    /// Adds a record of `__share_group_state`. Input is untrusted. A share partition counts as of its last snapshot.
+    pub fn add_share_record(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if let Some(bytes) = snapshot_charge_bytes(key, value) {
+            self.put(hash_of(key), Some(bytes));
+        }
     }
 
     /// Takes the next record of `__transaction_state`. Input is untrusted; what cannot be decoded is skipped.

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use weir_protocol::wire::Uuid;
+use weir_protocol::messages::ShareSnapshotKey;
+use weir_protocol::wire::{Reader, Uuid};
 
 use crate::config::{GroupConfig, Limits, Usage};
 use crate::consumer_group::{ConsumerEnvironment, ConsumerSettings, TopicCatalog, TopicPattern};
 use crate::estimate::StateEstimate;
 use crate::shard::Shard;
+use crate::share::{Acquisition, DeliverySettings, ShareKey, SharePartition, ShareShard, StateCommand};
 use crate::subscription::visit_subscription_topics;
 use crate::transaction::TransactionShard;
 
@@ -60,6 +62,48 @@ pub fn fuzz_transaction_replay(data: &[u8]) {
             drop(shard.append_done(10_000_000_000, append.id, Ok(0)));
         }
     }
+    drop(shard);
+    assert_eq!(usage.bytes(), 0);
+}
+
+/// Replays length-prefixed keys and values of `__share_group_state`, and lets a leader continue from each key.
+pub fn fuzz_share_replay(data: &[u8]) {
+    let usage = Arc::new(Usage::default());
+    let mut shard = ShareShard::new(Arc::clone(&usage), 2, 1);
+    let (mut estimate, mut keys, mut rest) = (StateEstimate::new(4), Vec::new(), data);
+    while let Some((key, (value, after))) =
+        take_prefixed(rest).and_then(|it| Some((it.0, take_prefixed(it.1)?)))
+    {
+        let value = Some(value).filter(|value| !value.is_empty());
+        if shard.replay(0, key, value) == Ok(true) {
+            keys.extend(ShareSnapshotKey::decode(&mut Reader::new(&key[2..], 1 << 20), 0));
+        }
+        estimate.add_share_record(key, value);
+        rest = after;
+    }
+    shard.loaded(0);
+    let settings = DeliverySettings::default();
+    let fetch = Acquisition { max_records: 10, max_ranges: 10, ..Default::default() };
+    for key in keys {
+        let key = ShareKey::new(&key.group_id.into(), (key.topic_id, key.partition));
+        let Some(append) = shard.handle(0, crate::Token(0), &key, &StateCommand::Read(-1)).appends.pop()
+        else {
+            continue;
+        };
+        let Some((_, Ok(stored))) = shard.append_done(append.id, Ok(0)).replies.pop() else { continue };
+        let mut leader = SharePartition::new(&stored, stored.start_offset);
+        if let Some((first, last)) = leader.wanted(fetch.max_records, &settings) {
+            leader.acquire(0, (first, &[(first, last, false)]), &fetch, &settings, &mut |_| true);
+        }
+        let kinds: Vec<i8> = rest.iter().map(|byte| (byte % 6) as i8).collect();
+        for batch in &stored.batches {
+            let sent = std::iter::once((batch.first_offset, batch.last_offset, &kinds[..]));
+            let _ = leader.acknowledge(0, 0, sent, &settings, &mut |_| true);
+        }
+        leader.expire(i64::MAX, &settings);
+        assert!(leader.unwritten().is_some() || leader.next_dead_letters().is_some() || leader.is_idle());
+    }
+    drop(shard.tick(1, |_| true));
     drop(shard);
     assert_eq!(usage.bytes(), 0);
 }

@@ -1,11 +1,12 @@
 //! Group coordination as a pure state machine that only replays records.
 //!
 //! [`Shard`] is the coordinator of the groups in one partition of `__consumer_offsets` ([`partition_for`] selects it).
-//! It speaks both group protocols, classic and KIP-848: (state, command, now) in, (records, responses) out. No I/O, no clock, no
+//! It speaks the classic, consumer, share and streams protocols: (state, command, now) in, (records, responses) out. No I/O, no clock, no
 //! randomness of its own: `broker` owns 50 shards by default, each behind its own lock, appends their batches, keeps the
 //! connections behind the [`Token`]s and turns [`GroupError`]s into Kafka's error codes.
 
 pub mod fuzz;
+pub mod share;
 pub mod transaction;
 
 mod charge;
@@ -21,6 +22,7 @@ mod partition;
 mod records;
 mod shard;
 mod subscription;
+mod typed_group;
 mod uncommitted;
 
 pub use command::{
@@ -47,4 +49,8 @@ pub use shard::{
     Shard, ShardStats,
 };
 pub use subscription::visit_subscription_topics;
+pub use typed_group::{
+    ClientInfo, MembershipSettings, ShareSettings, StateChange, StreamsHeartbeatReply, StreamsSettings,
+    TypedGroupView, topology_topics,
+};
 pub use uncommitted::UncommittedIds;

@@ -44,6 +44,7 @@ pub fn fuzz_metadata_replay(data: &[u8]) {
 
 /// A properties file.
 pub fn fuzz_properties(data: &[u8]) {
+    crate::properties::OffsetReset::parse(&format!("by_duration:{}", String::from_utf8_lossy(data)));
     if let Ok(set) = PropertySet::parse(data)
         && let Err(errors) = BrokerConfig::from_properties(&set)
     {

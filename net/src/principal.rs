@@ -15,6 +15,7 @@ struct Named {
     /// `<type>:<name>`
     text: Box<str>,
     colon: usize,
+    is_token_authenticated: bool,
 }
 
 impl Principal {
@@ -24,7 +25,25 @@ impl Principal {
     /// `<principal_type>:<name>`.
     pub fn new(principal_type: &str, name: &str) -> Self {
         let text = [principal_type, name].join(":").into_boxed_str();
-        Principal((&*text != ANONYMOUS).then(|| Arc::new(Named { text, colon: principal_type.len() })))
+        Principal(
+            (&*text != ANONYMOUS).then(|| {
+                Arc::new(Named { text, colon: principal_type.len(), is_token_authenticated: false })
+            }),
+        )
+    }
+
+    /// The owner of a delegation token, such as `User:alice`, for a client that has logged in with it.
+    pub fn token_owner(owner: &str) -> Option<Self> {
+        Some(Principal(Some(Arc::new(Named {
+            text: owner.into(),
+            colon: owner.find(':')?,
+            is_token_authenticated: true,
+        }))))
+    }
+
+    /// Whether the client has logged in with a delegation token.
+    pub fn is_token_authenticated(&self) -> bool {
+        self.0.as_ref().is_some_and(|named| named.is_token_authenticated)
     }
 
     /// `User:<name>`.

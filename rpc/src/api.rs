@@ -121,6 +121,9 @@ apis! {
     ListGroupsRequest ListGroupsResponse client(0..=5);
     DescribeGroupsRequest DescribeGroupsResponse client(0..=6);
     ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse client(0..=1);
+    ShareGroupDescribeRequest ShareGroupDescribeResponse client(1..=1);
+    DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse client(0..=1);
+    StreamsGroupDescribeRequest StreamsGroupDescribeResponse client(0..=1);
     DeleteGroupsRequest DeleteGroupsResponse client(0..=2);
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
 
@@ -129,6 +132,11 @@ apis! {
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
     DescribeQuorumRequest DescribeQuorumResponse broker(0..=0);
     WriteTxnMarkersRequest WriteTxnMarkersResponse broker(1..=2);
+    InitializeShareGroupStateRequest InitializeShareGroupStateResponse broker(0..=0);
+    ReadShareGroupStateRequest ReadShareGroupStateResponse broker(0..=0);
+    WriteShareGroupStateRequest WriteShareGroupStateResponse broker(0..=1);
+    DeleteShareGroupStateRequest DeleteShareGroupStateResponse broker(0..=0);
+    ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse broker(0..=1);
     BrokerRegistrationRequest BrokerRegistrationResponse broker(3..=4) |it| it.error_code;
     BrokerHeartbeatRequest BrokerHeartbeatResponse broker(1..=2) |it| it.error_code;
     AlterPartitionRequest AlterPartitionResponse broker(3..=3) |it| it.error_code;

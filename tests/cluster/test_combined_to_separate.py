@@ -27,8 +27,7 @@ def tool(cluster, main, *arguments):
 def format_again(cluster, node, *options):
     shutil.rmtree(node.data)
     node.write_properties()
-    features = [f"--feature={name}=0" for name in jvm.UNSUPPORTED_FEATURES[cluster.version]]
-    tool(cluster, "kafka.tools.StorageTool", "format", "-t", jvm.CLUSTER_ID, "-c", node.file, *features, *options)
+    tool(cluster, "kafka.tools.StorageTool", "format", "-t", jvm.CLUSTER_ID, "-c", node.file, *options)
 
 
 @contextlib.contextmanager

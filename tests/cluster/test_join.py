@@ -208,20 +208,6 @@ def test_lifecycle(test, version):
 
 
 @pytest.mark.full
-@pytest.mark.seconds(20)
-def test_join_share_and_streams_groups(test):
-    with Cluster(test, [WEIR], features={"share.version": 2, "streams.version": 1}, start=False) as cluster:
-        node = cluster[1]
-        before = contents(node.data)
-        command = re.search(r"kafka-features\.sh (.*)", said := node.start_fails())
-        check(command, said)
-        equal(contents(node.data), before, "files after the refusal")
-        kafka_tool(cluster, "org.apache.kafka.tools.FeatureCommand", *shlex.split(command[1]))
-        node.start()
-        test.prove(f"refused without a write; it joins after the printed command: {command[0]}")
-
-
-@pytest.mark.full
 @pytest.mark.seconds(30)
 def test_join_eligible_leaders(test):
     """The controller keeps a broker among the eligible leaders only if it registers with the epoch of a clean shutdown."""

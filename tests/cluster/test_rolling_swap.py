@@ -6,7 +6,8 @@ import pytest
 
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import check, wait_until
-from weirtest.load import MIN_ISR, Load
+from weirtest.load import MIN_ISR, Load, read_log
+from weirtest.share_load import ShareGroup, StreamsGroup
 
 pytestmark = pytest.mark.jvm
 
@@ -18,6 +19,9 @@ def test_rolling_swap(test, version):
     with Cluster(test, [JVM] * 3, version, properties=MIN_ISR, controller_properties=MIN_ISR, dynamic_quorum=version == KAFKA_4,
                  witness=True) as cluster:
         load = Load(cluster)
+        groups = [ShareGroup(cluster, load.plain).start(), StreamsGroup(cluster, load.plain).start()] if version == KAFKA_4 else []
+        load.workers += groups
+        load.wait_for_progress("before the first swap")
 
         def settle(when):
             """The runbook's step between two brokers. Afterwards each broker leads partitions and coordinates again."""
@@ -48,6 +52,15 @@ def test_rolling_swap(test, version):
         if test.full:
             roll(WEIR, crash=True)
             roll(JVM, crash=True)
+        if groups:
+            share, streams = groups
+            load.producer.stop()
+            records = read_log(cluster, load.plain)
+            wait_until(lambda: not share.unacknowledged(records), lambda: str(share.unacknowledged(records)))
+            for group in groups:
+                group.stop()
+            test.prove(f"with default features, a share group acknowledged all {len(records)} records, none came again after its confirmation "
+                       f"or beyond the delivery limit, and a streams group completed {streams.rebalances} rebalances")
         test.prove(load.verify())
         test.prove(f"seed {test.seed}: each broker went from {version} to weir and back, and a leader was killed; {cluster.peaks()}")
         if test.full:

@@ -239,7 +239,7 @@ def test_formatted_by_kafka_storage_sh(test):
     except SystemExit as e:
         said = str(e)
     told = re.search(r"downgrade( --feature [a-z.]+=0)+", said)
-    check(told and "share.version at level" in said, said)
+    check(told and "eligible.leader.replicas.version at level" in said and "share.version" not in said, said)
     equal({k: v for k, v in files_of(data).items() if k != ".lock"}, {k: v for k, v in before.items() if k != ".lock"}, "files")
     test.prove("with Kafka 4.4 features that weir does not support, startup is refused and no file changes")
     server.start()

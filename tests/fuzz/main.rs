@@ -25,6 +25,7 @@ entries! {
     weir_coordinator::fuzz::fuzz_replay,
     weir_coordinator::fuzz::fuzz_subscription,
     weir_coordinator::fuzz::fuzz_transaction_replay,
+    weir_coordinator::fuzz::fuzz_share_replay,
     weir_coordinator::fuzz::fuzz_topic_pattern,
     weir_doctor::fuzz::fuzz_vm_flags,
     weir_doctor::fuzz::fuzz_vm_command_line,

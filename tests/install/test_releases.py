@@ -61,7 +61,7 @@ def test_after_kafka_3_9_2(test):
     equal(found["node"]["follows_release"], "3.9", "the release")
     warnings = "\n".join(it["text"] for it in found["warnings"])
     contains(warnings, "metric.reporters: Java plug-ins", "num.io.threads", "preallocate of small", "Produce v0-v2, Fetch v0-v3",
-             "CreateDelegationToken", "socket.send.buffer.bytes", "no JMX")
+             "socket.send.buffer.bytes", "no JMX")
     check("segment.bytes" not in warnings and "timestamp" not in warnings, warnings)
 
     server = Weir(test, data=kafka.data, overrides=settings)

@@ -147,7 +147,7 @@ def test_the_minimum_budget_is_what_startup_needs(test):
 @pytest.mark.jvm
 def test_takeover_of_kafka_4_4_0_with_its_default_features(test):
     kafka = brokers.Broker("kafka-4.4.0", test.scratch / "kafka", heap="256m", java_options=jvm.quick("4.4.0"))
-    contains(blockers(test, kafka.dir / "server.properties"), "features: ", "--feature share.version=0", "--feature streams.version=0")
+    contains(blockers(test, kafka.dir / "server.properties"), "features: ", "--feature eligible.leader.replicas.version=0")
     test.prove("blocked, with the command that turns the features off")
 
 
@@ -171,8 +171,6 @@ def test_takeover_of_a_broker_in_a_cluster(test):
 @pytest.mark.seconds(40)
 @pytest.mark.jvm
 def test_takeover_of_a_broker_with_share_groups(test):
-    with Cluster(test, [JVM], features={"share.version": 1}) as cluster:
-        said = blockers(test, cluster[1].file)
-        contains(said, "features: ", "share.version=0")
-        check("eligible" not in said, said)
-        test.prove("blocked by share groups only")
+    with Cluster(test, [JVM]) as cluster:
+        equal(plan(test, cluster[1].file)["blockers"], [], "the blockers")
+        test.prove("the default features of Kafka 4.4 do not block a broker's takeover")

@@ -17,6 +17,7 @@ from weirtest.encrypted import SECRET, USER, Listeners
 
 UPSTREAM = brokers.INTEROP / "upstream"
 QUICK_HEARTBEATS = {"group.consumer.min.heartbeat.interval.ms": "500", "group.consumer.heartbeat.interval.ms": "500"}
+SHARE_GROUPS = {"log.dirs.format.release": "4.4", "share.coordinator.state.topic.num.partitions": "4", "group.share.min.record.lock.duration.ms": "1000"}
 # As in the suites' own setups.
 ACLS = {**AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
 MECHANISMS = ("PLAIN", *logins.SCRAM, "OAUTHBEARER")

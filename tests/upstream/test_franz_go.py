@@ -33,6 +33,7 @@ def with_sasl(config, test):
 
 # The ETL tests have their own process, because their many clients would delay the tests with short deadlines.
 @each_test(Listing("franz-go", servers.plaintext(servers.QUICK_HEARTBEATS), run, lambda name: name in ("TestGroupETL", "TestTxnEtl")),
+           Listing("franz-go-share", servers.plaintext(servers.SHARE_GROUPS), run, marks=(pytest.mark.full,)),
            Listing("franz-go-sasl", with_sasl, run, marks=(pytest.mark.own_broker,)))
 def test_upstream(problem):
     assert not problem, problem

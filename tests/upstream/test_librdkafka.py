@@ -35,7 +35,7 @@ def kafka_home(logs):
     return home
 
 
-def run(names, server, logs, quick=False, scenario="default", protocol="classic", one_replica=False):
+def run(names, server, logs, quick=False, scenario="default", protocol="classic", one_replica=False, release="4.1.0"):
     number, part = process(names[0])
     # The multiplier is for a busy machine; few tests that pass wait for it.
     (logs / "test.conf").write_text("\n".join([f"bootstrap.servers={server.bootstrap}", "test.timeout.multiplier=3", "test.topic.random=true",
@@ -43,7 +43,7 @@ def run(names, server, logs, quick=False, scenario="default", protocol="classic"
     if one_replica:
         subprocess.run(["gcc", "-shared", "-fPIC", "-o", logs / "one_replica.so", HERE / "one_replica.c", "-ldl"], check=True)
     # With CI set, the suite only warns when a call is slower than it expects.
-    environment = {"RDKAFKA_TEST_CONF": str(logs / "test.conf"), "TEST_LEVEL": "2", "TEST_KAFKA_VERSION": "4.1.0", "CI": "true", "MAKEFLAGS": "-n",
+    environment = {"RDKAFKA_TEST_CONF": str(logs / "test.conf"), "TEST_LEVEL": "2", "TEST_KAFKA_VERSION": release, "CI": "true", "MAKEFLAGS": "-n",
                    "LD_LIBRARY_PATH": f"{HOME / 'src'}:{HOME / 'src-cpp'}", "LD_PRELOAD": str(logs / "one_replica.so") if one_replica else "",
                    "KAFKA_PATH": str(kafka_home(logs)), "BROKERS": server.bootstrap, "TEST_CONSUMER_GROUP_PROTOCOL": protocol,
                    "TESTS": number, **({"SUBTESTS": part} if part else {}), **dict(server.environment)}
@@ -81,6 +81,8 @@ TRANSACTIONS = servers.plaintext({})
 @each_test(
     listing("one-replica-full", TRANSACTIONS, pytest.mark.full, one_replica=True),
     listing("one-replica", TRANSACTIONS, one_replica=True),
+    listing("share", servers.plaintext(servers.SHARE_GROUPS), pytest.mark.full, one_replica=True, release="4.4.0"),
+    listing("share-sasl", servers.sasl(servers.SHARE_GROUPS | REAUTHENTICATION), OWN, pytest.mark.full, one_replica=True, release="4.4.0"),
     listing("acls", servers.plaintext(servers.ACLS), OWN, quick=True),
     listing("sasl", servers.sasl(servers.ACLS), OWN, quick=True),
     listing("oauth", servers.sasl(REAUTHENTICATION, "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.config=principal=admin"), OWN),

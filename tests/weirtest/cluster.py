@@ -36,6 +36,7 @@ BROKER_PROPERTIES = {
     **brokers.NO_RETENTION,
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 3,
+    "share.coordinator.state.topic.num.partitions": 3,
     "group.initial.rebalance.delay.ms": 0,
     "broker.heartbeat.interval.ms": 500,
     "initial.broker.registration.timeout.ms": 2 * TIMEOUT_MS,
@@ -83,7 +84,7 @@ class Cluster:
                  prepare=None):
         """`kinds`: WEIR or JVM for each broker. `version`: of all JVMs. `controllers`: 1 or 3.
         `properties`: of all brokers, where None removes one; `overrides`: {broker id: properties}. `budget_mib`: None for weir's default.
-        `features`: {name: level} for the format; share and streams groups are off unless named. `format_options`: more flags for it.
+        `features`: {name: level} for the format. `format_options`: more flags for it.
         `security`: the protocol of the INTERNAL (inter-broker) and CONTROLLER listeners, on which nodes are the user alice or
         CN=node. `mechanism`: INTERNAL's, PLAIN or SCRAM-SHA-*. Each broker also has a PLAINTEXT listener for clients.
         `proxies`: routes the traffic between nodes through `self.network`. `witness`: that of clients through `self.witness`.
@@ -102,7 +103,7 @@ class Cluster:
             **BROKER_PROPERTIES, "offsets.topic.replication.factor": copies, "transaction.state.log.replication.factor": copies,
             "transaction.state.log.min.isr": min(2, copies), "memory.budget.bytes": budget_mib and self.budget_bytes, **(properties or {})}
 
-        arguments = [f"--feature={key}={level}" for key, level in (jvm.UNSUPPORTED_FEATURES[version] | (features or {})).items()]
+        arguments = [f"--feature={key}={level}" for key, level in (features or {}).items()]
         if mechanism != "PLAIN":
             arguments += ["--add-scram", f"{mechanism}=[name={USER},password={SECRET}]"]
         self._add_controllers(controllers, dynamic_quorum, controller_properties or {}, [*arguments, *format_options])

@@ -19,7 +19,6 @@ from weirtest.kit import check, equal, wait_until
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 SHARED_MEMORY = Path("/dev/shm")
-UNSUPPORTED_FEATURES = {"3.9.2": {}, "4.4.0": {"share.version": 0, "streams.version": 0}}
 
 
 def new_id():

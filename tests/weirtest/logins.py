@@ -247,12 +247,19 @@ class Connection(frames.Client):
             return True
 
 
-def scram_final(mechanism, user, password, server_first):
+def token_login(client, token_id, password, mechanism="SCRAM-SHA-256"):
+    """The error code of a login with a delegation token."""
+    client.call("SaslHandshakeV1", mechanism=mechanism)
+    first = client.call("SaslAuthenticateV1", bytes=f"n,,n={token_id},r=nonce,tokenauth=true")
+    return first["error"] or client.call("SaslAuthenticateV1", bytes=scram_final(mechanism, token_id, password, first["bytes"], ",tokenauth=true"))["error"]
+
+
+def scram_final(mechanism, user, password, server_first, extensions=""):
     name, text = "sha" + mechanism[-3:], bytes(server_first).decode()
     fields = dict(field.split("=", 1) for field in text.split(","))
     key = hmac.digest(hashlib.pbkdf2_hmac(name, password.encode(), base64.b64decode(fields["s"]), int(fields["i"])), b"Client Key", name)
     signed = f"c=biws,r={fields['r']}"
-    signature = hmac.digest(hashlib.new(name, key).digest(), f"n={user},r=nonce,{text},{signed}".encode(), name)
+    signature = hmac.digest(hashlib.new(name, key).digest(), f"n={user},r=nonce{extensions},{text},{signed}".encode(), name)
     return f"{signed},p={base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))).decode()}".encode()
 
 

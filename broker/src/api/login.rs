@@ -136,15 +136,17 @@ impl<'a> Gate<'a> {
         let (broker, mut exchange) = (self.broker, Exchange::default());
         loop {
             let (header, message) = self.message(is_raw).await?;
-            let step = exchange.step(verifier, &message, || broker.image(), &broker.budgets.work).await;
+            let step = exchange
+                .step(verifier, &message, || broker.image(), broker.token_key.as_ref(), &broker.budgets.work)
+                .await;
             let admitted = match step {
                 Ok(Step::Challenge(challenge)) => {
                     self.respond(header, Some(challenge), 0).await?;
                     continue;
                 }
-                Ok(Step::Done(identity, last)) => {
-                    self.admit(verifier, &identity).map(|lifetime_ms| (lifetime_ms, last))
-                }
+                Ok(Step::Done(identity, last)) => self
+                    .admit(verifier, &identity, exchange.token_owner.take())
+                    .map(|lifetime_ms| (lifetime_ms, last)),
                 Err(refusal) => Err(refusal),
             };
             let (lifetime_ms, last) = match admitted {
@@ -241,12 +243,18 @@ impl<'a> Gate<'a> {
     }
 
     /// Makes the client the connection's principal. Returns the session's lifetime, if it has one.
-    fn admit(&self, verifier: &Verifier, identity: &Identity) -> Result<Option<i64>, Refusal> {
+    fn admit(
+        &self,
+        verifier: &Verifier,
+        identity: &Identity,
+        token_owner: Option<Principal>,
+    ) -> Result<Option<i64>, Refusal> {
         let refuse = |reason: String| Refusal::of(&identity.name, reason);
         if identity.name.len() > MAX_NAME_BYTES {
             return Err(refuse(format!("the user name is longer than {MAX_NAME_BYTES} bytes")));
         }
-        let (state, principal) = (&self.receiver.state, Principal::user(&identity.name));
+        let (state, principal) =
+            (&self.receiver.state, token_owner.unwrap_or_else(|| Principal::user(&identity.name)));
         match self.renewal {
             None => self
                 .broker
@@ -255,7 +263,8 @@ impl<'a> Gate<'a> {
                 .map_err(|error| refuse(error.to_string()))?,
             Some((session, _))
                 if session.mechanism == verifier.mechanism
-                    && state.principal().as_str() == principal.as_str() => {}
+                    && state.principal().as_str() == principal.as_str()
+                    && state.principal().is_token_authenticated() == principal.is_token_authenticated() => {}
             Some(_) => {
                 return Err(refuse("re-authentication cannot change the user or the mechanism".to_owned()));
             }

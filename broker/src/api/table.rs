@@ -10,7 +10,7 @@ use weir_protocol::messages::api_key::VersionRange;
 use super::error::ConnectionError;
 use super::request::Request;
 use super::response::Response;
-use super::{denied, forward, handlers};
+use super::{denied, forward, handlers, tokens};
 use crate::broker::{MemberRole, Role, StandaloneRole};
 
 /// What a handler comes to.
@@ -195,6 +195,10 @@ static APIS: &[Api] = &[
     api!(DescribeLogDirs, 0..=5, k35_describe_log_dirs, cluster(Describe, describe_log_dirs)),
     api!(SaslAuthenticate, 0..=2, k36_sasl_authenticate, open),
     api!(CreatePartitions, 0..=3, k37_create_partitions, resources, forward!(create_partitions)),
+    api!(CreateDelegationToken, 0..=3, k38_create_delegation_token, resources, tokens::forward),
+    api!(RenewDelegationToken, 0..=2, k39_renew_delegation_token, open, tokens::forward),
+    api!(ExpireDelegationToken, 0..=2, k40_expire_delegation_token, open, tokens::forward),
+    api!(DescribeDelegationToken, 0..=3, k41_describe_delegation_token, resources),
     api!(DeleteGroups, 0..=3, k42_delete_groups, resources),
     api!(ElectLeaders, 0..=2, k43_elect_leaders, cluster(Alter, elect_leaders), forward!(elect_leaders)),
     api!(IncrementalAlterConfigs, 0..=1, k44_incremental_alter_configs, resources, |request, role| Box::pin(
@@ -275,8 +279,22 @@ static APIS: &[Api] = &[
         cluster(DescribeConfigs, list_config_resources)
     ),
     api!(DescribeTopicPartitions, 0..=0, k75_describe_topic_partitions, resources),
+    api!(ShareGroupHeartbeat, 1..=1, k76_share_group_heartbeat, resources),
+    api!(ShareGroupDescribe, 1..=1, k77_share_group_describe, resources),
+    api!(ShareFetch, 1..=2, k78_share_fetch, resources).delayed(),
+    api!(ShareAcknowledge, 1..=2, k79_share_acknowledge, resources),
     Api::of_quorum(ApiKey::AddRaftVoter, 1, forward!(add_raft_voter)),
     Api::of_quorum(ApiKey::RemoveRaftVoter, 0, forward!(remove_raft_voter)),
+    api!(InitializeShareGroupState, 0..=0, k83_initialize_share_group_state, resources),
+    api!(ReadShareGroupState, 0..=0, k84_read_share_group_state, resources),
+    api!(WriteShareGroupState, 0..=1, k85_write_share_group_state, resources),
+    api!(DeleteShareGroupState, 0..=0, k86_delete_share_group_state, resources),
+    api!(ReadShareGroupStateSummary, 0..=1, k87_read_share_group_state_summary, resources),
+    api!(StreamsGroupHeartbeat, 0..=1, k88_streams_group_heartbeat, resources),
+    api!(StreamsGroupDescribe, 0..=1, k89_streams_group_describe, resources),
+    api!(DescribeShareGroupOffsets, 0..=1, k90_describe_share_group_offsets, resources),
+    api!(AlterShareGroupOffsets, 0..=0, k91_alter_share_group_offsets, resources),
+    api!(DeleteShareGroupOffsets, 0..=0, k92_delete_share_group_offsets, resources),
     Api::of_quorum(ApiKey::UnregisterController, 0, forward!(unregister_controller)),
 ];
 

@@ -60,6 +60,7 @@ impl Client {
         let data = DefaultPrincipalData {
             r#type: self.principal.principal_type().to_owned(),
             name: self.principal.name().to_owned(),
+            token_authenticated: self.principal.is_token_authenticated(),
             ..Default::default()
         };
         let mut principal = Vec::new();

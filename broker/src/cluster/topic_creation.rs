@@ -18,6 +18,7 @@ use super::forwarder::{Client, ForwardError, Forwarder};
 use super::random_uuid;
 use crate::cluster::quorum::{ControllerError, ControllerHandle};
 use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::net::peer::PeerError;
 use crate::telemetry::Telemetry;
@@ -69,11 +70,15 @@ impl TopicCreator<'_> {
         names: BTreeSet<String>,
         held: impl Clone + Send + 'static,
     ) {
+        self.create_topics(names.into_iter().map(|name| self.on_demand(name)).collect(), held).await;
+    }
+
+    /// As [`TopicCreator::create_topics_on_demand`], for topics whose settings the caller has chosen.
+    pub(crate) async fn create_topics(&self, topics: Vec<CreatableTopic>, held: impl Clone + Send + 'static) {
         let controller = match self.controller {
             ControllerRoute::Local(controller) => controller,
-            ControllerRoute::Forwarded(forwarder) => return self.begin_creation(forwarder, names),
+            ControllerRoute::Forwarded(forwarder) => return self.begin_creation(forwarder, topics),
         };
-        let topics = names.into_iter().map(|name| self.on_demand(name)).collect();
         let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
         match create_locally(controller, self.quota.clone(), request, held.clone()).await {
             Ok(response) => log_results(self.telemetry, &response),
@@ -82,16 +87,21 @@ impl TopicCreator<'_> {
     }
 
     /// Without memory it does nothing: clients keep asking for a topic that they miss.
-    fn begin_creation(&self, forwarder: &Arc<Forwarder>, mut names: BTreeSet<String>) {
+    fn begin_creation(&self, forwarder: &Arc<Forwarder>, mut topics: Vec<CreatableTopic>) {
         let mut creating = forwarder.creating.lock();
-        names.retain(|name| !creating.contains(name));
-        let bytes =
-            TASK_BYTES + names.len() * TOPIC_BYTES + self.client.as_ref().map_or(0, Client::envelope_bytes);
+        topics.retain(|topic| !creating.contains(&topic.name));
+        let configs = topics.iter().flat_map(|topic| &topic.configs);
+        let config_bytes: usize = configs
+            .map(|it| 2 * (size_of_val(it) + it.name.len() + it.value.as_ref().map_or(0, String::len)))
+            .sum();
+        let bytes = TASK_BYTES
+            + topics.len() * TOPIC_BYTES
+            + config_bytes
+            + self.client.as_ref().map_or(0, Client::envelope_bytes);
         let lease = forwarder.waiting.try_lease(bytes as u64, Holder::new("topic creation", 0));
-        let (false, Ok(lease)) = (names.is_empty(), lease) else { return };
-        creating.extend(names.iter().cloned());
+        let (false, Ok(lease)) = (topics.is_empty(), lease) else { return };
+        creating.extend(topics.iter().map(|topic| topic.name.clone()));
         drop(creating);
-        let topics = names.into_iter().map(|name| self.on_demand(name)).collect();
         let timeout_ms = i32::try_from(forwarder.timeout.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest { topics, timeout_ms, ..CreateTopicsRequest::default() };
         let (forwarder, client, telemetry) =
@@ -156,6 +166,22 @@ impl TopicCreator<'_> {
                     .chain(is_member.then(|| ("min.insync.replicas", written("min.isr", "2"))))
                     .map(|(name, value)| setting(name, value.to_string()))
                     .collect(),
+                ..broker_default
+            };
+        }
+        if broker_default.name == SHARE_STATE_TOPIC {
+            let in_cluster = |key| if is_member { config.get(key) } else { 1 };
+            return CreatableTopic {
+                num_partitions: config.get(keys::SHARE_STATE_NUM_PARTITIONS),
+                replication_factor: in_cluster(keys::SHARE_STATE_REPLICATION_FACTOR),
+                configs: vec![
+                    setting("cleanup.policy", "delete".to_string()),
+                    setting("compression.type", "producer".to_string()),
+                    setting("segment.bytes", config.get(keys::SHARE_STATE_SEGMENT_BYTES).to_string()),
+                    setting("min.insync.replicas", in_cluster(keys::SHARE_STATE_MIN_ISR).to_string()),
+                    setting("retention.ms", "-1".to_string()),
+                    setting("retention.bytes", "-1".to_string()),
+                ],
                 ..broker_default
             };
         }

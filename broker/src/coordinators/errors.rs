@@ -41,3 +41,26 @@ pub(crate) fn consumer_code(error: &ConsumerError) -> ErrorCode {
 pub(crate) fn group_result(error: Option<&GroupError>) -> ErrorCode {
     error.map_or(ErrorCode::NONE, group_code)
 }
+
+/// The error code and message of a request for a share or streams group.
+#[derive(Debug, Clone)]
+pub(crate) struct Refusal(pub(crate) ErrorCode, pub(crate) Option<String>);
+
+impl Refusal {
+    /// UNSUPPORTED_VERSION if there is a reason why the group type is disabled.
+    pub(crate) fn if_disabled(reason: Option<&str>) -> Result<(), Refusal> {
+        reason.map_or(Ok(()), |reason| Err(Refusal(ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()))))
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Refusal(code, None)
+    }
+}
+
+impl From<ConsumerError> for Refusal {
+    fn from(error: ConsumerError) -> Self {
+        Refusal(consumer_code(&error), Some(error.to_string()))
+    }
+}

@@ -12,6 +12,7 @@ use weir_metadata::image::MetadataImage;
 
 use super::groups::OFFSETS_TOPIC;
 use super::runtime::offset_after_corruption;
+use super::share::SHARE_STATE_TOPIC;
 use super::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::replay::{ReplayError, StoredBatch};
 use crate::replica::{Partition, Topics};
@@ -57,7 +58,7 @@ impl Forecast {
     pub(crate) fn follow(&mut self, topics: &Topics, budget: &Budget) {
         let mut former = std::mem::take(&mut self.followed);
         self.unestimated = 0;
-        for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
+        for name in [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTION_STATE_TOPIC] {
             let Some(topic) = topics.by_name(name) else { continue };
             let (least, most) = SAMPLES_PER_PARTITION;
             let capacity = (SAMPLES / topic.partition_count().max(1)).clamp(least, most);
@@ -147,6 +148,7 @@ impl Followed {
         let topic = partition.name().topic();
         let add = match topic {
             OFFSETS_TOPIC => StateEstimate::add_group_record,
+            SHARE_STATE_TOPIC => StateEstimate::add_share_record,
             _ => StateEstimate::add_transaction_record,
         };
         self.next_offset = from;

@@ -5,4 +5,5 @@ pub(crate) mod errors;
 pub(crate) mod failover;
 pub(crate) mod groups;
 pub(crate) mod runtime;
+pub(crate) mod share;
 pub(crate) mod transactions;

@@ -230,9 +230,13 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     let mut totals = [0_u64; 4];
     let mut consumer_counts = [0_usize; ConsumerGroupState::ALL.len()];
     let mut consumer_rebalances = 0;
+    let mut typed_counts = [("share", 0_usize), ("streams", 0)];
     broker.groups.for_each_shard(|shard| {
         shard.consumer_groups().for_each(|group| consumer_counts[group.state() as usize] += 1);
         consumer_rebalances += shard.consumer_rebalances();
+        for (protocol, count) in &mut typed_counts {
+            *count += shard.typed_groups().filter(|group| group.group_type() == *protocol).count();
+        }
         let stats = shard.stats();
         for (count, (state, _)) in counts.iter_mut().zip(&states) {
             *count += stats.groups.get(state).copied().unwrap_or(0) as u64;
@@ -255,6 +259,11 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     page.family(&format!("{COORDINATOR}group_count"), "Groups by protocol", Kind::Gauge).await?;
     page.value(&[("protocol", "classic")], counts.iter().sum::<u64>()).await?;
     page.value(&[("protocol", "consumer")], consumer_counts.iter().sum::<usize>()).await?;
+    for (protocol, count) in typed_counts {
+        page.value(&[("protocol", protocol)], count).await?;
+    }
+    page.gauge("weir_share_sessions", "Open share sessions", broker.share_sessions.count()).await?;
+    page.gauge("weir_share_partitions", "Share partitions in use", broker.share_leaders.count()).await?;
     page.family(&format!("{COORDINATOR}consumer_group_count"), "Consumer groups by state", Kind::Gauge)
         .await?;
     for state in ConsumerGroupState::ALL {

@@ -82,6 +82,8 @@ pub(crate) struct Memory {
     pub(crate) markers: Budget,
     /// Existing groups and transactional ids beyond `groups`, and the estimates of those on other brokers.
     pub(crate) failover: Budget,
+    /// Share sessions, and the share partitions that this broker leads.
+    pub(crate) shares: Budget,
     /// Connections to controllers, apart from `controller` so that a reconnection never waits behind a metadata fetch.
     pub(crate) controller_link: Budget,
     /// Requests to the controller and their responses. No client request leases from it.
@@ -147,6 +149,7 @@ impl Memory {
             followers: of_cluster(Use::Followers),
             markers: of_cluster(Use::Transactions),
             failover: of_cluster(Use::Failover),
+            shares: uses[&Use::Shares].clone(),
             controller_link: of_cluster(Use::ControllerLink),
             controller: of_cluster(Use::Controller),
             cache: uses[&Use::Cache].clone(),

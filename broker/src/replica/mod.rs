@@ -18,6 +18,7 @@ pub(crate) mod remote;
 mod remote_log;
 pub(crate) mod replay;
 pub(crate) mod segment_files;
+pub(crate) mod share;
 pub(crate) mod throttle;
 mod topics;
 mod transactions;

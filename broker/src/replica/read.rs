@@ -57,7 +57,7 @@ pub(crate) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    fn lacks_descriptors(&self) -> bool {
+    pub(crate) fn lacks_descriptors(&self) -> bool {
         self.files.open_count() >= self.files.limit() + self.files.limit() / EVICTED_FILES_DIVISOR
     }
 

@@ -32,6 +32,22 @@ impl RecordSource {
         self.ranges().iter().map(|range| u64::from(range.length)).sum()
     }
 
+    /// Keeps only these of its bytes.
+    pub(super) fn narrow(&mut self, bytes: std::ops::Range<u64>) {
+        let (mut skipped, mut kept) = (bytes.start, bytes.end - bytes.start);
+        let mut narrow = |range: &mut FileRange| {
+            let skip = skipped.min(range.length.into());
+            let keep = kept.min(u64::from(range.length) - skip);
+            (range.position, range.length) = (range.position + skip, keep as u32);
+            (skipped, kept) = (skipped - skip, kept - keep);
+            keep > 0
+        };
+        match self {
+            RecordSource::Local(records) => _ = narrow(&mut records.range),
+            RecordSource::Remote(records, _) => records.ranges.retain_mut(narrow),
+        }
+    }
+
     pub(crate) fn is_remote(&self) -> bool {
         matches!(self, RecordSource::Remote(..))
     }

@@ -205,6 +205,7 @@ pub(crate) fn denial_code(resource: Resource<'_>) -> ErrorCode {
     match resource {
         Resource::Topic(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         Resource::Group(_) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        Resource::DelegationToken(_) | Resource::User(_) => ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED,
         Resource::TransactionalId(_) => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         _ => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
     }

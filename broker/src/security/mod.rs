@@ -4,3 +4,4 @@ pub(crate) mod authorizer;
 pub(crate) mod quotas;
 pub(crate) mod sasl;
 pub(crate) mod tls;
+pub(crate) mod tokens;

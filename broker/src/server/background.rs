@@ -52,11 +52,24 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the group coordinator timer", tick_groups(Arc::clone(broker))),
         failure.watch("transaction loading", Arc::clone(&broker.transactions).load_all()),
         failure.watch("the transaction coordinator", run_transactions(Arc::clone(broker))),
+        failure.watch("share state loading", Arc::clone(&broker.share_states).load_all()),
+        failure.watch("the share group timers", crate::share::run(Arc::clone(broker))),
         failure.watch("coordinator reclamation", pressure::reclaim_coordinator_state(Arc::clone(broker))),
         failure.watch("the coordinator monitor", coordinator_health::watch_shards(Arc::clone(broker))),
     ];
     if let Role::Member(member) = &broker.role {
         tasks.extend(start_for_member(broker, member));
+    }
+    if let Role::Standalone(role) = &broker.role
+        && broker.token_key.is_some()
+    {
+        let interval_ms =
+            broker.static_config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS).unsigned_abs();
+        let removal = crate::security::tokens::remove_expired(
+            role.controller.clone(),
+            Duration::from_millis(interval_ms),
+        );
+        tasks.push(failure.watch("delegation token expiry", removal));
     }
     tasks
 }

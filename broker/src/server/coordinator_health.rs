@@ -21,6 +21,7 @@ pub(super) async fn watch_shards(broker: Arc<Broker>) {
         timer.tick().await;
         report(&broker, "group_coordinator", broker.groups.stuck());
         report(&broker, "transaction_coordinator", broker.transactions.stuck());
+        report(&broker, "share_coordinator", broker.share_states.stuck());
     }
 }
 

@@ -106,10 +106,16 @@ impl Server {
         // First, so that waiting members are sent to look for another coordinator and nothing is written for them.
         broker.transactions.stop();
         broker.groups.stop();
+        broker.share_states.stop();
         broker.registry.close_all();
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-        let is_busy =
-            || broker.registry.count() > 0 || broker.groups.is_writing() || broker.transactions.is_writing();
+        let is_busy = || {
+            broker.registry.count() > 0
+                || broker.groups.is_writing()
+                || broker.transactions.is_writing()
+                || broker.share_states.is_writing()
+                || broker.share_leaders.close_all()
+        };
         while is_busy() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

@@ -23,6 +23,7 @@ use super::{release, tiering};
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
+use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::{Leadership, Partition, Topic, TopicSettings, is_internal};
 use crate::runtime::now_ms;
@@ -126,6 +127,8 @@ impl Broker {
                 self.groups.unload_all();
             } else if *deleted.name == *TRANSACTION_STATE_TOPIC {
                 self.transactions.unload_all();
+            } else if *deleted.name == *SHARE_STATE_TOPIC {
+                self.share_states.unload_all();
             }
         }
         let config = self.config.load_full();
@@ -253,6 +256,7 @@ impl Broker {
     pub(super) fn start_loading(&self) {
         self.groups.start_loading();
         self.transactions.start_loading();
+        self.share_states.start_loading();
     }
 
     /// With `keeps_records` the directories are renamed to `-stray`: the topic is absent from a snapshot, and no record of
@@ -340,6 +344,7 @@ impl Broker {
         }
         self.groups.follow(partition);
         self.transactions.follow(partition);
+        self.share_states.follow(partition);
         if state.is_none() {
             partition.wake();
         }

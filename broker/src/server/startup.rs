@@ -33,6 +33,7 @@ use super::{
 };
 use crate::api::table;
 use crate::broker::{AdvertisedListener, Broker, Role};
+use crate::coordinators::share::ShareStates;
 use crate::http::HttpServer;
 use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
@@ -42,6 +43,7 @@ use crate::replica::disk::Disks;
 use crate::replica::fetch_sessions::FetchSessions;
 use crate::replica::lookup::TimestampLookups;
 use crate::replica::remote::{self, RemoteLogManager};
+use crate::replica::share::ShareSessions;
 use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::failure::Failure;
 use crate::runtime::watchdog::Watchdog;
@@ -277,6 +279,14 @@ impl Recovered {
                 layout.counts.session_partitions as usize,
                 &budgets.sessions,
             ),
+            share_states: ShareStates::beside(&groups, &config, peers.as_ref()),
+            share_sessions: ShareSessions::new(
+                config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS).max(0) as usize,
+                &budgets.shares,
+                &telemetry,
+            ),
+            share_leaders: Default::default(),
+            token_key: crate::security::tokens::key(&config),
             groups,
             transactions,
             markers,

@@ -39,6 +39,7 @@ pub(crate) const LIMITS: &[&str] = &[
     "max.connections",
     "max.connections.per.ip",
     "group.max.size",
+    "group.share.max.share.sessions",
     "max.connection.creation.rate",
     "max.decompressed.batch.bytes",
     "max.fetch.session.partitions",

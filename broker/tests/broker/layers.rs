@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 /// From the top: a module may use only those after it.
-const LAYERS: [&str; 14] = [
+const LAYERS: [&str; 15] = [
     "lib",
     "fuzz",
     "server",
     "http",
     "api",
+    "share",
     "broker",
     "security",
     "cluster",

@@ -1,4 +1,4 @@
-//! Lists, describes and deletes groups of both protocols.
+//! Lists, describes and deletes groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// The group's id.
     pub group_id: String,
-    /// `classic`, or `consumer` for KIP-848.
+    /// `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
     /// `consumer`, `connect` and so on. Empty for a group that only stores offsets.
     pub protocol_type: String,
@@ -64,7 +64,8 @@ pub struct MemberDescription {
     pub client_id: String,
     /// Its address, as the coordinator sees it.
     pub client_host: String,
-    /// Its partitions, ordered. Empty if the group's protocol type is not `consumer`, or the assignment is malformed.
+    /// Its partitions, ordered; in a streams group, the inputs of its active tasks. Empty if a classic group's protocol
+    /// type is not `consumer`, or the assignment is malformed.
     pub assignment: Vec<TopicPartition>,
     /// The partitions that it is converging to, for KIP-848.
     pub target_assignment: Option<Vec<TopicPartition>>,
@@ -101,7 +102,7 @@ impl Admin {
         Ok(groups.into_values().collect())
     }
 
-    /// A classic or KIP-848 group, with its members and their assignments.
+    /// A group of any type, with its members and their assignments.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND` if it does not exist, with any version of Kafka.
@@ -109,16 +110,18 @@ impl Admin {
         let context = &format!("describing group {group_id:?}");
         let mut group = self
             .at_coordinator(group_id, context, |coordinator| async move {
-                match self.describe_consumer_group(&coordinator, group_id, context).await {
-                    Err(
-                        Error::Unsupported(_)
-                        | Error::Broker {
-                            code: ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION,
-                            ..
-                        },
-                    ) => self.describe_classic_group(&coordinator, group_id, context).await,
-                    outcome => outcome,
+                let mut outcome = self.describe_consumer_group(&coordinator, group_id, context).await;
+                if is_other_type(&outcome) {
+                    outcome = self.describe_classic_group(&coordinator, group_id, context).await;
                 }
+                if !is_other_type(&outcome) {
+                    return outcome;
+                }
+                let mut typed = self.describe_share_group(&coordinator, group_id, context).await;
+                if is_other_type(&typed) {
+                    typed = self.describe_streams_group(&coordinator, group_id, context).await;
+                }
+                if is_other_type(&typed) { outcome } else { typed }
             })
             .await?;
         group.members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
@@ -231,7 +234,16 @@ impl Admin {
     }
 }
 
-fn ordered(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
+/// Whether the API of another group type may know the group.
+fn is_other_type(outcome: &Result<GroupDescription>) -> bool {
+    matches!(
+        outcome,
+        Err(Error::Unsupported(_)
+            | Error::Broker { code: ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION, .. })
+    )
+}
+
+pub(super) fn ordered(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     for (topic, indexes) in topics {
         let topic: Arc<str> = topic.into();

@@ -8,6 +8,7 @@ mod groups;
 mod offsets;
 mod quotas;
 mod topics;
+mod typed_groups;
 mod users;
 
 use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse};

@@ -6,6 +6,7 @@ use std::panic::RefUnwindSafe;
 use weir_protocol::wire::Uuid;
 
 use super::Assignor;
+use crate::typed_group::{ShareSettings, StreamsSettings};
 
 /// Supplies a shard with settings and topics. It is called under the shard's lock and must not block.
 pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
@@ -14,6 +15,16 @@ pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
 
     /// The topics as of now.
     fn topics(&self) -> Box<dyn TopicCatalog>;
+
+    /// The settings of one share group.
+    fn share_settings(&self, _group_id: &str) -> ShareSettings {
+        ShareSettings::default()
+    }
+
+    /// The settings of one streams group.
+    fn streams_settings(&self, _group_id: &str) -> StreamsSettings {
+        StreamsSettings::default()
+    }
 }
 
 /// An immutable view of the cluster's topics.

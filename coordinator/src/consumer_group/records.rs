@@ -96,7 +96,7 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Arc<str
     Ok(Some((group_id, change)))
 }
 
-fn read<T>(
+pub(crate) fn read<T>(
     value: Option<&[u8]>,
     what: &'static str,
     decode: fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>,
@@ -156,14 +156,14 @@ fn to_current(value: CurrentValue) -> Current {
     }
 }
 
-fn tombstone(key_type: i16, names: &[&str]) -> CoordinatorRecord {
+pub(crate) fn tombstone(key_type: i16, names: &[&str]) -> CoordinatorRecord {
     let mut key = Vec::with_capacity(2 + names.iter().map(|name| 2 + name.len()).sum::<usize>());
     put_i16(&mut key, key_type);
     names.iter().try_for_each(|name| put_string(&mut key, false, name)).expect(CHECKED);
     CoordinatorRecord { key, value: None }
 }
 
-fn record(
+pub(crate) fn record(
     key_type: i16,
     names: &[&str],
     encode: impl FnOnce(&mut dyn Sink) -> Result<(), EncodeError>,

@@ -88,6 +88,7 @@ impl Group {
         self.clear_all_pending_sync();
         self.sync_in_flight = None;
         self.consumer = None;
+        self.typed = None;
         self.generation = generation;
         self.protocol_type = protocol_type;
         self.protocol_name = protocol_name;
@@ -106,6 +107,11 @@ impl Group {
 
     /// Which of the topics asked for live members consume. Unreadable subscriptions count as a subscription to everything.
     pub(crate) fn subscribed_topics(&self, is_asked_for: impl Fn(&str) -> bool) -> SubscribedTopics<'_> {
+        if let Some(streams) = self.typed.as_ref().and_then(|typed| typed.as_streams()) {
+            return SubscribedTopics::These(
+                streams.subscribed_names().filter(|name| is_asked_for(name)).collect(),
+            );
+        }
         if let Some(consumer) = &self.consumer {
             return SubscribedTopics::These(
                 consumer.subscribed_names().filter(|name| is_asked_for(name)).collect(),

@@ -20,6 +20,7 @@ use crate::consumer_group::outbox::Outbox;
 use crate::error::GroupError;
 use crate::member::{Member, Protocol, assignment_charge_bytes};
 use crate::offsets::GroupOffsets;
+use crate::typed_group::TypedGroup;
 
 /// What a group adds to the shared account.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -76,6 +77,8 @@ pub(crate) struct Group {
     pub(crate) replacement_in_flight: bool,
     /// Set while this is a consumer group (KIP-848); the classic state above is then that of an empty group.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
+    /// Set while it is a share or streams group; the classic state is then empty.
+    pub(crate) typed: Option<Box<TypedGroup>>,
     /// Records of the consumer group, or of a conversion, that are not in the log yet.
     pub(crate) outbox: Option<Box<Outbox>>,
     pub(crate) offsets: GroupOffsets,
@@ -114,6 +117,7 @@ impl Group {
             sync_in_flight: None,
             replacement_in_flight: false,
             consumer: None,
+            typed: None,
             outbox: None,
             offsets: GroupOffsets::default(),
             has_records: false,
@@ -138,6 +142,7 @@ impl Group {
             + name(&self.protocol_type)
             + name(&self.protocol_name)
             + self.consumer.as_ref().map_or(0, |consumer| consumer.charge_bytes())
+            + self.typed.as_ref().map_or(0, |typed| typed.charge_bytes())
             + self.outbox.as_ref().map_or(0, |outbox| outbox.charge_bytes())
             + if self.members.is_empty() { 0 } else { MEMBERS_CHARGE_BYTES }
             + if self.pending_members.is_empty() { 0 } else { PENDING_MAP_CHARGE_BYTES }
@@ -183,6 +188,7 @@ impl Group {
             && self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader))
             && (self.state != GroupState::Empty || self.members.is_empty())
             && self.consumer.as_ref().is_none_or(|consumer| consumer.is_consistent())
+            && self.typed.as_ref().is_none_or(|typed| typed.is_consistent())
             && self.recount() == self.footprint()
     }
 
@@ -190,6 +196,10 @@ impl Group {
 
     pub(crate) fn state(&self) -> GroupState {
         self.state
+    }
+
+    pub(crate) fn is_share_group(&self) -> bool {
+        self.typed.as_ref().is_some_and(|typed| typed.as_share().is_some())
     }
 
     pub(crate) fn is_in(&self, state: GroupState) -> bool {
@@ -231,6 +241,7 @@ impl Group {
         self.state_since_ms = Some(now_ms);
         self.generation = 0;
         self.consumer = None;
+        self.typed = None;
         self.protocol_type = None;
         self.protocol_name = None;
         self.leader = None;
@@ -299,6 +310,7 @@ impl Group {
     /// Members of the consumer group, if this is one.
     pub(crate) fn consumer_count(&self) -> usize {
         self.consumer.as_ref().map_or(0, |consumer| consumer.member_count())
+            + self.typed.as_ref().map_or(0, |typed| typed.member_count())
     }
 
     pub(crate) fn awaiting_join_count(&self) -> usize {

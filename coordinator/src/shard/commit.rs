@@ -114,7 +114,7 @@ impl Turn<'_> {
     fn commit(&mut self, group: &mut Group, token: Token, request: OffsetCommit, producer_id: Option<i64>) {
         let is_anonymous =
             request.generation_id < 0 && request.member_id.is_empty() && request.group_instance_id.is_none();
-        let validated = if producer_id.is_some() && is_anonymous {
+        let validated = if producer_id.is_some() && is_anonymous && !group.is_share_group() {
             None
         } else {
             self.validate_consumer_commit(group, &request)
@@ -228,7 +228,9 @@ impl Turn<'_> {
     fn delete_offsets(&mut self, group: &mut Group, token: Token, request: OffsetDelete) {
         let is_live = !matches!(group.state(), GroupState::Empty | GroupState::Dead);
         let refusal = match group.state() {
-            GroupState::Dead => Some(GroupError::GroupIdNotFound { group_id: request.group_id }),
+            state if state == GroupState::Dead || group.is_share_group() => {
+                Some(GroupError::GroupIdNotFound { group_id: request.group_id })
+            }
             _ if is_live && !group.uses_consumer_protocol() => Some(GroupError::NonEmptyGroup),
             _ => None,
         };

@@ -64,10 +64,11 @@ impl Tombstones {
 
     fn push_group(&mut self, group: &Group) -> bool {
         let op = Op::DeleteGroup { group: Arc::clone(&group.id) };
-        if group.consumer.is_none() {
+        if group.consumer.is_none() && group.typed.is_none() {
             return records::group_tombstone(&group.id).map_or(true, |record| self.push(record, op));
         }
-        let [first, rest @ ..] = group_tombstones(&group.id);
+        let [first, rest @ ..] =
+            group.typed.as_ref().map_or_else(|| group_tombstones(&group.id), |it| it.tombstones());
         let rest_bytes: usize = rest.iter().map(CoordinatorRecord::size_bytes).sum();
         self.free_bytes = self.free_bytes.saturating_sub(rest_bytes);
         let fits = self.push(first, op);
@@ -111,6 +112,10 @@ impl Shard {
                 Some(group) => match group.state() {
                     GroupState::Dead => Err(GroupError::GroupIdNotFound { group_id: group_id.clone() }),
                     _ if group.consumer_count() > 0 => Err(GroupError::NonEmptyGroup),
+                    // Its state in the share coordinator must be deleted first.
+                    _ if group.typed.as_ref().is_some_and(|it| it.has_share_state()) => {
+                        Err(GroupError::NonEmptyGroup)
+                    }
                     GroupState::Empty if group.outbox.is_some() => {
                         Err(GroupError::unavailable(Unavailable::LogNotWritable))
                     }
@@ -210,7 +215,7 @@ impl Shard {
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
                 continue;
             }
-            if self.pending_offsets.has_group(&group.id) {
+            if self.pending_offsets.has_group(&group.id) || group.is_share_group() {
                 continue;
             }
             let mut holds_nothing = group.consumer_count() == 0 && group.outbox.is_none();

@@ -9,6 +9,7 @@ use crate::error::GroupError;
 use crate::group::{Group, GroupState};
 use crate::offsets::CommittedOffset;
 use crate::shard::Shard;
+use crate::typed_group::TypedGroupView;
 
 /// From this version on DescribeGroups returns GROUP_ID_NOT_FOUND for an unknown group (KIP-1043).
 const DESCRIBE_NOT_FOUND_VERSION: i16 = 6;
@@ -202,6 +203,8 @@ const GROUP_TYPE: &str = "classic";
 pub struct GroupFilter {
     states: Vec<GroupState>,
     consumer_states: Vec<ConsumerGroupState>,
+    /// Type and state of the share and streams groups that pass.
+    typed: Vec<(&'static str, &'static str)>,
 }
 
 impl GroupFilter {
@@ -216,7 +219,14 @@ impl GroupFilter {
         let has_consumers = passes(types, "consumer");
         let consumer_states =
             ConsumerGroupState::ALL.iter().copied().filter(|it| has_consumers && passes(names, it.as_str()));
-        GroupFilter { states: states.collect(), consumer_states: consumer_states.collect() }
+        let typed = TypedGroupView::TYPES_AND_STATES.iter().copied();
+        let typed = typed.filter(|(name, state)| passes(types, name) && passes(names, state)).collect();
+        GroupFilter { states: states.collect(), consumer_states: consumer_states.collect(), typed }
+    }
+
+    /// Whether a share or streams group is listed.
+    pub fn passes_typed_group(&self, group: TypedGroupView<'_>) -> bool {
+        self.typed.contains(&(group.group_type(), group.state()))
     }
 
     /// Whether consumer groups in this state are listed.
@@ -246,10 +256,9 @@ impl Shard {
         mut visit: impl FnMut(ListedGroup),
     ) -> Result<(), GroupError> {
         self.check_readable()?;
-        let groups = self
-            .groups
-            .values()
-            .filter(|group| group.consumer.is_none() && filter.states.contains(&group.state()));
+        let groups = self.groups.values().filter(|group| {
+            group.consumer.is_none() && group.typed.is_none() && filter.states.contains(&group.state())
+        });
         groups.for_each(|group| {
             visit(ListedGroup {
                 group_id: Arc::clone(&group.id),
@@ -288,7 +297,7 @@ impl Shard {
     ) -> Result<GroupView<'a>, GroupError> {
         self.check_readable()?;
         let group = self.groups.get(group_id).map(|group| &**group);
-        let is_consumer_group = group.is_some_and(|group| group.consumer.is_some());
+        let is_consumer_group = group.is_some_and(|group| group.consumer.is_some() || group.typed.is_some());
         Ok(GroupView {
             group_id,
             group: group.filter(|_| !is_consumer_group),
@@ -323,7 +332,7 @@ impl Shard {
         let mut groups = BTreeMap::new();
         let (mut members, mut offsets) = (0, 0);
         for group in self.groups.values() {
-            if group.consumer.is_none() {
+            if group.consumer.is_none() && group.typed.is_none() {
                 *groups.entry(group.state()).or_default() += 1;
             }
             members += group.member_count() + group.consumer_count();

@@ -27,6 +27,7 @@ mod rebalance;
 mod reclaim;
 mod transactional;
 mod turn;
+mod typed;
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
@@ -148,7 +149,7 @@ impl Shard {
         }
         match records::decode(key, value)? {
             Decoded::Other(key_type) => {
-                if !self.replay_consumer_record(key, value)? {
+                if !self.replay_consumer_record(key, value)? && !self.replay_typed_record(key, value)? {
                     return Ok(Replayed::Ignored { key_type });
                 }
             }
@@ -179,6 +180,7 @@ impl Shard {
             let (groups, mut turn) = self.turn(now_ms, &mut effects);
             if let Some(group) = groups.get_mut(&id) {
                 turn.consumer_group_loaded(group);
+                turn.typed_group_loaded(group);
                 for member in group.member_ids() {
                     turn.touch(group, &member);
                 }
@@ -207,6 +209,7 @@ impl Shard {
             effects.replies.push((token, refusal(command, error)));
             return effects;
         }
+        let Some(command) = self.route_typed(now_ms, token, command, &mut effects) else { return effects };
         let Some(command) = self.route_classic(now_ms, token, command, &mut effects) else { return effects };
         match command {
             Command::JoinGroup(request) => self.join_group(now_ms, token, request, &mut effects),

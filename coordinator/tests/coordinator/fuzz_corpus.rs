@@ -30,3 +30,8 @@ fn mutated_subscriptions_cause_no_panic() {
 fn mutated_transaction_records_cause_no_panic() {
     run("transaction_replay", weir_coordinator::fuzz::fuzz_transaction_replay);
 }
+
+#[test]
+fn mutated_share_state_records_cause_no_panic() {
+    run("share_replay", weir_coordinator::fuzz::fuzz_share_replay);
+}

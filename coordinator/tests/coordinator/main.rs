@@ -11,3 +11,4 @@ mod rebalances;
 mod segment;
 mod simulation;
 mod static_members;
+mod typed_groups;

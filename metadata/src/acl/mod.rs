@@ -52,6 +52,8 @@ pub enum Operation {
     DescribeConfigs = 10,
     AlterConfigs = 11,
     IdempotentWrite = 12,
+    CreateTokens = 13,
+    DescribeTokens = 14,
     TwoPhaseCommit = 15,
 }
 
@@ -79,6 +81,10 @@ pub enum Resource<'a> {
     Group(&'a str),
     /// A transactional id.
     TransactionalId(&'a str),
+    /// A delegation token, by its id.
+    DelegationToken(&'a str),
+    /// The owner of delegation tokens, such as `User:alice`.
+    User(&'a str),
 }
 
 impl<'a> Resource<'a> {
@@ -86,7 +92,11 @@ impl<'a> Resource<'a> {
     pub fn name(self) -> &'a str {
         match self {
             Self::Cluster => CLUSTER_NAME,
-            Self::Topic(name) | Self::Group(name) | Self::TransactionalId(name) => name,
+            Self::Topic(name)
+            | Self::Group(name)
+            | Self::TransactionalId(name)
+            | Self::DelegationToken(name)
+            | Self::User(name) => name,
         }
     }
 
@@ -97,6 +107,8 @@ impl<'a> Resource<'a> {
             Self::Topic(_) => "Topic",
             Self::Group(_) => "Group",
             Self::TransactionalId(_) => "TransactionalId",
+            Self::DelegationToken(_) => "DelegationToken",
+            Self::User(_) => "User",
         }
     }
 
@@ -110,6 +122,8 @@ impl<'a> Resource<'a> {
             Self::Topic(_) => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
             Self::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             Self::TransactionalId(_) => &[Write, Describe, TwoPhaseCommit],
+            Self::DelegationToken(_) => &[Describe],
+            Self::User(_) => &[CreateTokens, DescribeTokens],
         }
     }
 
@@ -119,6 +133,8 @@ impl<'a> Resource<'a> {
             Self::Group(_) => 3,
             Self::Cluster => code::CLUSTER,
             Self::TransactionalId(_) => 5,
+            Self::DelegationToken(_) => 6,
+            Self::User(_) => 7,
         }
     }
 }

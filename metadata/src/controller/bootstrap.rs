@@ -5,7 +5,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::UnknownTags;
 
-use super::SUPPORTED_FEATURES;
+use super::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use crate::image::MetadataReplay;
 use crate::metadata_version;
 use crate::properties::{BrokerConfig, keys};
@@ -24,12 +24,15 @@ pub fn bootstrap_records(level: i16, features: &[(&str, i16)]) -> Vec<VersionedR
         .collect()
 }
 
-/// The bootstrap records of a directory that this server formats: every other feature at its highest level, unless Kafka 3.9
-/// must be able to open it. None of them needs a higher `metadata.version`, so each can be lowered to 0 again.
+/// The bootstrap records of a directory that this server formats: the features that `log.dirs.format.release` has, at their
+/// highest levels. None of them needs a higher `metadata.version`, so each can be lowered to 0 again.
 pub fn new_cluster_records(config: &BrokerConfig) -> Vec<VersionedRecord> {
-    let is_for_3_9 = config.get(keys::LOG_DIRS_FORMAT_RELEASE) == "3.9";
-    let others =
-        SUPPORTED_FEATURES.iter().filter(|it| !is_for_3_9 && it.name != metadata_version::FEATURE_NAME);
+    let enabled: &[&str] = match config.get(keys::LOG_DIRS_FORMAT_RELEASE).as_str() {
+        "3.9" => &[],
+        "4.0" => &[GROUP_VERSION, TRANSACTION_VERSION],
+        _ => &[GROUP_VERSION, TRANSACTION_VERSION, SHARE_VERSION, STREAMS_VERSION],
+    };
+    let others = SUPPORTED_FEATURES.iter().filter(|it| enabled.contains(&it.name));
     let levels: Vec<(&str, i16)> = others.map(|feature| (feature.name, feature.max_level)).collect();
     bootstrap_records(metadata_version::DEFAULT_LEVEL, &levels)
 }

@@ -28,6 +28,10 @@ pub struct SupportedFeature {
 pub const GROUP_VERSION: &str = "group.version";
 /// The feature whose level 2 gives every transaction its own epoch (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// The feature whose level 1 enables share groups (KIP-932), and level 2 their dead-letter topics (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+/// The feature whose level 1 enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 
 /// The features of this server. One is listed here only when what it stands for is served.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
@@ -38,6 +42,8 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     },
     SupportedFeature { name: GROUP_VERSION, min_level: 0, max_level: 1 },
     SupportedFeature { name: TRANSACTION_VERSION, min_level: 0, max_level: 2 },
+    SupportedFeature { name: SHARE_VERSION, min_level: 0, max_level: 2 },
+    SupportedFeature { name: STREAMS_VERSION, min_level: 0, max_level: 1 },
 ];
 
 fn supported(name: &str) -> Option<&'static SupportedFeature> {

@@ -15,6 +15,7 @@ mod features;
 mod partitions;
 mod quotas;
 mod scram;
+mod tokens;
 mod topic_name;
 mod topics;
 
@@ -29,7 +30,8 @@ pub use brokers::{BrokerRegistration, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 #[doc(hidden)]
 pub use configs::check_config_entries;
 pub use features::{
-    GROUP_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION, unsupported_features,
+    GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION,
+    unsupported_features,
 };
 pub use quotas::{MutationQuota, names as quota_names};
 pub use scram::ScramKeys;

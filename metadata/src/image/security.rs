@@ -100,19 +100,25 @@ impl SecurityImage {
     }
 
     pub(super) fn add_token(&mut self, record: &DelegationTokenRecord) {
+        self.remove_token(&record.token_id);
+        self.credential_bytes += token_bytes(record);
         self.tokens.insert(record.token_id.clone(), Arc::new(record.clone()));
     }
 
     pub(super) fn remove_token(&mut self, id: &str) {
-        self.tokens.remove(id);
+        self.credential_bytes -= self.tokens.remove(id).map_or(0, |token| token_bytes(&token));
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let entry = |size: usize| memory::heap(size + 512) + memory::map_entry(32, 8);
-        self.rule_bytes
-            + self.credential_bytes
-            + self.tokens.len() * entry(size_of::<DelegationTokenRecord>())
+        self.rule_bytes + self.credential_bytes
     }
+}
+
+fn token_bytes(token: &DelegationTokenRecord) -> usize {
+    let strings =
+        [&token.token_id, &token.token_id, &token.owner, &token.requester].into_iter().chain(&token.renewers);
+    let blocks = strings.map(String::len).chain([16 + size_of_val(token), size_of_val(&*token.renewers)]);
+    blocks.map(memory::heap).sum::<usize>() + memory::map_entry(32, 8)
 }
 
 /// Includes the entity's row in the broker's table of quotas.

@@ -37,12 +37,6 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
                          sasl.kerberos.principal.to.local.rules"
                     .to_owned(),
             });
-        } else if matches!(name, "delegation.token.secret.key" | "delegation.token.master.key")
-            && !value.is_empty()
-        {
-            let text =
-                "delegation tokens are not supported: none can be created, and logins with one are refused";
-            notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         } else if !written.is_provided(name)
             && value.split("${").skip(1).any(|rest| rest.starts_with(char::is_alphabetic))
         {

@@ -17,7 +17,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
         standalone_notes(config, notes);
     }
     same_ids(config, errors);
-    consistency(config, errors);
+    consistency(config, notes, errors);
     super::authorization::check(config, errors, notes);
     directories(config, errors, notes);
     super::authentication::check(config, errors, notes);
@@ -108,7 +108,7 @@ pub(super) fn is_about_the_id(error: &MetadataError) -> bool {
         if name == keys::NODE_ID.name || name == keys::BROKER_ID.name)
 }
 
-fn consistency(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
+fn consistency(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<MetadataError>) {
     let mut at_least_or_minus_one = |name: &str, value: Option<i64>, unit: &str| {
         if value == Some(0) {
             errors.push(MetadataError::InvalidValue {
@@ -136,7 +136,7 @@ fn consistency(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             "group.min.session.timeout.ms={min} is more than group.max.session.timeout.ms={max}"
         )));
     }
-    super::consumer_groups::check(config, errors);
+    super::consumer_groups::check(config, notes, errors);
     let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
     if parse_ip_overrides(&overrides).is_none() {
         errors.push(MetadataError::InvalidValue {

@@ -1,7 +1,8 @@
-//! Checks the `group.consumer.*` properties against each other.
+//! Checks the `group.consumer.*` properties against each other, and the assignors of all group types.
 
 use super::broker_config::BrokerConfig;
 use super::keys;
+use super::note::{Note, NoteLevel, note};
 use crate::MetadataError;
 
 /// The built-in assignor that an entry of `group.consumer.assignors` stands for: a name, or Kafka's class.
@@ -13,7 +14,7 @@ pub fn assignor_name(entry: &str) -> Option<&'static str> {
     }
 }
 
-pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
+pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<MetadataError>) {
     let ascending = [
         [
             keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
@@ -49,6 +50,23 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
             shown(heartbeat),
             shown(session)
         )));
+    }
+    let built_in = [
+        (keys::GROUP_SHARE_ASSIGNORS, "simple", "assignor.SimpleAssignor"),
+        (keys::GROUP_STREAMS_ASSIGNORS, "sticky", "streams.assignor.StickyTaskAssignor"),
+    ];
+    for (key, name, class) in built_in {
+        let is_other = |entry: &String| {
+            entry != name && entry.strip_prefix("org.apache.kafka.coordinator.group.") != Some(class)
+        };
+        // Earlier versions ignored these properties, so they do not stop a startup.
+        if let Some(other) = config.get(key).into_iter().find(is_other) {
+            notes.push(note(
+                NoteLevel::Warning,
+                key.name,
+                format!("the Java plug-in {other} is not loaded; using {name}"),
+            ));
+        }
     }
     let assignors = config.get(keys::GROUP_CONSUMER_ASSIGNORS);
     if assignors.is_empty() || assignors.iter().any(|entry| assignor_name(entry).is_none()) {

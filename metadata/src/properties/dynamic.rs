@@ -299,6 +299,9 @@ pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
             (min, None) => format!("{name} must be greater than or equal to {}", min.unwrap_or_default()),
         }));
     }
+    if configs.get("share.auto.offset.reset").is_some_and(|text| super::OffsetReset::parse(text).is_none()) {
+        return conflict("share.auto.offset.reset needs a duration such as by_duration:PT1H".to_owned());
+    }
     if let Some(assignor) = configs.get("streams.assignor.name")
         && let Some(Value::List(known)) = broker.value("group.streams.assignors")
         // The name of a class is known to whoever can load it.

@@ -4,6 +4,7 @@
 //! no `Debug` output contains a password or a token.
 
 pub mod client;
+pub mod delegation;
 pub mod fuzz;
 pub mod gssapi;
 pub mod jaas;

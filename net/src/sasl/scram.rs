@@ -130,6 +130,22 @@ impl Server {
         decoy_key: &Secret,
         lookup: impl FnOnce(&str) -> Option<Credential>,
     ) -> Result<(Self, Vec<u8>), Refusal> {
+        let no_tokens = |id: &str, _: &[u8]| Err(Refusal::of(id, "delegation tokens are not enabled"));
+        Self::start_with_tokens(hash, message, server_nonce, decoy_key, lookup, no_tokens)
+    }
+
+    /// As [`Server::start`]. For a login with a delegation token, `lookup_token` gets its id and a salt instead.
+    ///
+    /// # Errors
+    /// The message is malformed, or `lookup_token` refuses.
+    pub fn start_with_tokens(
+        hash: Hash,
+        message: &[u8],
+        server_nonce: &str,
+        decoy_key: &Secret,
+        lookup: impl FnOnce(&str) -> Option<Credential>,
+        lookup_token: impl FnOnce(&str, &[u8]) -> Result<Option<Credential>, Refusal>,
+    ) -> Result<(Self, Vec<u8>), Refusal> {
         let malformed = || Refusal::new("malformed first SCRAM message");
         let message = text(message).ok_or_else(malformed)?;
         let (authorization_id, bare) =
@@ -142,11 +158,9 @@ impl Server {
         {
             return Err(Refusal::of(&name, "the authorization id differs from the user name"));
         }
-        if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
-            return Err(Refusal::of(&name, "delegation tokens are not supported"));
-        }
-        let credential = lookup(&name);
+        let is_token = fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
         let decoy = base36(&hash.hmac(decoy_key.expose().as_bytes(), name.as_bytes()));
+        let credential = if is_token { lookup_token(&name, decoy.as_bytes())? } else { lookup(&name) };
         let (salt, iterations) = credential
             .as_ref()
             .map_or((decoy.as_bytes(), *ITERATIONS.start()), |it| (it.salt.as_slice(), it.iterations));

@@ -87,13 +87,31 @@ pub mod k72_push_telemetry;
 pub mod k73_assign_replicas_to_dirs;
 pub mod k74_list_config_resources;
 pub mod k75_describe_topic_partitions;
+pub mod k76_share_group_heartbeat;
+pub mod k77_share_group_describe;
+pub mod k78_share_fetch;
+pub mod k79_share_acknowledge;
 pub mod k80_add_raft_voter;
 pub mod k81_remove_raft_voter;
 pub mod k82_update_raft_voter;
+pub mod k83_initialize_share_group_state;
+pub mod k84_read_share_group_state;
+pub mod k85_write_share_group_state;
+pub mod k86_delete_share_group_state;
+pub mod k87_read_share_group_state_summary;
+pub mod k88_streams_group_heartbeat;
+pub mod k89_streams_group_describe;
+pub mod k90_describe_share_group_offsets;
+pub mod k91_alter_share_group_offsets;
+pub mod k92_delete_share_group_offsets;
+pub mod k93_streams_group_topology_description_update;
 pub mod k94_unregister_controller;
 pub mod log_records;
 pub mod metadata_records;
 pub mod remote_log_records;
+pub mod share_group_records;
+pub mod share_state_records;
+pub mod streams_group_records;
 pub mod transaction_records;
 pub use api_key::*;
 pub use consumer_protocol::*;
@@ -172,13 +190,31 @@ pub use k72_push_telemetry::*;
 pub use k73_assign_replicas_to_dirs::*;
 pub use k74_list_config_resources::*;
 pub use k75_describe_topic_partitions::*;
+pub use k76_share_group_heartbeat::*;
+pub use k77_share_group_describe::*;
+pub use k78_share_fetch::*;
+pub use k79_share_acknowledge::*;
 pub use k80_add_raft_voter::*;
 pub use k81_remove_raft_voter::*;
 pub use k82_update_raft_voter::*;
+pub use k83_initialize_share_group_state::*;
+pub use k84_read_share_group_state::*;
+pub use k85_write_share_group_state::*;
+pub use k86_delete_share_group_state::*;
+pub use k87_read_share_group_state_summary::*;
+pub use k88_streams_group_heartbeat::*;
+pub use k89_streams_group_describe::*;
+pub use k90_describe_share_group_offsets::*;
+pub use k91_alter_share_group_offsets::*;
+pub use k92_delete_share_group_offsets::*;
+pub use k93_streams_group_topology_description_update::*;
 pub use k94_unregister_controller::*;
 pub use log_records::*;
 pub use metadata_records::*;
 pub use remote_log_records::*;
+pub use share_group_records::*;
+pub use share_state_records::*;
+pub use streams_group_records::*;
 pub use transaction_records::*;
 
 use crate::wire::{DecodeError, EncodeError, Reader, Sink};
@@ -406,12 +442,42 @@ pub static MESSAGES: &[MessageInfo] = &[
     info!(k74_list_config_resources ListConfigResourcesResponse Response Some(74)),
     info!(k75_describe_topic_partitions DescribeTopicPartitionsRequest Request Some(75)),
     info!(k75_describe_topic_partitions DescribeTopicPartitionsResponse Response Some(75)),
+    info!(k76_share_group_heartbeat ShareGroupHeartbeatRequest Request Some(76)),
+    info!(k76_share_group_heartbeat ShareGroupHeartbeatResponse Response Some(76)),
+    info!(k77_share_group_describe ShareGroupDescribeRequest Request Some(77)),
+    info!(k77_share_group_describe ShareGroupDescribeResponse Response Some(77)),
+    info!(k78_share_fetch ShareFetchRequest Request Some(78)),
+    info!(k78_share_fetch ShareFetchResponse Response Some(78)),
+    info!(k79_share_acknowledge ShareAcknowledgeRequest Request Some(79)),
+    info!(k79_share_acknowledge ShareAcknowledgeResponse Response Some(79)),
     info!(k80_add_raft_voter AddRaftVoterRequest Request Some(80)),
     info!(k80_add_raft_voter AddRaftVoterResponse Response Some(80)),
     info!(k81_remove_raft_voter RemoveRaftVoterRequest Request Some(81)),
     info!(k81_remove_raft_voter RemoveRaftVoterResponse Response Some(81)),
     info!(k82_update_raft_voter UpdateRaftVoterRequest Request Some(82)),
     info!(k82_update_raft_voter UpdateRaftVoterResponse Response Some(82)),
+    info!(k83_initialize_share_group_state InitializeShareGroupStateRequest Request Some(83)),
+    info!(k83_initialize_share_group_state InitializeShareGroupStateResponse Response Some(83)),
+    info!(k84_read_share_group_state ReadShareGroupStateRequest Request Some(84)),
+    info!(k84_read_share_group_state ReadShareGroupStateResponse Response Some(84)),
+    info!(k85_write_share_group_state WriteShareGroupStateRequest Request Some(85)),
+    info!(k85_write_share_group_state WriteShareGroupStateResponse Response Some(85)),
+    info!(k86_delete_share_group_state DeleteShareGroupStateRequest Request Some(86)),
+    info!(k86_delete_share_group_state DeleteShareGroupStateResponse Response Some(86)),
+    info!(k87_read_share_group_state_summary ReadShareGroupStateSummaryRequest Request Some(87)),
+    info!(k87_read_share_group_state_summary ReadShareGroupStateSummaryResponse Response Some(87)),
+    info!(k88_streams_group_heartbeat StreamsGroupHeartbeatRequest Request Some(88)),
+    info!(k88_streams_group_heartbeat StreamsGroupHeartbeatResponse Response Some(88)),
+    info!(k89_streams_group_describe StreamsGroupDescribeRequest Request Some(89)),
+    info!(k89_streams_group_describe StreamsGroupDescribeResponse Response Some(89)),
+    info!(k90_describe_share_group_offsets DescribeShareGroupOffsetsRequest Request Some(90)),
+    info!(k90_describe_share_group_offsets DescribeShareGroupOffsetsResponse Response Some(90)),
+    info!(k91_alter_share_group_offsets AlterShareGroupOffsetsRequest Request Some(91)),
+    info!(k91_alter_share_group_offsets AlterShareGroupOffsetsResponse Response Some(91)),
+    info!(k92_delete_share_group_offsets DeleteShareGroupOffsetsRequest Request Some(92)),
+    info!(k92_delete_share_group_offsets DeleteShareGroupOffsetsResponse Response Some(92)),
+    info!(k93_streams_group_topology_description_update StreamsGroupTopologyDescriptionUpdateRequest Request Some(93)),
+    info!(k93_streams_group_topology_description_update StreamsGroupTopologyDescriptionUpdateResponse Response Some(93)),
     info!(k94_unregister_controller UnregisterControllerRequest Request Some(94)),
     info!(k94_unregister_controller UnregisterControllerResponse Response Some(94)),
     info!(log_records EndTxnMarker Data None),
@@ -452,6 +518,34 @@ pub static MESSAGES: &[MessageInfo] = &[
     info!(remote_log_records RemoteLogSegmentMetadataUpdateRecord Record Some(1)),
     info!(remote_log_records RemotePartitionDeleteMetadataRecord Record Some(2)),
     info!(remote_log_records RemoteLogSegmentMetadataSnapshotRecord Record Some(3)),
+    info!(share_group_records ShareGroupMemberMetadataKey Key Some(10)),
+    info!(share_group_records ShareGroupMemberMetadataValue Value Some(10)),
+    info!(share_group_records ShareGroupMetadataKey Key Some(11)),
+    info!(share_group_records ShareGroupMetadataValue Value Some(11)),
+    info!(share_group_records ShareGroupTargetAssignmentMetadataKey Key Some(12)),
+    info!(share_group_records ShareGroupTargetAssignmentMetadataValue Value Some(12)),
+    info!(share_group_records ShareGroupTargetAssignmentMemberKey Key Some(13)),
+    info!(share_group_records ShareGroupTargetAssignmentMemberValue Value Some(13)),
+    info!(share_group_records ShareGroupCurrentMemberAssignmentKey Key Some(14)),
+    info!(share_group_records ShareGroupCurrentMemberAssignmentValue Value Some(14)),
+    info!(share_group_records ShareGroupStatePartitionMetadataKey Key Some(15)),
+    info!(share_group_records ShareGroupStatePartitionMetadataValue Value Some(15)),
+    info!(share_state_records ShareSnapshotKey Key Some(0)),
+    info!(share_state_records ShareSnapshotValue Value Some(0)),
+    info!(share_state_records ShareUpdateKey Key Some(1)),
+    info!(share_state_records ShareUpdateValue Value Some(1)),
+    info!(streams_group_records StreamsGroupMetadataKey Key Some(17)),
+    info!(streams_group_records StreamsGroupMetadataValue Value Some(17)),
+    info!(streams_group_records StreamsGroupMemberMetadataKey Key Some(19)),
+    info!(streams_group_records StreamsGroupMemberMetadataValue Value Some(19)),
+    info!(streams_group_records StreamsGroupTargetAssignmentMetadataKey Key Some(20)),
+    info!(streams_group_records StreamsGroupTargetAssignmentMetadataValue Value Some(20)),
+    info!(streams_group_records StreamsGroupTargetAssignmentMemberKey Key Some(21)),
+    info!(streams_group_records StreamsGroupTargetAssignmentMemberValue Value Some(21)),
+    info!(streams_group_records StreamsGroupCurrentMemberAssignmentKey Key Some(22)),
+    info!(streams_group_records StreamsGroupCurrentMemberAssignmentValue Value Some(22)),
+    info!(streams_group_records StreamsGroupTopologyKey Key Some(23)),
+    info!(streams_group_records StreamsGroupTopologyValue Value Some(23)),
     info!(transaction_records TransactionLogKey Key Some(0)),
     info!(transaction_records TransactionLogValue Value Some(0)),
 ];

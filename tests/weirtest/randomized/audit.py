@@ -72,7 +72,9 @@ class Audit:
 
     def _check_members(self) -> list[str]:
         log = {(key.index, offset): value for (key, offset), value in self.log.items() if key.topic == PLAIN}
-        return [f"{line} ({it.group})" for it in self.clients.members.values() for line in history.check_consumed(list(it.consumed), log)]
+        unacknowledged = [line for it in self.clients.share_groups for line in it.unacknowledged(log)]
+        return unacknowledged or [
+            f"{line} ({it.group})" for it in self.clients.members.values() for line in history.check_consumed(list(it.consumed), log)]
 
     def _compare_replicas(self) -> list[str]:
         found = []

@@ -13,6 +13,7 @@ from weirtest.randomized.producer import Producer, Sender
 from weirtest.randomized.schedule import PLAIN
 from weirtest.randomized.transactions import Transactor
 from weirtest.randomized.views import Router, Watcher
+from weirtest.share_load import ShareGroup, StreamsGroup
 
 
 class Clients:
@@ -25,6 +26,8 @@ class Clients:
         self.transactor, self.committer = Transactor(Router(self.watchers), self.history, chance), Committer(cluster, PLAIN)
         self.committer.pause = 1
         self.members: dict[str, GroupMember] = {}
+        self.share_groups: list[ShareGroup] = []
+        self.streams_groups: list[StreamsGroup] = []
         self.workers = [self.transactor, self.committer, *(Sender(it, self.producer) for it in self.watchers),
                         *(Poller(it, self.history, chance) for it in self.watchers)]
         self.use_features()
@@ -44,9 +47,13 @@ class Clients:
                 member = self.members[protocol] = GroupMember(self.cluster, PLAIN, protocol)
                 member.pause = 1.5
                 member.start()
+        if self.has_members and not self.share_groups and self.cluster.has_feature("share.version"):
+            self.share_groups.append(ShareGroup(self.cluster, PLAIN).start())
+        if self.has_members and not self.streams_groups and self.cluster.has_feature("streams.version"):
+            self.streams_groups.append(StreamsGroup(self.cluster, PLAIN).start())
 
     def check_alive(self) -> None:
-        for worker in (*self.watchers, *self.workers, *self.members.values()):
+        for worker in (*self.watchers, *self.workers, *self.members.values(), *self.share_groups, *self.streams_groups):
             worker.lives()
 
     @contextlib.contextmanager

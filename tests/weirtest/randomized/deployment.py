@@ -19,7 +19,7 @@ KINDS = {WEIR: [WEIR] * 3, JVM: [JVM] * 3, MIXED: [WEIR, JVM, WEIR]}
 BARRIER, TOPIC_RESOURCE = "barrier", 2
 BUDGET_MIB, MAX_PARTITIONS, COORDINATOR_PARTITIONS = 48, 60, 3
 UPGRADES = [("metadata.version", 24), ("eligible.leader.replicas.version", 1), ("transaction.version", 2), ("group.version", 1),
-            ("metadata.version", 33)]
+            ("metadata.version", 33), ("share.version", 2), ("streams.version", 1)]
 PROPERTIES = {
     **MIN_ISR, "auto.create.topics.enable": "false", "max.partitions": MAX_PARTITIONS, "num.network.threads": 2, "num.io.threads": 4,
     "replica.lag.time.max.ms": 4000, "replica.socket.timeout.ms": 5000, "replica.fetch.backoff.ms": 500, "broker.heartbeat.interval.ms": 1000,

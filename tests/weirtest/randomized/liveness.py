@@ -25,7 +25,7 @@ class Liveness:
 
     def __init__(self, clients: Clients) -> None:
         self.clients, self.since_s = clients, time.monotonic()
-        self.commits = {member: member.progress() for member in clients.members.values()}
+        self.commits = {member: member.progress() for member in (*clients.members.values(), *clients.share_groups, *clients.streams_groups)}
 
     def _views(self) -> list[View]:
         return [it.view for it in self.clients.watchers if it.node.running]

@@ -29,9 +29,7 @@ use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
 use crate::replica::Watch;
 use crate::replica::fetch_sessions::{Cached, Context, SessionError, SessionRequest, TopicKey, Wanted};
-use crate::replica::read::{
-    FEW_RESULTS, FetchParams, FetchPlan, MAX_INCREMENTAL_RESULTS, Sources, watch_all,
-};
+use crate::replica::read::{FEW_RESULTS, FetchParams, FetchPlan, MAX_INCREMENTAL_RESULTS, watch_all};
 use crate::runtime::lease_or_retry;
 use crate::runtime::lease_with_timeout;
 
@@ -111,7 +109,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         request.park();
         let mut plan = make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
         if plan.has_deferred {
-            Box::pin(plan.read_deferred(sources(&broker), &params, false)).await;
+            Box::pin(plan.read_deferred(broker.sources(), &params, false)).await;
         }
         let is_due = plan.is_due(&params) || Instant::now() >= params.deadline;
         if !is_due && waiting.is_none() {
@@ -152,15 +150,6 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
 }
 
-fn sources(broker: &Broker) -> Sources<'_> {
-    Sources {
-        topics: &broker.topics,
-        telemetry: &broker.telemetry,
-        files: &broker.logs.shared().handles,
-        remote: broker.remote.as_ref().map(|it| &it.reads),
-    }
-}
-
 /// A broker in a consumer's rack, if the consumer is to be sent there. It stands for the rack while the fetch waits.
 fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
     let selects = broker.role.member().is_some_and(|member| member.leaders.selects_by_rack);
@@ -190,7 +179,7 @@ fn make_plan(
         }
     });
     let is_near = is_near.as_ref().map(|it| it as &dyn Fn(i32) -> bool);
-    FetchPlan::make(sources(broker), is_near, context, params, lease, authorize(request, is_follower))
+    FetchPlan::make(broker.sources(), is_near, context, params, lease, authorize(request, is_follower))
 }
 
 /// The check of one plan. It covers every partition of the session, so a revoked ACL stops incremental and waiting fetches.

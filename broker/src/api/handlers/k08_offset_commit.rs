@@ -92,6 +92,7 @@ pub(super) fn stale_code(broker: &Broker, group_id: &str, member_id: &str, versi
         shard
             .find_consumer_group(group_id)
             .is_some_and(|group| group.member(member_id).is_none_or(|it| !it.is_classic))
+            || shard.find_typed_group(group_id).is_some()
     };
     if version >= FIRST_WITH_MEMBER_EPOCH
         && broker.groups.home(group_id).is_ok_and(|slot| broker.groups.look(&slot, has_epoch))

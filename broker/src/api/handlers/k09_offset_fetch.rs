@@ -177,8 +177,12 @@ impl Body<'_> {
                 let is_unstable = |topic: &str, index| {
                     self.requires_stable && shard.is_offset_pending(group_id, topic, index)
                 };
-                if let Some(Err(error)) =
-                    shard.find_consumer_group(group_id).map(|it| it.validate_fetch(member_id, member_epoch))
+                if let Some(Err(error)) = shard
+                    .find_consumer_group(group_id)
+                    .map(|it| it.validate_fetch(member_id, member_epoch))
+                    .or_else(|| {
+                        Some(shard.find_typed_group(group_id)?.validate_fetch(member_id, member_epoch))
+                    })
                 {
                     return failed(w, consumer_code(&error));
                 }

@@ -20,11 +20,13 @@ use crate::api::response::{Part, Response};
 use crate::broker::Role;
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::runtime::{self, Runtime};
+use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::security::authorizer::{denial_code, denial_message};
 
 /// From this version on a request names several keys.
 const FIRST_WITH_KEYS: i16 = 4;
+const FIRST_WITH_SHARE_KEYS: i16 = 6;
 /// Key type of a group.
 const GROUP: i8 = 0;
 /// Key type of a transactional id.
@@ -55,6 +57,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         make_ready(&mut request, &broker.groups, keys).await;
     } else if asked.key_type == TRANSACTION && is_any_permitted {
         make_ready(&mut request, &broker.transactions, keys).await;
+    } else if asked.key_type == SHARE && is_any_permitted && keys.iter().any(|key| is_share_key(key, version))
+    {
+        make_ready(&mut request, &broker.share_states, keys).await;
     }
     let (image, listener) = (broker.image(), request.connection.listener);
     let locate = |topic: &str, key: &str, is_here: bool| {
@@ -75,7 +80,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         match asked.key_type {
             GROUP => locate(OFFSETS_TOPIC, key, broker.groups.home(key).is_ok()),
             TRANSACTION => locate(TRANSACTION_STATE_TOPIC, key, broker.transactions.home(key).is_ok()),
-            // Share groups are not supported; their requests get no text, unlike those of types that nobody knows.
+            SHARE if is_share_key(key, version) => {
+                locate(SHARE_STATE_TOPIC, key, broker.share_states.home(key).is_ok())
+            }
+            // An invalid key gets no text, unlike a type that nobody knows.
             SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None, node: None },
             _ => {
                 let code = ErrorCode::INVALID_REQUEST;
@@ -138,6 +146,15 @@ fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
         TRANSACTION => (Operation::Describe, Resource::TransactionalId(key)),
         _ => (Operation::ClusterAction, Resource::Cluster),
     }
+}
+
+/// Whether it has the form `group:topicId:partition`, in a version that has share keys.
+fn is_share_key(key: &str, version: i16) -> bool {
+    let mut parts = key.rsplitn(3, ':');
+    version >= FIRST_WITH_SHARE_KEYS
+        && parts.next().is_some_and(|it| it.parse::<i32>().is_ok())
+        && parts.next().is_some_and(|it| it.parse::<weir_protocol::wire::Uuid>().is_ok())
+        && parts.next().is_some_and(|it| !it.trim().is_empty())
 }
 
 /// Id, host and port.

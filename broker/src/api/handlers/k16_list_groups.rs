@@ -46,6 +46,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                     list([group.group_id(), "consumer", state.as_str(), "consumer"]);
                 }
             }
+            for group in shard.typed_groups().filter(|group| filter.passes_typed_group(*group)) {
+                list([group.group_id(), group.group_type(), group.state(), group.group_type()]);
+            }
             match listed {
                 // Its groups are somewhere else, or nowhere for now.
                 Ok(()) | Err(GroupError::NotCoordinator) => {}

@@ -16,6 +16,8 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::coordinators::errors::group_code;
+use crate::coordinators::groups::Slot;
+use crate::share::lifecycle;
 
 /// Memory of one group of a request: deduplicated, sorted, as a command, as a result.
 const GROUP_BYTES: usize = 384;
@@ -37,7 +39,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         let at = results.len();
         let mut result = DeletableGroupResult { group_id, ..DeletableGroupResult::default() };
         let permitted = access.check(Operation::Delete, Resource::Group(&result.group_id));
-        match permitted.and_then(|()| broker.groups.home(&result.group_id)) {
+        let mut home = permitted.and_then(|()| broker.groups.home(&result.group_id));
+        if let Ok(slot) = &home
+            && broker.groups.look(slot, |shard| shard.share_group(&result.group_id).is_ok())
+        {
+            home = Box::pin(delete_share_state(&mut request, slot, &result.group_id)).await.and(home);
+        }
+        match home {
             Ok(slot) => {
                 let (_, positions) = by_shard.entry(slot.index()).or_insert_with(|| (slot, Vec::new()));
                 positions.push(at);
@@ -67,6 +75,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
     let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+/// A share group's state goes before the group does.
+async fn delete_share_state(request: &mut Request, slot: &Slot, group_id: &str) -> Result<(), ErrorCode> {
+    request.prepare_to_replicate()?;
+    let results =
+        lifecycle::delete(&request.broker, slot, group_id, |_| true).await.map_err(|refusal| refusal.0)?;
+    results.into_values().find(|code| !code.is_ok()).map_or(Ok(()), Err)
 }
 
 fn code(result: &Result<(), GroupError>) -> ErrorCode {

@@ -164,7 +164,8 @@ fn work_bytes(heartbeat: &ConsumerHeartbeat) -> usize {
     names.chain(partitions).chain(strings).sum()
 }
 
-fn encode(w: &mut dyn Sink, response: &ConsumerHeartbeatReply) -> Result<(), EncodeError> {
+/// ShareGroupHeartbeat has the same response.
+pub(super) fn encode(w: &mut dyn Sink, response: &ConsumerHeartbeatReply) -> Result<(), EncodeError> {
     put_i32(w, 0);
     w.put_error(ErrorCode::NONE.0);
     put_nullable_string(w, true, None)?;

@@ -8,6 +8,14 @@ fn leads_from(api: ApiKey) -> Option<i16> {
     match api {
         Produce | OffsetDelete | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers
         | DescribeQuorum => None,
+        CreateDelegationToken | RenewDelegationToken | ExpireDelegationToken | DescribeDelegationToken => {
+            None
+        }
+        InitializeShareGroupState
+        | ReadShareGroupState
+        | WriteShareGroupState
+        | DeleteShareGroupState
+        | ReadShareGroupStateSummary => None,
         Metadata | OffsetCommit | OffsetFetch => Some(3),
         ListOffsets | OffsetForLeaderEpoch | JoinGroup | CreateTopics => Some(2),
         Fetch | FindCoordinator | Heartbeat | LeaveGroup | SyncGroup | DescribeGroups | ListGroups
@@ -20,7 +28,13 @@ fn leads_from(api: ApiKey) -> Option<i16> {
 pub(super) fn report(frame: &mut [u8], api: ApiKey, version: i16, throttle_ms: u32) {
     let body = 8 + usize::from(api.response_header_version(version) >= 1);
     let position = match api {
-        ApiKey::Produce => frame.len().checked_sub(4 + usize::from(api.is_flexible(version))),
+        ApiKey::Produce
+        | ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => {
+            frame.len().checked_sub(4 + usize::from(api.is_flexible(version)))
+        }
         ApiKey::OffsetDelete => Some(body + 2),
         _ => leads_from(api).filter(|first| version >= *first).map(|_| body),
     };

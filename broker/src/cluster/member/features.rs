@@ -56,13 +56,13 @@ mod tests {
     fn unsupported_levels_are_refused_with_their_command() {
         let check = |levels: &[(&str, i16)]| check_features(levels.iter().copied(), "c:1");
         for level in [21, 33] {
-            assert_eq!(check(&[(FEATURE_NAME, level), ("kraft.version", 1), ("share.version", 0)]), Ok(()));
+            assert_eq!(check(&[(FEATURE_NAME, level), ("kraft.version", 1), ("share.version", 2)]), Ok(()));
         }
         assert!(check(&[(FEATURE_NAME, 20)]).unwrap_err().ends_with("c:1 upgrade --metadata 3.9"));
         assert!(check(&[(FEATURE_NAME, 34)]).unwrap_err().contains("newer weir"));
-        let error = check(&[("share.version", 2), ("group.version", 2), ("a;b", 1)]).unwrap_err();
+        let error = check(&[("share.version", 3), ("group.version", 2), ("a;b", 1)]).unwrap_err();
         assert!(
-            error.ends_with("--feature share.version=0 --feature group.version=1 --feature a_b=0"),
+            error.ends_with("--feature share.version=2 --feature group.version=1 --feature a_b=0"),
             "{error}"
         );
     }

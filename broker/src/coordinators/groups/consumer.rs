@@ -4,11 +4,15 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use weir_coordinator::{Assignor, ConsumerEnvironment, ConsumerSettings, TopicCatalog};
+use weir_coordinator::{
+    Assignor, ConsumerEnvironment, ConsumerSettings, ShareSettings, StreamsSettings, TopicCatalog,
+};
 use weir_metadata::controller::GROUP_VERSION;
 use weir_metadata::image::{MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, assignor_name, keys};
 use weir_protocol::wire::Uuid;
+
+use super::configs::GroupConfigs;
 
 /// A broker's value of a group config, and the bounds on overrides.
 #[derive(Debug)]
@@ -30,6 +34,7 @@ pub(crate) struct Consumers {
     max_size: usize,
     assignors: Vec<Assignor>,
     migration_policy: (bool, bool),
+    pub(super) configs: GroupConfigs,
 }
 
 // It only reads immutable images.
@@ -48,6 +53,7 @@ impl Consumers {
         let policy = config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY).to_ascii_lowercase();
         let allows = |direction: &str| policy == direction || policy == "bidirectional";
         Consumers {
+            configs: GroupConfigs::new(config, &image),
             image,
             node_id: config.node_id().to_string(),
             is_listed: config
@@ -123,6 +129,14 @@ impl ConsumerEnvironment for Consumers {
         settings.assignors = &self.assignors;
         (settings.allows_upgrade, settings.allows_downgrade) = self.migration_policy;
         settings
+    }
+
+    fn share_settings(&self, group_id: &str) -> ShareSettings {
+        self.configs.share(group_id)
+    }
+
+    fn streams_settings(&self, group_id: &str) -> StreamsSettings {
+        self.configs.streams(group_id)
     }
 
     fn topics(&self) -> Box<dyn TopicCatalog> {

@@ -1,5 +1,6 @@
 //! The group coordinator in the coordinator runtime: one shard per partition of `__consumer_offsets`.
 
+mod configs;
 mod consumer;
 mod log;
 mod transactional;
@@ -7,14 +8,15 @@ mod transactional;
 use std::sync::Arc;
 
 use weir_coordinator::{
-    AppendError, AppendId, Command, Effects, GroupConfig, Limits, ReplayError, Replayed, Reply, Shard, Token,
-    UncommittedIds, Usage,
+    AppendError, AppendId, Command, ConsumerError, Effects, GroupConfig, Limits, ReplayError, Replayed,
+    Reply, Shard, Token, UncommittedIds, Usage,
 };
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, ControlRecordType, HEADER_SIZE_BYTES};
 
 pub(crate) use self::consumer::Consumers;
 use super::charge::StateCharge;
+use super::errors::Refusal;
 use super::runtime::{self, BatchKind, Coordinator, Runtime, Step, Submitted};
 use crate::replica::{Partition, Topics};
 use crate::telemetry::Telemetry;
@@ -35,8 +37,8 @@ pub(crate) type Slot = runtime::Slot<GroupCoordinator>;
 pub(crate) struct GroupCoordinator {
     config: Arc<GroupConfig>,
     limits: Arc<Limits>,
-    usage: Arc<Usage>,
-    charge: Arc<StateCharge>,
+    pub(super) usage: Arc<Usage>,
+    pub(super) charge: Arc<StateCharge>,
     consumers: Arc<Consumers>,
     topics: Arc<Topics>,
     telemetry: Arc<Telemetry>,
@@ -195,6 +197,30 @@ impl Groups {
         run: impl FnOnce(&mut Shard, i64, Token) -> Effects,
     ) -> Submitted<'a, GroupCoordinator> {
         self.request(slot, BatchKind::Plain, run)
+    }
+
+    /// Changes a share or streams group, and returns the result once the log has its records.
+    pub(crate) async fn change<R>(
+        &self,
+        slot: &Slot,
+        change: impl FnOnce(&mut Shard, i64, Token) -> (Result<R, ConsumerError>, Effects),
+    ) -> Result<R, Refusal> {
+        let mut outcome = None;
+        let submitted = self.submit_with(slot, |shard, now_ms, token| {
+            let (result, effects) = change(shard, now_ms, token);
+            outcome = Some(result);
+            effects
+        });
+        match (runtime::response(submitted).await?, outcome) {
+            (Reply::Heartbeat(written), Some(outcome)) => {
+                Ok(written.map_err(ConsumerError::from).and(outcome)?)
+            }
+            _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
+        }
+    }
+
+    pub(crate) fn configs(&self) -> &configs::GroupConfigs {
+        &self.coordinator.consumers.configs
     }
 
     pub(crate) fn consumers(&self) -> &Consumers {

@@ -59,6 +59,9 @@ struct Group {
 type Key = (Reverse<u64>, Box<str>, Arc<str>, usize);
 
 fn for_each_group(shard: &Shard, mut visit: impl FnMut(&str, Group)) {
+    for group in shard.typed_groups() {
+        visit(group.group_id(), Group { state: group.state(), members: group.member_count() });
+    }
     for group in shard.consumer_groups() {
         visit(group.group_id(), Group { state: group.state().as_str(), members: group.members().len() });
     }

@@ -12,19 +12,26 @@ use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerRespon
 /// Further requests to a broker wait for one of its connections. Stalled transactions can occupy ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
 
+/// Each has its own connections, so that its requests never wait for those of another.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    General,
+    Fetchers,
+    ShareGroups,
+}
+
 /// Clones share the endpoints and the connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     dialer: Dialer,
-    is_fetcher: bool,
+    purpose: Purpose,
     brokers: Arc<RwLock<HashMap<i32, Arc<Peer>>>>,
 }
 
 #[derive(Debug)]
 struct Peer {
     endpoint: Endpoint,
-    shared: Connections,
-    of_fetchers: Connections,
+    by_purpose: [Connections; 3],
 }
 
 #[derive(Debug)]
@@ -35,7 +42,7 @@ struct Connections {
 
 impl Peers {
     pub(crate) fn new(dialer: Dialer) -> Self {
-        Self { dialer, is_fetcher: false, brokers: Arc::default() }
+        Self { dialer, purpose: Purpose::General, brokers: Arc::default() }
     }
 
     /// For a follower's questions about offsets. They get connections of their own, with the client id by which a leader
@@ -43,7 +50,16 @@ impl Peers {
     pub(crate) fn for_fetchers(&self) -> Self {
         Self {
             dialer: self.dialer.named("fetcher-offsets"),
-            is_fetcher: true,
+            purpose: Purpose::Fetchers,
+            brokers: Arc::clone(&self.brokers),
+        }
+    }
+
+    /// The same brokers, for share state and dead letters.
+    pub(crate) fn for_share_groups(&self) -> Self {
+        Self {
+            dialer: self.dialer.named("share-groups"),
+            purpose: Purpose::ShareGroups,
             brokers: Arc::clone(&self.brokers),
         }
     }
@@ -58,7 +74,7 @@ impl Peers {
         let peer = |endpoint: Endpoint| {
             let node_id = endpoint.node_id;
             let known = brokers.get(&node_id).filter(|peer| peer.endpoint == endpoint).cloned();
-            let new = || Peer { endpoint, shared: Connections::new(), of_fetchers: Connections::new() };
+            let new = || Peer { endpoint, by_purpose: std::array::from_fn(|_| Connections::new()) };
             (node_id, known.unwrap_or_else(|| Arc::new(new())))
         };
         *brokers = endpoints.into_iter().map(peer).collect();
@@ -86,7 +102,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<PeerResponse<R::Response>, PeerError> {
         let peer = self.brokers.read().get(&node_id).cloned().ok_or(PeerError::UnknownBroker(node_id))?;
-        let connections = if self.is_fetcher { &peer.of_fetchers } else { &peer.shared };
+        let connections = &peer.by_purpose[self.purpose as usize];
         let call = async {
             let _slot = connections.slots.acquire().await;
             let mut connection = match connections.take_idle() {

@@ -183,6 +183,17 @@ impl Quotas {
         if is_admitted { Ok(delay_ms) } else { Err(delay_ms) }
     }
 
+    /// Charges a share fetch, whose records are locked and cannot be withheld, and returns the delay.
+    pub(crate) fn share_fetch(&self, client: Option<Client>, bytes: u64) -> u32 {
+        let Some(client) = client else { return 0 };
+        let delay_ms = self.with_meter(Kind::Fetch, client, |meter, quota, now_ms| {
+            let delay_ms = meter.delay_ms(bytes as f64, quota, self.windows, now_ms);
+            meter.record(bytes as f64, self.windows, now_ms);
+            delay_ms
+        });
+        self.throttle(Kind::Fetch, delay_ms.unwrap_or(0.0))
+    }
+
     /// Whether `address` may open another connection now; if so, it is recorded.
     pub(crate) fn admits_connection(&self, address: IpAddr) -> bool {
         if !self.rules.load().has(Kind::Connection) {

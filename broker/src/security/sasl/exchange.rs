@@ -2,6 +2,7 @@
 
 use weir_budget::{Budget, Holder};
 use weir_metadata::image::MetadataImage;
+use weir_net::sasl::delegation::TokenKey;
 use weir_net::sasl::oauthbearer::{Invalid, Message, Validator, validation_bytes};
 use weir_net::sasl::scram::{self, Credential, Hash};
 use weir_net::sasl::{Identity, Refusal, Step, gssapi};
@@ -10,6 +11,7 @@ use super::keys::Keys;
 use super::listener::{Method, Verifier};
 use crate::runtime::task::block_in_place;
 use crate::runtime::{lease_with_timeout, now_ms};
+use crate::security::tokens;
 
 /// Parsing a token can take many times its size, from memory that authenticated clients use too.
 const MAX_TOKEN_BYTES: usize = 64 << 10;
@@ -19,6 +21,9 @@ const MAX_TOKEN_BYTES: usize = 64 << 10;
 pub(crate) struct Exchange {
     scram: Option<Box<scram::Server>>,
     kerberos: Option<Box<gssapi::Server>>,
+    is_with_token: bool,
+    /// Set when a login with a delegation token has succeeded.
+    pub(crate) token_owner: Option<weir_net::Principal>,
 }
 
 impl Verifier {
@@ -39,18 +44,41 @@ impl Exchange {
         &mut self,
         verifier: &Verifier,
         message: &[u8],
-        image: impl FnOnce() -> std::sync::Arc<MetadataImage>,
+        image: impl Fn() -> std::sync::Arc<MetadataImage>,
+        token_key: Option<&TokenKey>,
         work: &Budget,
     ) -> Result<Step, Refusal> {
         match &verifier.method {
             Method::Plain(accounts) => accounts.verify(message),
             Method::Scram(hash, decoy_key) => match self.scram.take() {
-                Some(server) => server.finish(message),
+                Some(server) => match server.finish(message)? {
+                    Step::Done(Identity { name: id, .. }, last) if self.is_with_token => {
+                        let valid = tokens::owner(&image(), &id);
+                        let (owner, expires_ms) =
+                            valid.ok_or_else(|| Refusal::of(&id, "the delegation token has expired"))?;
+                        let name = self.token_owner.insert(owner).name().to_owned();
+                        Ok(Step::Done(Identity { name, expires_ms: Some(expires_ms) }, last))
+                    }
+                    step => Ok(step),
+                },
                 None => {
                     let nonce = scram::random_text().map_err(Refusal::new)?;
                     let lookup = |name: &str| credential(&image(), *hash, name);
-                    let (server, challenge) =
-                        scram::Server::start(*hash, message, &nonce, decoy_key, lookup)?;
+                    let lookup_token = |id: &str, salt: &[u8]| {
+                        let key = token_key
+                            .ok_or_else(|| Refusal::of(id, "delegation.token.secret.key is not set"))?;
+                        self.is_with_token = true;
+                        let is_known = image().security().tokens().contains_key(id);
+                        Ok(is_known.then(|| block_in_place(|| key.credential(id, *hash, salt))))
+                    };
+                    let (server, challenge) = scram::Server::start_with_tokens(
+                        *hash,
+                        message,
+                        &nonce,
+                        decoy_key,
+                        lookup,
+                        lookup_token,
+                    )?;
                     self.scram = Some(Box::new(server));
                     Ok(Step::Challenge(challenge))
                 }

@@ -131,12 +131,12 @@ fn requests(replaced: Release, is_member: bool, report: &mut Report) {
             continue;
         };
         match table::versions(key, is_member) {
+            // The share groups of 3.9 were a preview, and a topology description needs a Java plug-in.
+            _ if key.name().contains("Share") || key == ApiKey::StreamsGroupTopologyDescriptionUpdate => {}
             Some(ours) if ours.min > kafkas.min => {
                 versions.push(format!("{} v{}-v{}", key.name(), kafkas.min, ours.min - 1));
             }
             Some(_) => {}
-            // Their features are off, or the takeover is blocked.
-            None if key.name().contains("Share") || key.name().contains("Streams") => {}
             None => missing.push(key.name()),
         }
     }

@@ -266,9 +266,11 @@ fn check_dynamic_configs(config: &BrokerConfig, image: &MetadataImage, report: &
     for name in names.filter(|name| is_authentication_property(name)) {
         report.warn("sasl", format!("the dynamic config {name} has no effect; move it to the file"));
     }
-    if let count @ 1.. = image.security().tokens().len() {
+    if let count @ 1.. = image.security().tokens().len()
+        && crate::security::tokens::key(&dynamic).is_none()
+    {
         report
-            .warn("sasl", format!("there are {count} delegation tokens, and weir refuses logins with them"));
+            .warn("sasl", format!("there are {count} delegation tokens, but no delegation.token.secret.key"));
     }
     dynamic
 }

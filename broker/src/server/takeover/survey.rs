@@ -18,6 +18,7 @@ use crate::replica::segment_files;
 use crate::runtime::now_ms;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const SHARE_STATE_TOPIC: &str = "__share_group_state";
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The segments that a partition's own charge covers.
 const PREPAID_SEGMENTS: u64 = 2;
@@ -63,7 +64,7 @@ pub(super) fn partitions(
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => unreadable.push(format!("{} ({error})", dir.display())),
             }
-            if [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&partition.topic()) {
+            if [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC].contains(&partition.topic()) {
                 let estimate = || coordinator_state(&dir, partition.topic());
                 match (1..ATTEMPTS).fold(estimate(), |result, _| result.or_else(|_| estimate())) {
                     Ok(state) => {
@@ -115,6 +116,7 @@ fn coordinator_state(dir: &Path, topic: &str) -> Result<StateEstimate, ReplayErr
     let mut estimate = StateEstimate::new(SAMPLES);
     let add = match topic {
         OFFSETS_TOPIC => StateEstimate::add_group_record,
+        SHARE_STATE_TOPIC => StateEstimate::add_share_record,
         _ => StateEstimate::add_transaction_record,
     };
     segment_files::for_each_batch(dir, 0, |batch| {

@@ -233,7 +233,9 @@ pub(crate) fn compare(libs: &str, properties: &str) {
     let mut admins = addresses.map(|address| log_in(*address, "admin"));
     let mut users = addresses.map(|address| log_in(*address, "alice"));
     for admin in [&mut admins.kafka, &mut admins.weir] {
-        for (feature, level) in [("group.version", 1), ("transaction.version", 2)] {
+        for (feature, level) in
+            [("group.version", 1), ("transaction.version", 2), ("share.version", 1), ("streams.version", 1)]
+        {
             assert!(admin.client.call(&upgrade(feature, level), 2).error_code.is_ok());
             wait_until(feature, || has_level(&admin.client.call(&features(), 4), feature, level));
         }
@@ -298,6 +300,17 @@ pub(crate) fn compare(libs: &str, properties: &str) {
             DescribeTransactions,
             ConsumerGroupHeartbeat,
             ConsumerGroupDescribe,
+            CreateDelegationToken,
+            ShareGroupHeartbeat,
+            ShareGroupDescribe,
+            ShareFetch,
+            ShareAcknowledge,
+            WriteShareGroupState,
+            StreamsGroupHeartbeat,
+            StreamsGroupDescribe,
+            DescribeShareGroupOffsets,
+            AlterShareGroupOffsets,
+            DeleteShareGroupOffsets,
         ] {
             assert!(denied.contains(&api.code()), "{api} was never denied");
         }

@@ -651,13 +651,13 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ApiVersions, ""),
         "api_keys",
-        ("77 elements", "5"),
+        ("77 elements", "7"),
         "not all APIs are served yet, and some in versions that only 3.9 has",
     ),
     intended(
         (ApiKey::ApiVersions, ""),
         "supported_features",
-        ("7 elements", "3 elements"),
+        ("7 elements", "5 elements"),
         "a feature is listed when it is served",
     ),
     intended(

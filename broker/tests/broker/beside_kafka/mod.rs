@@ -31,6 +31,7 @@ mod produce;
 mod quotas;
 mod topics;
 mod transactions;
+mod typed_probes;
 mod value;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -72,7 +72,7 @@ macro_rules! ask {
         response
     }};
 }
-pub(crate) use ask;
+pub(crate) use {ask, each, new};
 
 /// The id of an open transaction and of a consumer group with a member.
 pub(crate) fn in_use(name: &str) -> String {
@@ -149,6 +149,7 @@ pub(crate) fn probe(side: &mut Side, api: ApiKey, set: usize, random: &mut fastr
         // Each connection has passed them.
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
         _ if is_stable || transactions_and_consumers(side, api, set) => usize::MAX,
+        _ if super::typed_probes::probe(side, api) => 0,
         _ => panic!("{api} is advertised and has no authorization probe; add one to {}", file!()),
     }
 }

@@ -87,6 +87,7 @@ impl Shard {
         let environment = self.consumers.as_ref().ok_or(GroupError::NotCoordinator)?;
         heartbeat.validate(environment.settings(group_id).assignors)?;
         match self.groups.get(group_id) {
+            Some(group) if group.typed.is_some() => Err(ConsumerError::not_a_consumer_group(group_id)),
             Some(group) => Ok(Arc::clone(&group.id)),
             None if request.member_epoch == JOIN_EPOCH => {
                 let group_id = Arc::from(group_id);

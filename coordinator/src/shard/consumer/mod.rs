@@ -111,7 +111,7 @@ impl Shard {
 }
 
 /// Refuses a change while the group is being deleted or earlier records cannot be written.
-fn check_writable(group: &Group) -> Result<(), GroupError> {
+pub(super) fn check_writable(group: &Group) -> Result<(), GroupError> {
     if group.is_in(GroupState::Dead) {
         return Err(GroupError::unavailable(Unavailable::GroupIsBeingDeleted));
     }
@@ -122,8 +122,9 @@ fn check_writable(group: &Group) -> Result<(), GroupError> {
 }
 
 /// Queues the records that the group's consumer state has journaled, then `more`.
-fn queue_records(group: &mut Group, more: Option<CoordinatorRecord>) {
+pub(super) fn queue_records(group: &mut Group, more: Option<CoordinatorRecord>) {
     let mut records = group.consumer.as_mut().map(|consumer| consumer.take_journal()).unwrap_or_default();
+    records.extend(group.typed.iter_mut().flat_map(|typed| typed.take_journal()));
     records.extend(more);
     if !records.is_empty() {
         group.outbox.get_or_insert_default().extend(records);
@@ -152,9 +153,12 @@ impl<'a> Turn<'a> {
     }
 
     /// Takes the group's changes to the log and registers its timers. To be called after every change.
-    fn publish(&mut self, group: &mut Group) {
+    pub(super) fn publish(&mut self, group: &mut Group) {
         queue_records(group, None);
         if let Some(wake_ms) = group.consumer.as_ref().map(|consumer| consumer.wake_ms) {
+            group.note_deadline(wake_ms);
+        }
+        if let Some(wake_ms) = group.typed.as_ref().map(|typed| typed.wake_ms()) {
             group.note_deadline(wake_ms);
         }
         let Some(outbox) = &mut group.outbox else { return };
@@ -166,7 +170,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Publishes, and responds once the log has everything that the response may depend on.
-    fn respond(&mut self, group: &mut Group, token: Token, response: Reply) {
+    pub(super) fn respond(&mut self, group: &mut Group, token: Token, response: Reply) {
         self.publish(group);
         match &mut group.outbox {
             Some(outbox) => outbox.hold(token, response),
@@ -184,7 +188,7 @@ impl<'a> Turn<'a> {
             group.outbox.take_if(|outbox| outbox.is_empty());
         }
         self.publish(group);
-        if group.consumer.is_none() && group.outbox.is_none() {
+        if group.consumer.is_none() && group.typed.is_none() && group.outbox.is_none() {
             // The timers of a classic group have waited for this.
             group.note_deadline(self.now_ms);
         }
@@ -202,10 +206,11 @@ impl<'a> Turn<'a> {
 
     /// Does what is due in a consumer group, or in a classic one whose conversion is not in the log yet. False for any other.
     pub(super) fn fire_consumer_group(&mut self, group: &mut Group) -> bool {
-        if group.consumer.is_none() && group.outbox.is_none() {
+        if group.consumer.is_none() && group.typed.is_none() && group.outbox.is_none() {
             return false;
         }
         group.wake_ms = i64::MAX;
+        self.fire_typed_group(group);
         let expired = group.consumer.as_mut().map(|it| it.take_expired(self.now_ms)).unwrap_or_default();
         if !expired.is_empty()
             && let Some(context) = self.context(&group.id)
@@ -225,6 +230,9 @@ impl<'a> Turn<'a> {
         group: &Group,
         request: &OffsetCommit,
     ) -> Option<Result<(), GroupError>> {
+        if let Some(typed) = group.typed.as_ref().filter(|_| !group.is_in(GroupState::Dead)) {
+            return Some(typed.validate_commit(request));
+        }
         let consumer = group.consumer.as_ref().filter(|_| !group.is_in(GroupState::Dead))?;
         let topics = self.consumers?.topics();
         let partitions = request

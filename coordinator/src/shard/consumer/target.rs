@@ -11,7 +11,7 @@ use crate::error::GroupError;
 use crate::shard::turn::Turn;
 
 /// Memory that is used only within a turn; it counts as state until it is dropped.
-pub(super) struct Scratch<'a> {
+pub(in crate::shard) struct Scratch<'a> {
     usage: &'a Usage,
     bytes: usize,
 }
@@ -23,14 +23,18 @@ impl Drop for Scratch<'_> {
 }
 
 impl<'a> Turn<'a> {
-    pub(super) fn scratch(&mut self, group_id: &Arc<str>, bytes: usize) -> Result<Scratch<'a>, GroupError> {
+    pub(in crate::shard) fn scratch(
+        &mut self,
+        group_id: &Arc<str>,
+        bytes: usize,
+    ) -> Result<Scratch<'a>, GroupError> {
         self.admit_bytes(group_id, bytes)?;
         Usage::shift(&self.usage.bytes, 0, bytes);
         Ok(Scratch { usage: self.usage, bytes })
     }
 
     /// Refuses a record that no batch could hold.
-    pub(super) fn check_record_size(&self, size_bytes: usize) -> Result<(), GroupError> {
+    pub(in crate::shard) fn check_record_size(&self, size_bytes: usize) -> Result<(), GroupError> {
         let limit_bytes = self.config.max_append_bytes;
         if size_bytes > limit_bytes {
             Err(GroupError::MessageTooLarge { size_bytes, limit_bytes })

@@ -40,11 +40,11 @@ fn a_bootstrap_that_a_crash_cut_off_is_aborted_and_written_again() {
 fn features_of_a_log_that_are_not_served_are_named_with_the_way_out() {
     let mut world = World::unregistered("");
     world.append(
-        &bootstrap_records(21, &[("streams.version", 1), ("group.version", 1), ("share.version", 1)])[1..],
+        &bootstrap_records(21, &[("other.version", 1), ("group.version", 1), ("future.version", 1)])[1..],
     );
     let reason = unsupported_features(world.image()).unwrap();
-    assert!(reason.contains("(share.version at level 1, streams.version at level 1)"), "{reason}");
-    assert!(reason.ends_with("downgrade --feature share.version=0 --feature streams.version=0"), "{reason}");
+    assert!(reason.contains("(future.version at level 1, other.version at level 1)"), "{reason}");
+    assert!(reason.ends_with("downgrade --feature future.version=0 --feature other.version=0"), "{reason}");
     let level = |level| {
         let mut world = World::unregistered("");
         world.append(&bootstrap_records(level, &[]));
@@ -170,7 +170,7 @@ fn features_move_only_inside_what_is_served() {
     refused(update("metadata.version", -1, 1), "cannot be less than 0");
     refused(update("metadata.version", 25, 0), "upgrade type");
     refused(update("metadata.version", 25, 2), "Can't downgrade to a newer version.");
-    refused(update("share.version", 1, 1), "does not support this feature");
+    refused(update("future.version", 1, 1), "does not support this feature");
     refused(update("group.version", 2, 1), "only supports versions 0-1");
     assert_eq!(update("group.version", 1, 1), ok());
     assert_eq!(update("group.version", 0, 2), ok());
@@ -186,9 +186,9 @@ fn features_move_only_inside_what_is_served() {
 #[test]
 fn features_that_were_finalized_elsewhere_can_be_lowered_to_0() {
     let mut world = World::new("");
-    world.append(&bootstrap_records(21, &[("share.version", 1)])[1..]);
+    world.append(&bootstrap_records(21, &[("future.version", 1)])[1..]);
     let update =
-        FeatureUpdateKey { feature: "share.version".to_owned(), upgrade_type: 2, ..Default::default() };
+        FeatureUpdateKey { feature: "future.version".to_owned(), upgrade_type: 2, ..Default::default() };
     let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
     let result = world.controller().update_features(&request);
     assert_eq!(world.commit(result).error_code, ErrorCode::NONE);

@@ -72,6 +72,9 @@ async fn describe(arguments: &Arguments, admin: &Admin, id: &str) -> Outcome<Opt
     if !arguments.admin.is_json() {
         match &*group.state {
             "Stable" => {}
+            "NotReady" => {
+                warn(&format!("a topic of group {id:?} is missing or has the wrong partition count"))
+            }
             "Empty" => warn(&format!("group {id:?} has no active members")),
             _ => warn(&format!("group {id:?} is rebalancing")),
         }
@@ -125,8 +128,12 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
 
 /// A row for each partition that is assigned or has a committed offset. The same is added to `item`.
 async fn offsets(admin: &Admin, group: &GroupDescription, item: &mut Value) -> Outcome<Rows> {
-    let committed = admin.group_offsets(&group.group_id).await?;
-    let mut owners: BTreeMap<_, _> = committed.keys().map(|partition| (partition, None)).collect();
+    let (committed, shared) = match &*group.group_type {
+        "share" => (BTreeMap::new(), admin.share_group_offsets(&group.group_id).await?),
+        _ => (admin.group_offsets(&group.group_id).await?, BTreeMap::new()),
+    };
+    let mut owners: BTreeMap<_, _> =
+        committed.keys().chain(shared.keys()).map(|partition| (partition, None)).collect();
     for member in &group.members {
         owners.extend(member.assignment.iter().map(|partition| (partition, Some(member))));
     }
@@ -137,6 +144,7 @@ async fn offsets(admin: &Admin, group: &GroupDescription, item: &mut Value) -> O
         let position = committed.get(partition);
         let (offset, end) = (position.map(|position| position.offset), ends.get(partition).copied());
         let lag = offset.zip(end).map(|(offset, end)| end.saturating_sub(offset));
+        let (offset, lag) = shared.get(partition).map_or((offset, lag), |(start, lag)| (Some(*start), *lag));
         total_lag = total_lag.saturating_add(lag.unwrap_or(0).max(0));
         rows.push(vec![
             group.group_id.clone(),

@@ -19,8 +19,16 @@ Examples:
   weir group -b localhost:9092 --describe --group billing
   weir group -b localhost:9092 --reset-offsets --group billing --topic orders --by-duration PT1H --execute";
 
-const STATES: [&str; 7] =
-    ["Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"];
+const STATES: [&str; 8] = [
+    "Empty",
+    "NotReady",
+    "Stable",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "Dead",
+];
 
 /// Arguments of `weir group`.
 #[derive(Debug, Args)]
@@ -33,7 +41,7 @@ const STATES: [&str; 7] =
         .conflicts_with_all(["list", "delete", "delete_offsets", "reset_offsets"]),
 )]
 pub(crate) struct Arguments {
-    /// List the consumer groups
+    /// List the consumer, share and streams groups
     #[arg(long, short = 'L')]
     list: bool,
     /// Show the groups' offsets and lag, their members, or their state
@@ -51,7 +59,7 @@ pub(crate) struct Arguments {
     /// A group's id; repeatable
     #[arg(long, short = 'G', value_parser = NonEmptyStringValueParser::new())]
     group: Vec<String>,
-    /// All consumer groups
+    /// All consumer groups; with --describe, also share and streams groups
     #[arg(long)]
     all_groups: bool,
     /// A topic or some of its partitions, such as orders:0,1; repeatable
@@ -70,7 +78,7 @@ pub(crate) struct Arguments {
     state: Option<Vec<String>>,
     /// With --list, show the protocol, and list only groups of the given ones
     #[arg(long = "type", value_name = "TYPE,…", num_args = 0..=1, value_delimiter = ',', ignore_case = true)]
-    #[arg(value_parser = ["classic", "consumer"], conflicts_with_all = ["describe", "delete", "delete_offsets", "reset_offsets"])]
+    #[arg(value_parser = ["classic", "consumer", "share", "streams"], conflicts_with_all = ["describe", "delete", "delete_offsets", "reset_offsets"])]
     group_type: Option<Vec<String>>,
     /// Also describe assignments and epochs
     #[arg(long, short = 'v')]
@@ -166,7 +174,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 impl Arguments {
     async fn group_ids(&self, admin: &Admin) -> Outcome<BTreeSet<String>> {
         if self.all_groups {
-            return Ok(consumer_groups(admin).await?.into_iter().map(|group| group.group_id).collect());
+            return Ok(all_groups(admin, self.describe)
+                .await?
+                .into_iter()
+                .map(|group| group.group_id)
+                .collect());
         }
         Ok(self.group.iter().cloned().collect())
     }
@@ -177,7 +189,7 @@ impl Arguments {
             filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
         };
         let mut rows = Vec::new();
-        for mut group in consumer_groups(admin).await? {
+        for mut group in all_groups(admin, true).await? {
             // Before Kafka 2.6, the list has no states.
             if group.state.is_none() && self.state.is_some() {
                 group.state = find(admin, &group.group_id).await?.map(|described| described.state);
@@ -204,10 +216,13 @@ impl Arguments {
     }
 }
 
-/// As in Kafka's tool, this leaves out the groups of Connect workers, and share and streams groups.
-async fn consumer_groups(admin: &Admin) -> Outcome<Vec<GroupListing>> {
+/// As in Kafka's tool, this leaves out the groups of Connect workers. Commands that change groups take consumer groups only.
+async fn all_groups(admin: &Admin, of_all_types: bool) -> Outcome<Vec<GroupListing>> {
     let mut groups = admin.list_groups().await?;
-    groups.retain(|group| matches!(&*group.protocol_type, "consumer" | ""));
+    groups.retain(|group| {
+        matches!(&*group.protocol_type, "consumer" | "")
+            || (of_all_types && matches!(&*group.group_type, "share" | "streams"))
+    });
     Ok(groups)
 }
 

@@ -9,7 +9,7 @@ use weir_metadata::properties::keys;
 use weir_protocol::messages::k01_fetch::FetchRequest;
 
 use super::response::{RESPONSE_BYTES, RESULT_BYTES, Sending};
-use super::{MAX_NAME_BYTES, refuse, session_request, session_request_bytes, sources};
+use super::{MAX_NAME_BYTES, refuse, session_request, session_request_bytes};
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
@@ -69,7 +69,7 @@ pub(super) async fn serve(
     let (image, throttle) = (&*broker.image, &*broker.throttles.leader);
     let follower = FollowerFetch {
         leaders,
-        sources: sources(broker),
+        sources: broker.sources(),
         image,
         throttle,
         replica_id,

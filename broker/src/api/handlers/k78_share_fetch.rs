@@ -1,0 +1,304 @@
+//! ShareFetch: applies the member's acknowledgements, then locks records for it and sends them as file ranges.
+//!
+//! Memory is handled as for Fetch: a request waits under a lease of `waiting`, and each attempt to acquire records first
+//! leases the largest response that it can lead to, so no record is locked and then withheld.
+
+mod response;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_budget::{Holder, Lease};
+use weir_coordinator::share::{Acquisition, ShareKey};
+use weir_metadata::properties::keys;
+use weir_protocol::messages::{ErrorCode, ShareFetchRequest, ShareFetchResponse};
+
+use crate::api::denied::Responded;
+use crate::api::request::Request;
+use crate::api::share_session::{PartitionResult, SessionRequest, led_partition};
+use crate::coordinators::errors::Refusal;
+use crate::replica::Watch;
+use crate::replica::share::{FINAL_EPOCH, PartitionId, SCAN_BYTES, ShareLeader};
+use crate::runtime::lease_or_retry;
+use crate::security::authorizer::Access;
+use crate::share;
+
+/// The handler's future, and what watches its connection.
+const WAITING_BYTES: usize = 2560;
+/// What a waiting request takes for each partition of its session.
+const WATCH_BYTES: usize = 4 * size_of::<usize>();
+/// The most ranges of acquired records and errors in a response.
+const MAX_ENTRIES: usize = 128;
+/// An acquired range, as a value and encoded.
+const RANGE_BYTES: usize = 72;
+/// A partition with records or an error, as a value and encoded.
+const RESULT_BYTES: usize = 384;
+/// Records must fit the frame's size field with their headers.
+const MAX_RECORD_BYTES: i32 = 1 << 30;
+/// The longest pause that is asked of a client whose request cannot wait here.
+const THROTTLE_MS: i32 = 500;
+const RECORD_LIMIT_MODE: i8 = 1;
+
+struct Fetch {
+    share: SessionRequest,
+    acquisition: Acquisition,
+    min_bytes: u32,
+    max_bytes: u32,
+    deadline: Instant,
+}
+
+pub(crate) async fn handle(mut request: Request) -> Responded {
+    let (broker, asked) = (Arc::clone(&request.broker), request.decode(ShareFetchRequest::decode)?);
+    let named = asked
+        .topics
+        .iter()
+        .map(|it| it.partitions.len())
+        .chain(asked.forgotten_topics_data.iter().map(|it| it.partitions.len()));
+    let result_bytes = named.sum::<usize>() * 2 * size_of::<PartitionResult>();
+    request.lease_more(result_bytes).await?;
+    let client = broker.quotas.client(&request.connection, &request.client_id);
+    let pause_ms = asked.max_wait_ms.clamp(0, THROTTLE_MS) as u32;
+    let mut fetch = match Fetch::begin(&request, asked, broker.quotas.max_fetch_bytes(client)) {
+        Ok(fetch) => fetch,
+        Err(Refusal(error_code, error_message)) => {
+            let response = ShareFetchResponse { error_code, error_message, ..Default::default() };
+            let pause_ms = if error_code == ErrorCode::SHARE_SESSION_LIMIT_REACHED { pause_ms } else { 0 };
+            return Ok(Some(
+                request.respond(|w| response.encode(w, request.version)).await?.throttled(pause_ms),
+            ));
+        }
+    };
+    let count = fetch.share.session.partition_count();
+    let waiting = lease_to_wait(&mut request, WAITING_BYTES + result_bytes + count * WATCH_BYTES);
+    let may_wait = waiting.is_some() || request.may_wait_for_peers();
+    fetch.share.confirm(&request, may_wait).await;
+
+    let plan_bytes = response::FIXED_BYTES
+        + SCAN_BYTES
+        + MAX_ENTRIES * RANGE_BYTES
+        + count.min(MAX_ENTRIES) * RESULT_BYTES
+        + 2 * result_bytes;
+    let (holder, mut watch) = (Holder::new("share fetch", request.connection.id), None);
+    loop {
+        let lease = lease_or_retry(&broker.budgets.large_fetch, plan_bytes as u64, holder).await?;
+        let is_last = waiting.is_none() || Instant::now() >= fetch.deadline;
+        let is_due = Box::pin(fetch.attempt(&request, is_last)).await;
+        if is_due || is_last {
+            let (response, record_bytes) = response::encode(&request, fetch.share, lease)?;
+            let pause_ms = if is_due || waiting.is_some() { 0 } else { pause_ms };
+            return Ok(Some(
+                response.throttled(broker.quotas.share_fetch(client, record_bytes).max(pause_ms)),
+            ));
+        }
+        drop(lease);
+        match &watch {
+            // Registered first, then tried once more, so that no change in between is missed.
+            None => watch = Some(fetch.watch()),
+            Some(watch) => {
+                let began = Instant::now();
+                let _expired = tokio::time::timeout_at(fetch.deadline.into(), watch.changed()).await;
+                request.connection.waited(began);
+            }
+        }
+    }
+}
+
+/// Share fetches leave a quarter of the budget to other requests.
+fn lease_to_wait(request: &mut Request, bytes: usize) -> Option<Lease> {
+    let waiting = &request.broker.budgets.waiting;
+    let lease = waiting.try_lease(bytes as u64, Holder::new("waiting share fetch", request.connection.id));
+    let lease = lease.ok().filter(|_| waiting.used() <= waiting.limit() / 4 * 3);
+    match lease {
+        Some(_) => request.park(),
+        None => request
+            .broker
+            .telemetry
+            .limit_reached(keys::MAX_WAITING_REQUESTS.name, &"cannot delay a share fetch"),
+    }
+    lease
+}
+
+impl Fetch {
+    fn begin(request: &Request, asked: ShareFetchRequest, quota_bytes: u64) -> Result<Self, Refusal> {
+        let broker = &request.broker;
+        if asked.is_renew_ack
+            && [asked.max_bytes, asked.min_bytes, asked.max_records, asked.max_wait_ms] != [0; 4]
+        {
+            request.authorized();
+            return Err(Refusal(
+                ErrorCode::INVALID_REQUEST,
+                Some("A request that renews locks cannot fetch.".to_owned()),
+            ));
+        }
+        let named = || {
+            asked.topics.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| ((topic.topic_id, it.partition_index), &it.acknowledgement_batches))
+            })
+        };
+        let opening = if named().all(|(_, batches)| batches.is_empty()) {
+            Ok(())
+        } else {
+            Err(ErrorCode::INVALID_REQUEST)
+        };
+        let mut share = SessionRequest::begin(
+            request,
+            [&asked.group_id, &asked.member_id],
+            asked.share_session_epoch,
+            opening,
+        )?;
+        let forgotten = asked
+            .forgotten_topics_data
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+        if share.epoch != FINAL_EPOCH {
+            let updated =
+                broker.share_sessions.update(&share.session, named().map(|(id, _)| id), forgotten.collect());
+            updated.inspect_err(|_| broker.share_sessions.close(&share.session, &share.settings))?;
+        }
+        for (id, batches) in named() {
+            let batches =
+                batches.iter().map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
+            share.acknowledge(request, id, batches, asked.is_renew_ack);
+        }
+        share.results.sort_unstable_by_key(|result| result.id);
+
+        let mut acquisition = Acquisition::default();
+        (acquisition.owner, acquisition.max_ranges) = (share.session.owner, MAX_ENTRIES);
+        acquisition.max_records = asked.max_records.into();
+        acquisition.is_strict = asked.share_acquire_mode == RECORD_LIMIT_MODE;
+        let max_bytes = quota_bytes
+            .min(asked.max_bytes.min(broker.fetch_max_bytes).clamp(0, MAX_RECORD_BYTES) as u64)
+            as u32;
+        let deadline = Instant::now() + Duration::from_millis(asked.max_wait_ms.max(0) as u64);
+        Ok(Fetch {
+            share,
+            acquisition,
+            min_bytes: max_bytes.min(asked.min_bytes.max(0) as u32),
+            max_bytes,
+            deadline,
+        })
+    }
+
+    fn watch(&self) -> Watch {
+        let (session, mut watch) = (&self.share.session, Watch::default());
+        for leader in (0..session.partition_count()).filter_map(|index| session.partition(index)?.1) {
+            watch.add(Arc::clone(&leader.partition));
+        }
+        watch
+    }
+
+    /// A session's share partition, which is opened if necessary; `None` without memory.
+    fn leader(
+        &self,
+        request: &Request,
+        access: &Access,
+        id: PartitionId,
+        known: Option<Arc<ShareLeader>>,
+    ) -> Result<Option<Arc<ShareLeader>>, ErrorCode> {
+        let (session, known) = (&self.share.session, known.filter(|it| it.is_led()));
+        if known.is_some() && access.is_unrestricted() {
+            return Ok(known);
+        }
+        let led = led_partition(&request.broker, access, id)?;
+        Ok(known.or_else(|| {
+            let opened = share::open(&request.broker, ShareKey::new(session.group_id(), id), led);
+            session.set_leader(id, opened.clone());
+            opened
+        }))
+    }
+
+    /// Also true if a partition has an error to report.
+    async fn has_min_bytes(&self, request: &Request, access: &Access) -> bool {
+        let (session, mut bytes) = (&self.share.session, 0);
+        for index in 0..session.partition_count() {
+            let readable = match session
+                .partition(index)
+                .map_or(Ok(None), |(id, known)| self.leader(request, access, id, known))
+            {
+                Ok(Some(leader)) => {
+                    leader
+                        .readable_bytes(request.broker.sources(), self.min_bytes, &self.share.settings)
+                        .await
+                }
+                other => other.map(|_| 0),
+            };
+            bytes += readable.unwrap_or(self.min_bytes.into());
+        }
+        bytes >= self.min_bytes.into()
+    }
+
+    /// Acquires what is available, from another partition first in each request. Returns whether the response is due.
+    async fn attempt(&mut self, request: &Request, is_last: bool) -> bool {
+        let (broker, access, count) =
+            (&request.broker, request.access(), self.share.session.partition_count());
+        if count == 0 || self.acquisition.max_records <= 0 {
+            return true;
+        } else if self.min_bytes > 1 && !is_last && !self.has_min_bytes(request, &access).await {
+            return false;
+        }
+        let (sources, mut is_first) = (broker.sources(), true);
+        for index in (self.share.epoch.max(0) as usize..).take(count) {
+            let Some((id, known)) = self.share.session.partition(index) else { break };
+            let left = &self.acquisition;
+            let is_full =
+                left.max_records <= 0 || (!is_first && (self.max_bytes == 0 || sources.lacks_descriptors()));
+            if is_full || left.max_ranges == 0 {
+                break;
+            }
+            let acquire = async {
+                let Some(leader) = self.leader(request, &access, id, known)? else { return Ok(None) };
+                let delivery =
+                    leader.acquire(sources, (self.max_bytes, is_first), left, &self.share.settings).await?;
+                Ok(delivery.inspect(|it| {
+                    broker.telemetry.metrics.fetched(
+                        Some(&leader.partition.traffic),
+                        it.records.size_bytes(),
+                        false,
+                    )
+                }))
+            };
+            match acquire.await {
+                Ok(None) => {}
+                Ok(Some(delivery)) => {
+                    is_first = false;
+                    self.max_bytes =
+                        u64::from(self.max_bytes).saturating_sub(delivery.records.size_bytes()) as u32;
+                    self.acquisition.max_ranges -= delivery.acquired.len();
+                    self.acquisition.max_records -=
+                        delivery.acquired.iter().map(|it| it.last_offset - it.first_offset + 1).sum::<i64>();
+                    self.result(id).delivery = Some(Box::new(delivery));
+                }
+                Err(code) => {
+                    self.share.session.set_leader(id, None);
+                    self.acquisition.max_ranges -= 1;
+                    self.result(id).fetch_code = code;
+                }
+            }
+        }
+        self.acquisition.max_ranges < MAX_ENTRIES
+    }
+
+    fn result(&mut self, id: PartitionId) -> &mut PartitionResult {
+        let results = &mut self.share.results;
+        let index = results.binary_search_by_key(&id, |it| it.id).unwrap_or_else(|index| {
+            results.insert(index, PartitionResult::new(id));
+            index
+        });
+        &mut results[index]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_share_fetch_that_waits_fits_in_its_charge() {
+        fn size_of_future<A, F>(_: impl Fn(A) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = size_of_future(super::handle) + 64 + crate::api::table::LOOK_BYTES;
+        assert!(bytes <= super::WAITING_BYTES, "{bytes}");
+    }
+}

@@ -1,0 +1,166 @@
+//! What ShareFetch and ShareAcknowledge have in common: the member's session, acknowledgements and leader hints.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_coordinator::share::{Acknowledgement, DeliverySettings, ShareKey, SharePartition};
+use weir_metadata::acl::{Operation, Resource};
+use weir_protocol::messages::{ErrorCode, ShareFetchNodeEndpoint};
+
+use super::request::Request;
+use super::typed_groups::check_share_member;
+use crate::broker::Broker;
+use crate::coordinators::errors::Refusal;
+use crate::replica::Partition;
+use crate::replica::share::{Delivery, FINAL_EPOCH, INITIAL_EPOCH, PartitionId, Session, ShareLeader};
+use crate::security::authorizer::Access;
+use crate::share::is_disconnected;
+
+/// How long an acknowledgement waits for the share coordinator; less than a client's request timeout.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// One partition of a response.
+#[derive(Default)]
+pub(super) struct PartitionResult {
+    pub(super) id: PartitionId,
+    pub(super) fetch_code: ErrorCode,
+    pub(super) acknowledge_code: ErrorCode,
+    pub(super) delivery: Option<Box<Delivery>>,
+    /// The version that must be written before the acknowledgements are confirmed.
+    unconfirmed: Option<(Arc<ShareLeader>, u64)>,
+}
+
+impl PartitionResult {
+    pub(super) fn new(id: PartitionId) -> Self {
+        PartitionResult { id, ..Default::default() }
+    }
+
+    /// The leader and its epoch, if an error is about them (KIP-951).
+    pub(super) fn current_leader(&self, broker: &Broker) -> Option<(i32, i32)> {
+        [self.fetch_code, self.acknowledge_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER).then(|| {
+            broker
+                .image
+                .load()
+                .topics()
+                .partition(self.id.0, self.id.1)
+                .map_or((-1, -1), |it| (it.leader, it.leader_epoch))
+        })
+    }
+}
+
+/// A request within a share session.
+pub(super) struct SessionRequest {
+    pub(super) session: Arc<Session>,
+    pub(super) settings: DeliverySettings,
+    pub(super) epoch: i32,
+    pub(super) results: Vec<PartitionResult>,
+}
+
+impl SessionRequest {
+    /// Finds or opens the session. `opening` is whether this request could open one.
+    pub(super) fn begin(
+        request: &Request,
+        [group_id, member_id]: [&Option<String>; 2],
+        epoch: i32,
+        opening: Result<(), ErrorCode>,
+    ) -> Result<Self, Refusal> {
+        let (broker, member_id) = (&request.broker, member_id.as_deref().unwrap_or_default());
+        let _access = check_share_member(request, group_id.as_deref().unwrap_or_default(), member_id)?;
+        let group_id = group_id.as_deref().ok_or(ErrorCode::INVALID_REQUEST)?;
+        let (sessions, settings) = (&broker.share_sessions, broker.groups.configs().delivery(group_id));
+        let mut known = sessions.find(group_id, member_id);
+        if let Some(ended) =
+            known.take_if(|it| it.connection_id != request.connection.id && is_disconnected(broker, it))
+        {
+            sessions.close(&ended, &settings);
+        }
+        let session = match known {
+            _ if epoch == INITIAL_EPOCH => {
+                opening.and_then(|()| sessions.open(group_id, member_id, request.connection.id))
+            }
+            Some(session) => session.advance(epoch).map(|()| session),
+            None => Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
+        };
+        Ok(SessionRequest { session: session?, settings, epoch, results: Vec::new() })
+    }
+
+    /// Adds a partition to the response, and applies its acknowledgements.
+    pub(super) fn acknowledge<'a>(
+        &mut self,
+        request: &Request,
+        id: PartitionId,
+        batches: impl ExactSizeIterator<Item = Acknowledgement<'a>> + Clone,
+        may_renew: bool,
+    ) {
+        let (broker, settings, mut result) = (&request.broker, &self.settings, PartitionResult::new(id));
+        let apply = || {
+            if !SharePartition::are_valid(batches.clone(), may_renew) {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+            led_partition(broker, &request.access(), id)?;
+            let leader = broker.share_leaders.get(&ShareKey::new(self.session.group_id(), id));
+            let leader = leader.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+            let applied = leader.change(settings, |records, context| {
+                records
+                    .acknowledge(context.now_ms, self.session.owner, batches.clone(), settings, context.grow)
+                    .map(|()| records.version())
+            });
+            Ok((leader, applied?.ok_or(ErrorCode::INVALID_RECORD_STATE)??))
+        };
+        match (batches.len() > 0).then(apply).transpose() {
+            Ok(unconfirmed) => result.unconfirmed = unconfirmed,
+            Err(code) => result.acknowledge_code = code,
+        }
+        self.results.push(result);
+    }
+
+    /// Closes the session if the request asks for that, and waits until the acknowledgements are durable.
+    pub(super) async fn confirm(&mut self, request: &Request, may_wait: bool) {
+        if self.epoch == FINAL_EPOCH {
+            request.broker.share_sessions.close(&self.session, &self.settings);
+        }
+        let began = Instant::now();
+        let deadline = if may_wait { began + WRITE_TIMEOUT } else { began };
+        for result in &mut self.results {
+            if let Some((leader, version)) = result.unconfirmed.take() {
+                let written = tokio::time::timeout_at(deadline.into(), leader.written(version)).await;
+                result.acknowledge_code =
+                    written.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)).err().unwrap_or_default();
+            }
+        }
+        request.connection.waited(began);
+    }
+
+    /// The endpoints of the leaders that the response names.
+    pub(super) fn leader_endpoints(&self, request: &Request) -> Vec<ShareFetchNodeEndpoint> {
+        let (broker, mut endpoints) = (&request.broker, Vec::<ShareFetchNodeEndpoint>::new());
+        for (node_id, _) in self.results.iter().filter_map(|it| it.current_leader(broker)) {
+            let image = broker.image.load();
+            if endpoints.iter().all(|known| known.node_id != node_id)
+                && let Some((host, port)) = broker.address_of(&image, node_id, request.connection.listener)
+            {
+                let rack = image.cluster().broker(node_id).and_then(|it| it.rack.clone());
+                endpoints.push(ShareFetchNodeEndpoint {
+                    node_id,
+                    host: host.to_owned(),
+                    port,
+                    rack,
+                    ..Default::default()
+                });
+            }
+        }
+        endpoints
+    }
+}
+
+/// A partition that the client may read and this broker leads, with its leader epoch.
+pub(super) fn led_partition(
+    broker: &Broker,
+    access: &Access,
+    (topic_id, index): PartitionId,
+) -> Result<(Arc<Partition>, i32), ErrorCode> {
+    let topic = broker.topics.by_id(topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    access.check(Operation::Read, Resource::Topic(&topic.name))?;
+    let partition = topic.served(index)?;
+    partition.leading_epoch(-1).map(|epoch| (partition, epoch))
+}

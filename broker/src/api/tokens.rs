@@ -1,0 +1,84 @@
+//! What the delegation token APIs have in common: who may call them, forwarding, and finding a token by its HMAC.
+
+use std::sync::Arc;
+
+use weir_metadata::controller::{Controller, ControllerResult};
+use weir_metadata::properties::SecurityProtocol;
+use weir_net::sasl::delegation::TokenKey;
+use weir_protocol::messages::{
+    ApiKey, CreateDelegationTokenResponse, ErrorCode, RenewDelegationTokenResponse,
+};
+
+use super::denied::{Refusal, Responded};
+use super::request::Request;
+use super::table::Handling;
+use crate::broker::{Broker, MemberRole, StandaloneRole};
+use crate::cluster::errors::controller_code;
+use crate::runtime::task::block_in_place;
+
+/// The client must be authenticated, and not with a token, or a token could prolong itself.
+pub(super) fn check_allowed(request: &Request) -> Result<(), ErrorCode> {
+    let principal = request.connection.principal();
+    let is_allowed = match request.broker.listener_protocol(request.connection.listener) {
+        SecurityProtocol::Plaintext => false,
+        SecurityProtocol::Ssl => !principal.is_anonymous(),
+        _ => !principal.is_token_authenticated(),
+    };
+    is_allowed.then_some(()).ok_or(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+}
+
+pub(super) fn key(broker: &Broker) -> Result<&TokenKey, ErrorCode> {
+    broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+}
+
+/// Type and name of a principal.
+pub(super) fn split(principal: &str) -> (String, String) {
+    let (principal_type, name) = principal.split_once(':').unwrap_or(("", principal));
+    (principal_type.to_owned(), name.to_owned())
+}
+
+/// The controller does not know the client's listener, so that check comes first.
+pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
+    request.authorized();
+    match check_allowed(&request) {
+        Ok(()) => Box::pin(super::forward::handle(request, role, refuse)),
+        Err(code) => Box::pin(refuse(request, code.into())),
+    }
+}
+
+async fn refuse(request: Request, why: Refusal) -> Responded {
+    if request.api != ApiKey::CreateDelegationToken {
+        return respond_with_expiry(&request, Err(why.code)).await;
+    }
+    let response = CreateDelegationTokenResponse { error_code: why.code, ..Default::default() };
+    Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+/// Renews or expires a token. `decide` gets its id and the client's principal.
+pub(super) async fn change_expiry(
+    mut request: Request,
+    role: &StandaloneRole,
+    hmac: &[u8],
+    decide: impl FnOnce(Controller<'_>, &str, &str) -> ControllerResult<Result<i64, ErrorCode>> + Send + 'static,
+) -> Responded {
+    let changed = async {
+        check_allowed(&request)?;
+        let (key, principal) = (key(&request.broker)?, request.connection.principal().to_string());
+        let find =
+            || request.broker.image().security().tokens().keys().find(|id| key.is_hmac_of(id, hmac)).cloned();
+        let id = block_in_place(find).ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
+        request
+            .command(&role.controller, move |it| decide(it, &id, &principal))
+            .await
+            .map_err(|error| controller_code(&error))?
+    };
+    let result = changed.await;
+    respond_with_expiry(&request, result).await
+}
+
+/// RenewDelegationToken and ExpireDelegationToken have the same response.
+async fn respond_with_expiry(request: &Request, result: Result<i64, ErrorCode>) -> Responded {
+    let (error_code, expiry_timestamp_ms) = (result.err().unwrap_or(ErrorCode::NONE), result.unwrap_or(-1));
+    let response = RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() };
+    Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}

@@ -1,0 +1,213 @@
+//! The settings of share and streams groups: group configs over the broker's properties.
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use weir_coordinator::share::DeliverySettings;
+use weir_coordinator::{MembershipSettings, ShareSettings, StreamsSettings};
+use weir_metadata::controller::{SHARE_VERSION, STREAMS_VERSION};
+use weir_metadata::image::{MetadataImage, resource_type};
+use weir_metadata::properties::{BrokerConfig, FromValue, OffsetReset, keys};
+
+/// A group config, and the broker properties of its default, its minimum and its maximum. An empty name is no bound.
+type Bounded = [&'static str; 4];
+
+const SHARE_MEMBERSHIP: [Bounded; 3] = [
+    [
+        "share.session.timeout.ms",
+        "group.share.session.timeout.ms",
+        "group.share.min.session.timeout.ms",
+        "group.share.max.session.timeout.ms",
+    ],
+    [
+        "share.heartbeat.interval.ms",
+        "group.share.heartbeat.interval.ms",
+        "group.share.min.heartbeat.interval.ms",
+        "group.share.max.heartbeat.interval.ms",
+    ],
+    [
+        "share.assignment.interval.ms",
+        "group.share.assignment.interval.ms",
+        "group.share.min.assignment.interval.ms",
+        "group.share.max.assignment.interval.ms",
+    ],
+];
+const STREAMS_MEMBERSHIP: [Bounded; 3] = [
+    [
+        "streams.session.timeout.ms",
+        "group.streams.session.timeout.ms",
+        "group.streams.min.session.timeout.ms",
+        "group.streams.max.session.timeout.ms",
+    ],
+    [
+        "streams.heartbeat.interval.ms",
+        "group.streams.heartbeat.interval.ms",
+        "group.streams.min.heartbeat.interval.ms",
+        "group.streams.max.heartbeat.interval.ms",
+    ],
+    [
+        "streams.assignment.interval.ms",
+        "group.streams.assignment.interval.ms",
+        "group.streams.min.assignment.interval.ms",
+        "group.streams.max.assignment.interval.ms",
+    ],
+];
+const LOCK_DURATION: Bounded = [
+    "share.record.lock.duration.ms",
+    "group.share.record.lock.duration.ms",
+    "group.share.min.record.lock.duration.ms",
+    "group.share.max.record.lock.duration.ms",
+];
+const DELIVERY_LIMIT: Bounded = [
+    "share.delivery.count.limit",
+    "group.share.delivery.count.limit",
+    "group.share.min.delivery.count.limit",
+    "group.share.max.delivery.count.limit",
+];
+const RECORD_LOCKS: Bounded = [
+    "share.partition.max.record.locks",
+    "group.share.partition.max.record.locks",
+    "group.share.min.partition.max.record.locks",
+    "group.share.max.partition.max.record.locks",
+];
+const INITIAL_DELAY: Bounded =
+    ["streams.initial.rebalance.delay.ms", "group.streams.initial.rebalance.delay.ms", "", ""];
+const STANDBY_REPLICAS: Bounded = [
+    "streams.num.standby.replicas",
+    "group.streams.num.standby.replicas",
+    "",
+    "group.streams.max.standby.replicas",
+];
+const TASK_OFFSET_INTERVAL: Bounded = [
+    "streams.task.offset.interval.ms",
+    "group.streams.task.offset.interval.ms",
+    "group.streams.min.task.offset.interval.ms",
+    "",
+];
+
+#[derive(Debug)]
+pub(crate) struct GroupConfigs {
+    image: Arc<ArcSwap<MetadataImage>>,
+    broker: BrokerConfig,
+    node_id: String,
+}
+
+impl GroupConfigs {
+    pub(super) fn new(config: &BrokerConfig, image: &Arc<ArcSwap<MetadataImage>>) -> Self {
+        GroupConfigs {
+            image: Arc::clone(image),
+            broker: config.clone(),
+            node_id: config.node_id().to_string(),
+        }
+    }
+
+    fn level(&self, feature: &str) -> i16 {
+        self.image.load().features().level(feature)
+    }
+
+    /// Why share groups are disabled, if they are.
+    pub(crate) fn share_disabled(&self) -> Option<&'static str> {
+        (self.level(SHARE_VERSION) < 1)
+            .then_some("Share groups are disabled: run `weir features --upgrade --feature share.version=2`.")
+    }
+
+    /// Why streams groups are disabled, if they are.
+    pub(crate) fn streams_disabled(&self) -> Option<&'static str> {
+        if !self.broker.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS).iter().any(|name| name == "streams")
+        {
+            return Some(
+                "Streams groups are disabled: add `streams` to group.coordinator.rebalance.protocols.",
+            );
+        }
+        (self.level(STREAMS_VERSION) < 1).then_some(
+            "Streams groups are disabled: run `weir features --upgrade --feature streams.version=1`.",
+        )
+    }
+
+    fn stored<T: FromStr>(&self, resource_type: i8, resource: &str, name: &str) -> Option<T> {
+        self.image.load().configs().get(resource_type, resource)?.get(name)?.trim().parse().ok()
+    }
+
+    fn text(&self, group_id: &str, name: &str) -> Option<String> {
+        self.stored(resource_type::GROUP, group_id, name)
+    }
+
+    fn is(&self, group_id: &str, name: &str, value: &str) -> bool {
+        self.text(group_id, name).is_some_and(|text| text.eq_ignore_ascii_case(value))
+    }
+
+    fn number(&self, group_id: &str, [name, default, min, max]: Bounded) -> i32 {
+        let property = |name| i32::from_value(self.broker.value(name));
+        let dynamic = |resource| self.stored(resource_type::BROKER, resource, default);
+        match self.stored::<i32>(resource_type::GROUP, group_id, name) {
+            // The bounds may have been narrowed since the override was accepted.
+            Some(own) => own.min(property(max).unwrap_or(i32::MAX)).max(property(min).unwrap_or(0)),
+            None => dynamic(&self.node_id).or_else(|| dynamic("")).or_else(|| property(default)).unwrap_or(0),
+        }
+    }
+
+    fn membership(
+        &self,
+        group_id: &str,
+        names: [Bounded; 3],
+        max_size: keys::Key<i32>,
+    ) -> MembershipSettings {
+        let mut it = MembershipSettings::default();
+        [it.session_timeout_ms, it.heartbeat_interval_ms, it.assignment_interval_ms] =
+            names.map(|name| self.number(group_id, name));
+        it.max_size = self.broker.get(max_size).max(0) as usize;
+        it
+    }
+
+    pub(super) fn share(&self, group_id: &str) -> ShareSettings {
+        let mut it = ShareSettings::default();
+        it.membership = self.membership(group_id, SHARE_MEMBERSHIP, keys::GROUP_SHARE_MAX_SIZE);
+        it.initialize_retry_ms = self.broker.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS);
+        it
+    }
+
+    pub(super) fn streams(&self, group_id: &str) -> StreamsSettings {
+        let mut it = StreamsSettings::default();
+        it.membership = self.membership(group_id, STREAMS_MEMBERSHIP, keys::GROUP_STREAMS_MAX_SIZE);
+        it.initial_rebalance_delay_ms = self.number(group_id, INITIAL_DELAY);
+        it.standby_replicas = self.number(group_id, STANDBY_REPLICAS).max(0) as usize;
+        it.task_offset_interval_ms = self.number(group_id, TASK_OFFSET_INTERVAL);
+        it.acceptable_recovery_lag =
+            (self.stored(resource_type::GROUP, group_id, "streams.acceptable.recovery.lag"))
+                .unwrap_or_else(|| self.broker.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG));
+        it.rack_aware_tags = match self.text(group_id, "streams.rack.aware.assignment.tags") {
+            Some(tags) => {
+                tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
+            }
+            None => self.broker.get(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
+        };
+        it
+    }
+
+    pub(crate) fn delivery(&self, group_id: &str) -> DeliverySettings {
+        let mut it = DeliverySettings::default();
+        it.lock_duration_ms = self.number(group_id, LOCK_DURATION);
+        it.delivery_limit = self.number(group_id, DELIVERY_LIMIT).try_into().unwrap_or(i16::MAX);
+        it.max_record_locks = self.number(group_id, RECORD_LOCKS).into();
+        it.allows_renewal = !self.is(group_id, "share.renew.acknowledge.enable", "false");
+        it.read_committed = self.is(group_id, "share.isolation.level", "read_committed");
+        it.has_dead_letter_topic = self.dead_letter_topic(group_id).is_some();
+        it
+    }
+
+    pub(crate) fn offset_reset(&self, group_id: &str) -> OffsetReset {
+        self.text(group_id, "share.auto.offset.reset")
+            .and_then(|text| OffsetReset::parse(&text))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn dead_letter_topic(&self, group_id: &str) -> Option<String> {
+        self.text(group_id, "errors.deadletterqueue.topic.name")
+            .filter(|name| !name.is_empty() && self.level(SHARE_VERSION) >= 2)
+    }
+
+    pub(crate) fn copies_dead_letters(&self, group_id: &str) -> bool {
+        self.is(group_id, "errors.deadletterqueue.copy.record.enable", "true")
+    }
+}

@@ -1,0 +1,200 @@
+//! Finds and locks records for a share fetch. Only batch headers are read; the records stay file ranges.
+
+use std::io;
+
+use weir_coordinator::share::{Acquisition, DeliverySettings, LogBatch, StateBatch};
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES};
+use weir_storage::transaction_index::AbortedTxn;
+use weir_storage::{Isolation, StorageError};
+use weir_tier::segment::read_ranges;
+
+use super::ShareLeader;
+use crate::replica::RecordSource;
+use crate::replica::errors::storage_code;
+use crate::replica::read::Sources;
+use crate::replica::remote::RemoteFetch;
+use crate::runtime::watchdog::yield_now;
+
+/// The most batches that one fetch takes from a partition.
+const MAX_BATCHES: usize = 512;
+/// The memory of their list.
+pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<LogBatch>() + size_of::<u32>());
+/// The headers of small batches are read together.
+const WINDOW_BYTES: usize = 4096;
+
+/// Whole batches, and which of their records the member has acquired.
+pub(crate) struct Delivery {
+    pub(crate) records: RecordSource,
+    pub(crate) acquired: Vec<StateBatch>,
+}
+
+type Located = Option<(RecordSource, Vec<AbortedTxn>)>;
+
+impl ShareLeader {
+    fn failed(&self, sources: Sources<'_>, error: &StorageError) -> ErrorCode {
+        sources.telemetry.storage_failed("read", self.partition.name(), error);
+        storage_code(error)
+    }
+
+    /// `None` also while remote records are being downloaded, which then wakes the partition's watchers.
+    async fn locate(&self, sources: Sources<'_>, fetch: RemoteFetch) -> Result<Located, ErrorCode> {
+        let (partition, offset) = (&self.partition, fetch.offset);
+        let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
+        let local = partition
+            .look_up(|| partition.read(offset, fetch.max_bytes, fetch.min_one_batch, isolation))
+            .await;
+        let read = match sources.remote.zip(partition.remote_holding(offset)) {
+            Some((reads, remote)) => reads.fetch(remote, partition, fetch)?,
+            None if offset < partition.log_start_offset().get() => return Ok(None),
+            None => local.map_err(|error| self.failed(sources, &error))?,
+        };
+        Ok(read.records.map(|records| (records, read.aborted)))
+    }
+
+    /// The batch that has `offset`, for its dead letter.
+    pub(crate) async fn batch_at(
+        &self,
+        sources: Sources<'_>,
+        offset: i64,
+    ) -> Result<Option<RecordSource>, ErrorCode> {
+        let fetch = RemoteFetch {
+            connection: self.reader_id - 1,
+            offset,
+            max_bytes: 1,
+            min_one_batch: true,
+            read_committed: false,
+        };
+        Ok(self.locate(sources, fetch).await?.map(|(records, _)| records))
+    }
+
+    /// The offsets to read, unless the log has none of them yet.
+    fn wanted(&self, max_records: i64, settings: &DeliverySettings) -> Result<Option<(i64, i64)>, ErrorCode> {
+        let partition = &self.partition;
+        let mut wanted = self.look(|records| records.wanted(max_records, settings))?.flatten();
+        if wanted.is_some_and(|(first, _)| first < partition.log_start_offset().get()) {
+            wanted = self.change(settings, |records, _| records.wanted(max_records, settings))?.flatten();
+        }
+        let end = if settings.read_committed {
+            partition.last_stable_offset().get()
+        } else {
+            partition.high_watermark().get()
+        };
+        Ok(wanted.filter(|(first, _)| *first < end))
+    }
+
+    /// What it counts towards a fetch's `min_bytes`. Waiting adds nothing to a sealed segment.
+    pub(crate) async fn readable_bytes(
+        &self,
+        sources: Sources<'_>,
+        min_bytes: u32,
+        settings: &DeliverySettings,
+    ) -> Result<u64, ErrorCode> {
+        let Some((offset, _)) = self.wanted(1, settings)? else { return Ok(0) };
+        if offset < self.partition.active_base_offset() {
+            return Ok(min_bytes.into());
+        }
+        let fetch = RemoteFetch {
+            connection: self.reader_id,
+            offset,
+            max_bytes: i32::MAX as u32,
+            min_one_batch: true,
+            read_committed: settings.read_committed,
+        };
+        Ok(self.locate(sources, fetch).await?.map_or(0, |(records, _)| records.size_bytes()))
+    }
+
+    /// Acquires records of at most `max_bytes`. No lock is held during the read, so another fetch may take them first.
+    pub(crate) async fn acquire(
+        &self,
+        sources: Sources<'_>,
+        (max_bytes, min_one_batch): (u32, bool),
+        acquisition: &Acquisition,
+        settings: &DeliverySettings,
+    ) -> Result<Option<Delivery>, ErrorCode> {
+        let mut tried = None;
+        while let Some((offset, last)) = self.wanted(acquisition.max_records, settings)?
+            && tried.replace(offset) != Some(offset)
+        {
+            let fetch = RemoteFetch {
+                connection: self.reader_id,
+                offset,
+                max_bytes,
+                min_one_batch,
+                read_committed: settings.read_committed,
+            };
+            let Some((mut records, aborted)) = self.locate(sources, fetch).await? else { continue };
+            let scanned = self.partition.disk.reads.run(|| {
+                let path = || records.ranges()[0].file.path().to_owned();
+                scan(&records, last, &aborted).map_err(|source| StorageError::Io {
+                    action: "read",
+                    path: path(),
+                    source,
+                })
+            });
+            let (batches, ends) = scanned.await.map_err(|error| self.failed(sources, &error))?;
+            if !self.is_led() {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            let acquired = self.change(settings, |it, context| {
+                it.acquire(context.now_ms, (offset, &batches), acquisition, settings, context.grow)
+            });
+            let acquired = acquired?.unwrap_or_default();
+            if let Some((first, last)) = acquired.first().zip(acquired.last()) {
+                let end_of = |count: usize| ends[..count].last().map_or(0, |end| u64::from(*end));
+                let before = batches.partition_point(|batch| batch.1 < first.first_offset);
+                records.narrow(
+                    end_of(before)..end_of(batches.partition_point(|batch| batch.0 <= last.last_offset)),
+                );
+                return Ok(Some(Delivery { records, acquired }));
+            }
+            yield_now().await;
+        }
+        Ok(None)
+    }
+}
+
+/// The whole batches up to the one with `last_offset`, and the position of each one's end.
+fn scan(
+    records: &RecordSource,
+    last_offset: i64,
+    aborted: &[AbortedTxn],
+) -> io::Result<(Vec<LogBatch>, Vec<u32>)> {
+    let (size, mut position) = (records.size_bytes() as usize, 0);
+    let (mut window, mut filled, mut read_bytes) = ([0; WINDOW_BYTES], 0..0, HEADER_SIZE_BYTES);
+    let (mut batches, mut ends) = (Vec::<LogBatch>::new(), Vec::new());
+    while position + HEADER_SIZE_BYTES <= size
+        && batches.len() < MAX_BATCHES
+        && batches.last().is_none_or(|it| it.1 < last_offset)
+    {
+        if position + HEADER_SIZE_BYTES > filled.end {
+            filled = position..size.min(position + read_bytes);
+            read_ranges(records.ranges(), &mut window[..filled.len()], position as u64)?;
+        }
+        let header = BatchHeader::parse_prefix(&window[position - filled.start..])
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        let header = header.map_err(io::Error::other)?;
+        position += header.size_bytes();
+        if position > size {
+            break;
+        } else if header.last_offset_delta < 0 || batches.last().is_some_and(|it| it.1 >= header.base_offset)
+        {
+            return Err(io::Error::other(format!(
+                "the batch at offset {} is out of order",
+                header.base_offset
+            )));
+        }
+        read_bytes = if header.size_bytes() < WINDOW_BYTES / 2 { WINDOW_BYTES } else { HEADER_SIZE_BYTES };
+        let covers = |it: &AbortedTxn| {
+            it.producer_id == header.producer_id
+                && (it.first_offset..it.last_offset).contains(&header.base_offset)
+        };
+        batches.push((
+            header.base_offset,
+            header.last_offset(),
+            header.is_transactional() && aborted.iter().any(covers),
+        ));
+        ends.push(position as u32);
+    }
+    Ok((batches, ends))
+}

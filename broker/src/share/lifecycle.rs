@@ -1,0 +1,107 @@
+//! Initializes and deletes share state for the group coordinator, which records each change before and after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use weir_budget::{Holder, Lease};
+use weir_coordinator::StateChange;
+use weir_coordinator::share::StateCommand;
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
+
+use crate::broker::Broker;
+use crate::coordinators::errors::Refusal;
+use crate::coordinators::groups::{Groups, Slot};
+use crate::coordinators::share::{CONCURRENT_CALLS, SHARE_STATE_TOPIC, ShareStates};
+use crate::replica::share::PartitionId;
+
+/// A partition in the lists of commands and outcomes.
+const PARTITION_BYTES: usize = 256;
+
+/// The memory for commands to the share coordinator. Deletions must work while the share budget is full.
+pub(crate) fn lease_calls(broker: &Broker, group_id: &str, partitions: usize) -> Result<Lease, ErrorCode> {
+    let calls = 1 + partitions.min(CONCURRENT_CALLS);
+    let bytes = (calls * broker.share_states.call_bytes(group_id) + partitions * PARTITION_BYTES) as u64;
+    let (budgets, holder) = (&broker.budgets, Holder::new("share state", 0));
+    let lease = budgets.shares.try_lease(bytes, holder).or_else(|_| budgets.waiting.try_lease(bytes, holder));
+    lease.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+}
+
+/// The second phase of an initialization. It does not hold the broker, so it can outlive its request.
+pub(crate) struct Initialization {
+    groups: Arc<Groups>,
+    states: Arc<ShareStates>,
+    slot: Arc<Slot>,
+    group_id: Arc<str>,
+    change: StateChange,
+    _lease: Lease,
+}
+
+impl Initialization {
+    /// The first one creates `__share_group_state`.
+    pub(crate) async fn prepare(
+        broker: &Broker,
+        slot: Arc<Slot>,
+        group_id: &str,
+        change: StateChange,
+    ) -> Result<Self, ErrorCode> {
+        let _lease = lease_calls(broker, group_id, change.partitions.len())?;
+        if broker.image().topics().by_name(SHARE_STATE_TOPIC).is_none() {
+            broker
+                .topic_creator()
+                .create_topics_on_demand(BTreeSet::from([SHARE_STATE_TOPIC.to_owned()]), ())
+                .await;
+        }
+        let (groups, states) = (Arc::clone(&broker.groups), Arc::clone(&broker.share_states));
+        Ok(Initialization { groups, states, slot, group_id: group_id.into(), change, _lease })
+    }
+
+    /// Returns the partitions that have failed.
+    pub(crate) async fn run(
+        self,
+        start_offset: impl Fn(PartitionId) -> i64,
+    ) -> Result<BTreeMap<PartitionId, ErrorCode>, Refusal> {
+        let (group_id, partitions) = (&self.group_id, &self.change.partitions);
+        let outcomes = self
+            .states
+            .call_all(group_id, partitions, |id| {
+                StateCommand::Initialize(self.change.state_epoch, start_offset(id))
+            })
+            .await;
+        let failed: BTreeMap<_, _> =
+            partitions.iter().zip(outcomes).filter_map(|(id, it)| Some((*id, it.err()?))).collect();
+        let done = partitions.iter().copied().filter(|id| !failed.contains_key(id)).collect();
+        self.groups
+            .change(&self.slot, |shard, now_ms, token| {
+                shard.share_state_initialized(now_ms, token, group_id, &done)
+            })
+            .await?;
+        Ok(failed)
+    }
+}
+
+/// Deletes an empty group's state of the selected topics, and returns the result of each topic that had any.
+pub(crate) async fn delete(
+    broker: &Broker,
+    slot: &Slot,
+    group_id: &str,
+    is_selected: impl Fn(Uuid) -> bool,
+) -> Result<BTreeMap<Uuid, ErrorCode>, Refusal> {
+    let groups = &broker.groups;
+    let change = groups
+        .change(slot, |shard, now_ms, token| shard.delete_share_state(now_ms, token, group_id, is_selected))
+        .await?;
+    let _lease = lease_calls(broker, group_id, change.partitions.len())?;
+    let outcomes =
+        broker.share_states.call_all(&group_id.into(), &change.partitions, |_| StateCommand::Delete).await;
+    let mut results = BTreeMap::new();
+    for ((topic_id, _), outcome) in change.partitions.iter().zip(outcomes) {
+        let result = results.entry(*topic_id).or_insert(ErrorCode::NONE);
+        *result = outcome.err().unwrap_or(*result);
+    }
+    let is_deleted = |id| results.get(&id) == Some(&ErrorCode::NONE);
+    groups
+        .change(slot, |shard, now_ms, token| shard.share_state_deleted(now_ms, token, group_id, is_deleted))
+        .await?;
+    Ok(results)
+}

@@ -1,0 +1,43 @@
+//! The work of share groups that spans a partition's leader, the group coordinator and the share coordinator.
+
+mod dead_letters;
+mod driver;
+pub(crate) mod lifecycle;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_metadata::properties::keys;
+
+pub(crate) use self::driver::open;
+use crate::broker::Broker;
+use crate::replica::share::Session;
+use crate::runtime::delaying_interval;
+
+/// How soon the records of a closed connection are released.
+const SESSION_CHECK_EVERY: Duration = Duration::from_millis(500);
+
+pub(crate) fn is_disconnected(broker: &Broker, session: &Session) -> bool {
+    broker.registry.peer(session.connection_id).is_none()
+}
+
+/// The timers of share sessions and of the share coordinator.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let close_sessions = async {
+        let mut timer = delaying_interval(SESSION_CHECK_EVERY);
+        loop {
+            timer.tick().await;
+            for session in broker.share_sessions.select(|it| is_disconnected(&broker, it)) {
+                broker.share_sessions.close(&session, &broker.groups.configs().delivery(session.group_id()));
+            }
+        }
+    };
+    let prune = async {
+        let interval_ms = broker.static_config.get(keys::SHARE_STATE_PRUNE_INTERVAL_MS).unsigned_abs();
+        loop {
+            tokio::time::sleep(Duration::from_millis(interval_ms.into())).await;
+            broker.share_states.prune().await;
+        }
+    };
+    tokio::join!(close_sessions, prune, broker.share_states.tick());
+}

@@ -1,0 +1,297 @@
+//! The requests of share groups: heartbeats, and the two phases of initializing and deleting share state.
+//!
+//! Each returns its result at once. The result counts when `token` gets `Reply::Heartbeat(Ok(()))`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use weir_protocol::messages::ShareGroupHeartbeatRequest;
+use weir_protocol::wire::Uuid;
+
+use super::{Addressee, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
+use crate::command::{Effects, Token};
+use crate::consumer_group::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH};
+use crate::consumer_group::member::TopicNames;
+use crate::consumer_group::{Assignment, ConsumerError, ConsumerHeartbeatReply, TopicCatalog};
+use crate::error::GroupError;
+use crate::shard::Shard;
+use crate::shard::turn::Turn;
+use crate::typed_group::share::{Current, Metadata, ShareGroup, StatePartitions};
+use crate::typed_group::{ClientInfo, Kind, ShareSettings, StateChange, TypedGroup, TypedGroupView};
+
+/// The most partitions that one heartbeat has initialized.
+const MAX_INITIALIZING: usize = 1_000;
+
+type Outcome<R> = (Result<R, ConsumerError>, Effects);
+
+/// One request's access to its group.
+struct ShareTurn<'a, 'b> {
+    turn: &'a mut Turn<'b>,
+    group: &'a mut ShareGroup,
+    topics: &'a dyn TopicCatalog,
+    settings: ShareSettings,
+}
+
+fn administered(group_id: &str, creates: bool) -> Result<Addressee<'_>, ConsumerError> {
+    Ok(Addressee { kind: Kind::Share, group_id, member_id: "", creates })
+}
+
+impl Shard {
+    /// One share group.
+    ///
+    /// # Errors
+    /// The shard is not serving, or GROUP_ID_NOT_FOUND, also for a group of another type.
+    pub fn share_group(&self, group_id: &str) -> Result<TypedGroupView<'_>, ConsumerError> {
+        self.typed_group(Kind::Share, group_id)
+    }
+
+    /// ShareGroupHeartbeat. The broker initializes the returned partitions and calls [`Shard::share_state_initialized`].
+    pub fn share_heartbeat(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        request: &ShareGroupHeartbeatRequest,
+        client: ClientInfo<'_>,
+    ) -> Outcome<(ConsumerHeartbeatReply, Option<StateChange>)> {
+        let ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, .. } = request;
+        let creates = *member_epoch == JOIN_EPOCH;
+        let valid = check_rules(&[
+            (is_blank(member_id), "MemberId can't be empty."),
+            (is_blank(group_id), "GroupId can't be empty."),
+            (request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty."),
+            (
+                creates && request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty),
+                "SubscribedTopicNames must be set in first request.",
+            ),
+            (*member_epoch < LEAVE_EPOCH, "MemberEpoch is invalid."),
+        ]);
+        let to = valid.map(|()| Addressee { kind: Kind::Share, group_id, member_id, creates });
+        self.change_share((now_ms, token), to, |mut share| share.heartbeat(request, client))
+    }
+
+    /// Begins AlterShareGroupOffsets, which creates the group if necessary. It ends like an initialization.
+    pub fn reset_share_state(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        group_id: &str,
+        partitions: Assignment,
+    ) -> Outcome<StateChange> {
+        self.change_share((now_ms, token), administered(group_id, true), |mut share| {
+            share.check_idle()?;
+            share.group.bump_epoch();
+            Ok(share.begin_initialization(partitions)?)
+        })
+    }
+
+    /// Ends an initialization, of which `done` have succeeded.
+    pub fn share_state_initialized(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        group_id: &str,
+        done: &Assignment,
+    ) -> Outcome<()> {
+        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+            share.group.busy_until_ms = i64::MIN;
+            Ok(share.edit_partitions(|it| {
+                let (finished, rest): (Vec<_>, Vec<_>) =
+                    it.initializing.iter().partition(|partition| done.has(partition));
+                it.initialized = it.initialized.iter().copied().chain(finished).collect();
+                it.initializing = rest.into();
+            })?)
+        })
+    }
+
+    /// Begins to delete the state of the selected topics. The broker deletes that of the returned partitions and calls
+    /// [`Shard::share_state_deleted`].
+    pub fn delete_share_state(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        group_id: &str,
+        is_selected: impl Fn(Uuid) -> bool,
+    ) -> Outcome<StateChange> {
+        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+            share.check_idle()?;
+            let ids: BTreeSet<Uuid> =
+                share.group.partitions.topic_ids().filter(|id| is_selected(*id)).collect();
+            share.edit_partitions(|it| {
+                it.retain_topics(|id| !ids.contains(&id));
+                it.deleting.extend(&ids);
+            })?;
+            let known = ids.iter().filter_map(|id| share.topics.by_name(share.topics.name_of(*id)?));
+            let partitions = known.flat_map(|(id, count)| (0..count).map(move |index| (id, index))).collect();
+            Ok(share.begin(partitions))
+        })
+    }
+
+    /// Ends a deletion.
+    pub fn share_state_deleted(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        group_id: &str,
+        is_deleted: impl Fn(Uuid) -> bool,
+    ) -> Outcome<()> {
+        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+            share.group.busy_until_ms = i64::MIN;
+            Ok(share.edit_partitions(|it| it.deleting.retain(|id| !is_deleted(*id)))?)
+        })
+    }
+
+    fn change_share<R>(
+        &mut self,
+        request: (i64, Token),
+        to: Result<Addressee<'_>, ConsumerError>,
+        change: impl FnOnce(ShareTurn<'_, '_>) -> Result<R, ConsumerError>,
+    ) -> Outcome<R> {
+        self.change_typed(request, to, |turn, typed, environment| {
+            let TypedGroup::Share(group) = typed else { return Err(Kind::Share.mismatch(typed.id())) };
+            let settings = environment.share_settings(&group.roster.id);
+            change(ShareTurn { turn, group, topics: &*environment.topics(), settings })
+        })
+    }
+}
+
+impl ShareTurn<'_, '_> {
+    fn heartbeat(
+        &mut self,
+        request: &ShareGroupHeartbeatRequest,
+        (client_id, client_host): ClientInfo<'_>,
+    ) -> Result<(ConsumerHeartbeatReply, Option<StateChange>), ConsumerError> {
+        let (id, epoch, membership) =
+            (request.member_id.as_str(), request.member_epoch, self.settings.membership);
+        let (group_id, roster) = (Arc::clone(&self.group.roster.id), &mut self.group.roster);
+        let mut reply = ConsumerHeartbeatReply {
+            member_id: id.to_owned(),
+            member_epoch: epoch,
+            heartbeat_interval_ms: 0,
+            assignment: None,
+        };
+        let before = if epoch == JOIN_EPOCH { roster.get(id) } else { Some(roster.member(id)?) };
+        if epoch == LEAVE_EPOCH {
+            self.group.remove_members([id]);
+            return Ok((reply, None));
+        } else if let Some(current) = before.map(|it| &it.current)
+            && ![JOIN_EPOCH, current.epoch, current.previous_epoch].contains(&epoch)
+        {
+            return Err(fenced(epoch, current.epoch));
+        }
+
+        let known = before.map(|member| &member.metadata);
+        let topics = request.subscribed_topic_names.clone().map(TopicNames::new);
+        let metadata = Metadata {
+            rack_id: request.rack_id.clone().or_else(|| known?.rack_id.clone()),
+            client_id: client_id.to_owned(),
+            client_host: client_host.to_owned(),
+            topics: topics.or_else(|| Some(known?.topics.clone())).unwrap_or_default(),
+        };
+        let is_resubscribed = known.is_none_or(|it| it.topics != metadata.topics);
+        let mut _for_member = None;
+        if known != Some(&metadata) {
+            let bytes = self.turn.typed_member_bytes(roster, (id, &metadata), before, &membership)?;
+            _for_member = Some(self.turn.scratch(&group_id, bytes)?);
+            roster.set_metadata(id, metadata);
+            roster.touch(id, self.turn.after(membership.session_timeout_ms));
+            roster.topics_version = None;
+        }
+        if self.group.refresh(self.topics) || is_resubscribed {
+            self.group.bump_epoch();
+        }
+        if self.group.roster.is_assignment_due(self.turn.now_ms)
+            && let Ok(_for_assignor) = self.turn.scratch(&group_id, self.group.assign_bytes())
+        {
+            let targets = self.group.assign(self.topics);
+            self.turn.set_typed_targets(&mut self.group.roster, targets, &membership)?;
+        }
+        let has_changed = self.reconcile(id, is_resubscribed)?;
+        let change = self.initialize_subscribed()?;
+
+        let roster = &self.group.roster;
+        let current = &roster.member(id)?.current;
+        let is_waiting = current.assigned.is_empty()
+            && (self.group.lacks_state || roster.epoch != roster.assignment_epoch);
+        reply.member_epoch = current.epoch;
+        reply.heartbeat_interval_ms =
+            membership.heartbeat_interval_ms.min(if is_waiting { WAITING_INTERVAL_MS } else { i32::MAX });
+        reply.assignment =
+            (has_changed || request.subscribed_topic_names.is_some()).then(|| current.assigned.clone());
+        Ok((reply, change))
+    }
+
+    /// Gives the member its target, and returns whether its partitions have changed.
+    fn reconcile(&mut self, id: &str, is_resubscribed: bool) -> Result<bool, ConsumerError> {
+        let roster = &mut self.group.roster;
+        let (member, epoch) = (roster.member(id)?, roster.assignment_epoch);
+        if member.current.epoch == epoch && !is_resubscribed {
+            return Ok(false);
+        }
+        let is_subscribed =
+            |id| self.topics.name_of(id).is_some_and(|name| member.metadata.topics.contains(name));
+        let assigned: Assignment =
+            member.target.iter().copied().filter(|(id, _)| is_subscribed(*id)).collect();
+        let has_changed = assigned != member.current.assigned;
+        roster.set_current(id, Current { epoch, previous_epoch: member.current.epoch, assigned });
+        Ok(has_changed)
+    }
+
+    fn initialize_subscribed(&mut self) -> Result<Option<StateChange>, GroupError> {
+        if !self.group.lacks_state || self.turn.now_ms < self.group.busy_until_ms {
+            return Ok(None);
+        }
+        let known = &self.group.partitions;
+        let missing = self.group.subscribed_partitions(self.topics).filter(|it| !known.initialized.has(it));
+        let missing: Assignment = missing.take(MAX_INITIALIZING).collect();
+        if missing.iter().any(|it| known.initializing.has(it)) {
+            // Fences the earlier attempt, which could otherwise reset a partition that is in use by then.
+            self.group.bump_epoch();
+        }
+        match self.begin_initialization(missing) {
+            Err(error) if error.is_retriable() => Ok(None),
+            begun => begun.map(Some),
+        }
+    }
+
+    fn check_idle(&self) -> Result<(), GroupError> {
+        if !self.group.roster.is_empty() {
+            Err(GroupError::NonEmptyGroup)
+        } else if self.turn.now_ms < self.group.busy_until_ms {
+            Err(GroupError::CoordinatorLoadInProgress)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn begin_initialization(&mut self, partitions: Assignment) -> Result<StateChange, GroupError> {
+        self.edit_partitions(|it| {
+            it.initializing = it.initializing.iter().chain(partitions.iter()).copied().collect();
+            for (id, _) in partitions.by_topic() {
+                it.deleting.remove(&id);
+            }
+        })?;
+        Ok(self.begin(partitions))
+    }
+
+    fn begin(&mut self, partitions: Assignment) -> StateChange {
+        self.group.busy_until_ms = self.turn.after(self.settings.initialize_retry_ms);
+        StateChange { state_epoch: self.group.roster.epoch, partitions }
+    }
+
+    /// Also forgets deleted topics, whose state the share coordinator removes by itself. Only growth can be refused.
+    fn edit_partitions(&mut self, edit: impl FnOnce(&mut StatePartitions)) -> Result<(), GroupError> {
+        let (id, before) = (&self.group.roster.id, &self.group.partitions);
+        let mut partitions = before.clone();
+        edit(&mut partitions);
+        partitions.retain_topics(|id| self.topics.name_of(id).is_some());
+        if partitions == *before {
+            return Ok(());
+        } else if partitions.initializing.len() > before.initializing.len() {
+            self.turn.admit_bytes(id, partitions.record_charge_bytes())?;
+        }
+        let record = partitions.record(id, self.topics);
+        self.turn.check_record_size(record.size_bytes())?;
+        self.group.set_partitions(partitions, record);
+        Ok(())
+    }
+}

@@ -1,0 +1,516 @@
+//! The records of a share partition that are in flight on its leader: locks, delivery counts and acknowledgements.
+//!
+//! They are kept as runs of offsets with one state, without a gap from the start offset on. A change applies at once and
+//! gets a version; the broker confirms an acknowledgement when that version is written. A released record is delivered
+//! again only after that, so its delivery count survives the leader. As in Kafka, locks are not written.
+//!
+//! Methods that add runs first ask `grow` whether the partition may take a number of bytes.
+
+use weir_protocol::messages::ErrorCode;
+
+use super::state::combine;
+use super::{ShareState, StateBatch};
+
+/// More than `share.partition.max.record.locks` can be. Only a larger batch with mixed acknowledgements reaches it.
+const MAX_RUNS: usize = 16_384;
+/// A run in a vector that may be half empty, and in an update on its way to the share coordinator.
+const RUN_BYTES: usize = 2 * size_of::<Run>() + 96;
+/// The most runs that acquiring from one batch adds.
+const RUNS_PER_BATCH: usize = 4;
+
+/// The acknowledge types. A gap is an offset without a record.
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+
+/// First offset, last offset, and one acknowledge type for all offsets or one for each.
+pub type Acknowledgement<'a> = (i64, i64, &'a [i8]);
+
+/// First and last offset of a batch in the log, and whether its transaction was aborted.
+pub type LogBatch = (i64, i64, bool);
+
+/// The group configs that a partition's leader applies. The default is Kafka's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeliverySettings {
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration_ms: i32,
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: i16,
+    /// `share.partition.max.record.locks`.
+    pub max_record_locks: i64,
+    /// `share.renew.acknowledge.enable`.
+    pub allows_renewal: bool,
+    /// `share.isolation.level` is `read_committed`.
+    pub read_committed: bool,
+    /// `errors.deadletterqueue.topic.name` is set.
+    pub has_dead_letter_topic: bool,
+}
+
+impl Default for DeliverySettings {
+    fn default() -> Self {
+        Self {
+            lock_duration_ms: 30_000,
+            delivery_limit: 5,
+            max_record_locks: 2_000,
+            allows_renewal: true,
+            read_committed: false,
+            has_dead_letter_topic: false,
+        }
+    }
+}
+
+/// What a fetch may still acquire.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Acquisition {
+    /// Stands for the member.
+    pub owner: u64,
+    /// The last batch may exceed it, unless `is_strict`.
+    pub max_records: i64,
+    /// `share.acquire.mode=record_limit` (KIP-1206).
+    pub is_strict: bool,
+    /// The most ranges in the result.
+    pub max_ranges: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Available,
+    Acquired {
+        owner: u64,
+        deadline_ms: i64,
+    },
+    Acknowledged,
+    /// Waits for its dead letter.
+    Archiving,
+    Archived,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Run {
+    first: i64,
+    /// Exclusive.
+    end: i64,
+    state: State,
+    deliveries: i16,
+    /// How many records its first delivery had; 0 once it is done.
+    delivered_with: i32,
+    /// The version of its last change until that is written, then 0.
+    unwritten: u64,
+}
+
+impl Run {
+    fn fresh(first: i64, end: i64) -> Run {
+        Run { first, end, state: State::Available, deliveries: 0, delivered_with: 0, unwritten: 0 }
+    }
+
+    fn len(&self) -> i64 {
+        self.end - self.first
+    }
+
+    fn is_done(&self) -> bool {
+        matches!(self.state, State::Acknowledged | State::Archived)
+    }
+
+    fn is_available(&self) -> bool {
+        self.state == State::Available && self.unwritten == 0
+    }
+
+    fn is_held_by(&self, member: u64) -> bool {
+        matches!(self.state, State::Acquired { owner, .. } if owner == member)
+    }
+
+    /// Ends a delivery with any acknowledge type but a renewal.
+    fn settle(&mut self, kind: i8, settings: &DeliverySettings, version: &mut u64) {
+        self.state = match kind {
+            ACCEPT => State::Acknowledged,
+            RELEASE if self.deliveries < settings.delivery_limit => State::Available,
+            RELEASE | REJECT if settings.has_dead_letter_topic => State::Archiving,
+            _ => State::Archived,
+        };
+        if self.state != State::Available {
+            self.delivered_with = 0;
+        }
+        *version += 1;
+        self.unwritten = *version;
+    }
+
+    /// Records that keep failing are delivered in ever smaller portions and at last alone, so that one bad record does
+    /// not take its neighbours along.
+    fn portion(&self, settings: &DeliverySettings) -> Option<i64> {
+        let from = (settings.delivery_limit - settings.delivery_limit / 2).max(2);
+        match self.deliveries {
+            count if count < from => None,
+            count if count >= settings.delivery_limit - 1 => Some(1),
+            count => Some((i64::from(self.delivered_with) >> (count - from + 1).min(32)).max(1)),
+        }
+    }
+
+    fn to_batch(self) -> StateBatch {
+        let delivery_state = match self.state {
+            State::Available => 0,
+            State::Acquired { .. } => 1,
+            State::Acknowledged => 2,
+            State::Archiving => 3,
+            State::Archived => 4,
+        };
+        StateBatch {
+            first_offset: self.first,
+            last_offset: self.end - 1,
+            delivery_state,
+            delivery_count: self.deliveries,
+        }
+    }
+}
+
+/// The in-flight records of one share partition. See the module's text.
+#[derive(Debug)]
+pub struct SharePartition {
+    start_offset: i64,
+    runs: Vec<Run>,
+    version: u64,
+    written: u64,
+}
+
+impl SharePartition {
+    /// Continues from the stored batches, which are untrusted. A `start_offset` other than the stored one is written.
+    pub fn new(stored: &ShareState, start_offset: i64) -> Self {
+        let mut partition =
+            SharePartition { start_offset: start_offset.max(0), runs: Vec::new(), version: 0, written: 0 };
+        for batch in combine(&stored.batches, start_offset) {
+            partition.extend_to(batch.first_offset);
+            let mut run = Run {
+                deliveries: batch.delivery_count.max(0),
+                ..Run::fresh(batch.first_offset, batch.last_offset + 1)
+            };
+            match batch.delivery_state {
+                2 => run.state = State::Acknowledged,
+                3 => run.state = State::Archiving,
+                4 => run.state = State::Archived,
+                _ => run.delivered_with = run.len().try_into().unwrap_or(i32::MAX),
+            }
+            partition.runs.push(run);
+        }
+        partition.tidy();
+        partition.version = u64::from(partition.start_offset != stored.start_offset);
+        partition
+    }
+
+    /// The memory that it needs now. It changes in steps.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes_with(0)
+    }
+
+    fn bytes_with(&self, more_runs: usize) -> usize {
+        (self.runs.len() + more_runs + RUNS_PER_BATCH).next_multiple_of(8) * RUN_BYTES
+    }
+
+    fn may_add(&self, runs: usize, grow: &mut dyn FnMut(usize) -> bool) -> bool {
+        self.runs.len() + runs <= MAX_RUNS && grow(self.bytes_with(runs))
+    }
+
+    fn end_offset(&self) -> i64 {
+        self.runs.last().map_or(self.start_offset, |run| run.end)
+    }
+
+    fn free_locks(&self, settings: &DeliverySettings) -> i64 {
+        settings.max_record_locks - (self.end_offset() - self.start_offset)
+    }
+
+    /// The first and the last offset that a fetch of `max_records` should read; `None` while all locks are taken.
+    pub fn wanted(&self, max_records: i64, settings: &DeliverySettings) -> Option<(i64, i64)> {
+        let end = self.end_offset();
+        let fresh = Run::fresh(end, end.saturating_add(self.free_locks(settings)));
+        let (mut wanted, mut left) = (None, max_records);
+        for run in self.runs.iter().chain([&fresh]).filter(|run| run.is_available()) {
+            let count = run.len().min(left);
+            if count <= 0 {
+                break;
+            }
+            wanted = Some((wanted.map_or(run.first, |(first, _)| first), run.first + count - 1));
+            left -= count;
+        }
+        wanted
+    }
+
+    /// Locks available records of `batches`, which a read at offset `from` has returned. Offsets that compaction has
+    /// removed and aborted batches are archived instead.
+    pub fn acquire(
+        &mut self,
+        now_ms: i64,
+        (mut from, batches): (i64, &[LogBatch]),
+        fetch: &Acquisition,
+        settings: &DeliverySettings,
+        grow: &mut dyn FnMut(usize) -> bool,
+    ) -> Vec<StateBatch> {
+        let lock = State::Acquired {
+            owner: fetch.owner,
+            deadline_ms: now_ms.saturating_add(settings.lock_duration_ms.into()),
+        };
+        let (mut acquired, mut left) = (Vec::new(), fetch.max_records);
+        for &(first, last, is_aborted) in batches {
+            let end = last.saturating_add(1);
+            // The first records need no memory, because finishing them frees some.
+            if left <= 0 || !(from <= self.start_offset || self.may_add(0, grow)) {
+                break;
+            }
+            if let free @ 1.. = self.free_locks(settings) {
+                if first >= self.end_offset() {
+                    left = left.min(free);
+                }
+                self.extend_to(end);
+            }
+            for index in self.split(from, if is_aborted { end } else { first }) {
+                if self.runs[index].state == State::Available {
+                    self.runs[index].settle(GAP, settings, &mut self.version);
+                }
+            }
+            for index in self.split(first, end) {
+                let run = self.runs[index];
+                if left <= 0 || !run.is_available() {
+                    continue;
+                }
+                let portion = run.portion(settings);
+                let continues = acquired.last().is_some_and(|it: &StateBatch| {
+                    it.last_offset + 1 == run.first && it.delivery_count - 1 == run.deliveries
+                });
+                if !continues
+                    && (acquired.len() >= fetch.max_ranges || (portion.is_some() && !acquired.is_empty()))
+                {
+                    left = 0;
+                    break;
+                }
+                left = left.min(portion.unwrap_or(i64::MAX));
+                let count =
+                    if fetch.is_strict || portion.is_some() { run.len().min(left) } else { run.len() };
+                left -= count;
+                self.split_at(run.first + count);
+                let run = &mut self.runs[index];
+                (run.state, run.deliveries) = (lock, run.deliveries.saturating_add(1));
+                match acquired.last_mut().filter(|_| continues) {
+                    Some(range) => range.last_offset = run.end - 1,
+                    None => acquired.push(run.to_batch()),
+                }
+            }
+            from = from.max(end);
+            self.tidy();
+        }
+        for run in self.runs.iter_mut().filter(|run| run.state == lock && run.delivered_with == 0) {
+            run.delivered_with = run.len().try_into().unwrap_or(i32::MAX);
+        }
+        acquired
+    }
+
+    /// Whether acknowledgements are well-formed. Only a request that says so may renew locks.
+    pub fn are_valid<'a>(
+        mut acknowledgements: impl Iterator<Item = Acknowledgement<'a>>,
+        may_renew: bool,
+    ) -> bool {
+        let (mut previous, known) = (-1, GAP..=if may_renew { RENEW } else { REJECT });
+        acknowledgements.all(|(first, last, kinds)| {
+            (std::mem::replace(&mut previous, last)..=last).contains(&first)
+                && last < i64::MAX - 1
+                && (kinds.len() == 1 || kinds.len() as i64 == last - first + 1)
+                && kinds.iter().all(|kind| known.contains(kind))
+        })
+    }
+
+    /// Applies all of a member's acknowledgements, or none. Input is untrusted.
+    ///
+    /// # Errors
+    /// INVALID_RECORD_STATE unless the member holds the locks, INVALID_REQUEST for offsets that were never delivered, and
+    /// COORDINATOR_NOT_AVAILABLE without memory.
+    pub fn acknowledge<'a>(
+        &mut self,
+        now_ms: i64,
+        owner: u64,
+        acknowledgements: impl Iterator<Item = Acknowledgement<'a>> + Clone,
+        settings: &DeliverySettings,
+        grow: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<(), ErrorCode> {
+        if !Self::are_valid(acknowledgements.clone(), true) {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        let start_offset = self.start_offset;
+        let spans = acknowledgements.clone().flat_map(spans).filter(move |(_, end, _)| *end > start_offset);
+        let (mut splits, mut previous_end) = (0, i64::MIN);
+        for acknowledgement in acknowledgements.filter(|(_, last, _)| *last >= start_offset) {
+            if acknowledgement.1 >= self.end_offset() {
+                return Err(if self.runs.is_empty() {
+                    ErrorCode::INVALID_RECORD_STATE
+                } else {
+                    ErrorCode::INVALID_REQUEST
+                });
+            }
+            for (first, end, kind) in self::spans(acknowledgement).filter(|(_, end, _)| *end > start_offset) {
+                let runs = &self.runs[self.index_of(first)..=self.index_of(end - 1)];
+                if first < previous_end
+                    || !runs.iter().all(|run| run.is_held_by(owner))
+                    || (kind == RENEW && !settings.allows_renewal)
+                {
+                    return Err(ErrorCode::INVALID_RECORD_STATE);
+                }
+                splits += usize::from(runs[0].first < first && first != previous_end)
+                    + usize::from(runs[runs.len() - 1].end > end);
+                previous_end = end;
+            }
+        }
+        if splits > 0 && !self.may_add(splits, grow) {
+            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
+        let deadline_ms = now_ms.saturating_add(settings.lock_duration_ms.into());
+        for (first, end, kind) in spans {
+            for index in self.split(first, end) {
+                match kind {
+                    RENEW => self.runs[index].state = State::Acquired { owner, deadline_ms },
+                    _ => self.runs[index].settle(kind, settings, &mut self.version),
+                }
+            }
+        }
+        self.tidy();
+        Ok(())
+    }
+
+    /// Releases the records of a member whose session has ended.
+    pub fn release(&mut self, owner: u64, settings: &DeliverySettings) {
+        self.release_if(settings, |run| run.is_held_by(owner));
+    }
+
+    /// Releases the records whose locks have expired.
+    pub fn expire(&mut self, now_ms: i64, settings: &DeliverySettings) {
+        self.release_if(
+            settings,
+            |run| matches!(run.state, State::Acquired { deadline_ms, .. } if deadline_ms <= now_ms),
+        );
+    }
+
+    fn release_if(&mut self, settings: &DeliverySettings, is_released: impl Fn(&Run) -> bool) {
+        for run in self.runs.iter_mut().filter(|run| is_released(run)) {
+            run.settle(RELEASE, settings, &mut self.version);
+        }
+        self.tidy();
+    }
+
+    /// When the next lock expires.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
+        let deadline = |run: &Run| {
+            if let State::Acquired { deadline_ms, .. } = run.state { Some(deadline_ms) } else { None }
+        };
+        self.runs.iter().filter_map(deadline).min()
+    }
+
+    /// Forgets the records that retention has deleted.
+    pub fn skip_to(&mut self, log_start_offset: i64) {
+        if log_start_offset > self.start_offset {
+            let deleted = self.split_at(log_start_offset);
+            self.runs.drain(..deleted);
+            self.start_offset = log_start_offset;
+            self.version += 1;
+            self.tidy();
+        }
+    }
+
+    /// The first records that are due for the dead-letter topic.
+    pub fn next_dead_letters(&self) -> Option<StateBatch> {
+        self.runs
+            .iter()
+            .find(|run| run.state == State::Archiving && run.unwritten == 0)
+            .map(|run| run.to_batch())
+    }
+
+    /// The dead letters from offset `first` to `last` are written, or given up.
+    pub fn archive(&mut self, first: i64, last: i64) {
+        for index in self.split(first, last.saturating_add(1)) {
+            if self.runs[index].state == State::Archiving {
+                self.runs[index].settle(GAP, &DeliverySettings::default(), &mut self.version);
+            }
+        }
+        self.tidy();
+    }
+
+    /// The version of the last change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether the share coordinator has all changes up to `version`.
+    pub fn is_written(&self, version: u64) -> bool {
+        self.written >= version
+    }
+
+    /// Whether dropping it loses nothing.
+    pub fn is_idle(&self) -> bool {
+        self.is_written(self.version) && self.runs.iter().all(|run| run.is_done() || run.is_available())
+    }
+
+    /// The update that brings the share coordinator to [`SharePartition::version`], without its epochs.
+    pub fn unwritten(&self) -> Option<ShareState> {
+        (!self.is_written(self.version)).then(|| {
+            let done: i64 = self.runs.iter().filter(|run| run.is_done()).map(Run::len).sum();
+            ShareState {
+                start_offset: self.start_offset,
+                delivery_complete_count: done.try_into().unwrap_or(i32::MAX),
+                batches: self.runs.iter().filter(|run| run.unwritten > 0).map(|run| run.to_batch()).collect(),
+                ..Default::default()
+            }
+        })
+    }
+
+    /// The update of this version is committed.
+    pub fn written(&mut self, version: u64) {
+        self.written = version;
+        self.runs.iter_mut().filter(|run| run.unwritten <= version).for_each(|run| run.unwritten = 0);
+        self.tidy();
+    }
+
+    fn extend_to(&mut self, end: i64) {
+        if end > self.end_offset() {
+            self.runs.push(Run::fresh(self.end_offset(), end));
+        }
+    }
+
+    fn index_of(&self, offset: i64) -> usize {
+        self.runs.partition_point(|run| run.end <= offset)
+    }
+
+    /// Makes `offset` a boundary of runs, and returns the number of runs before it.
+    fn split_at(&mut self, offset: i64) -> usize {
+        let index = self.index_of(offset);
+        let Some(run) = self.runs.get_mut(index).filter(|run| run.first < offset) else { return index };
+        let rest = Run { first: offset, ..*run };
+        run.end = offset;
+        self.runs.insert(index + 1, rest);
+        index + 1
+    }
+
+    /// The runs of exactly the offsets `first..end`, as far as they are in flight.
+    fn split(&mut self, first: i64, end: i64) -> std::ops::Range<usize> {
+        if first < end { self.split_at(first)..self.split_at(end) } else { 0..0 }
+    }
+
+    /// Moves the start offset past what is done, and joins equal neighbours.
+    fn tidy(&mut self) {
+        let done = self.runs.iter().take_while(|run| run.is_done()).count();
+        self.start_offset = self.runs.drain(..done).next_back().map_or(self.start_offset, |run| run.end);
+        let kind = |run: &Run| (run.state, run.deliveries, run.delivered_with, run.unwritten == 0);
+        self.runs.dedup_by(|next, run| {
+            let is_same = kind(next) == kind(run);
+            if is_same {
+                (run.end, run.unwritten) = (next.end, run.unwritten.max(next.unwritten));
+            }
+            is_same
+        });
+        self.runs.shrink_to(2 * (self.runs.len() + RUNS_PER_BATCH));
+    }
+}
+
+/// A valid acknowledgement as first offset, end offset and type of each stretch with one type.
+fn spans((mut first, last, kinds): Acknowledgement<'_>) -> impl Iterator<Item = (i64, i64, i8)> {
+    kinds.chunk_by(|a, b| a == b).map(move |same| {
+        let end = if kinds.len() == 1 { last + 1 } else { first + same.len() as i64 };
+        (std::mem::replace(&mut first, end), end, same[0])
+    })
+}

@@ -1,0 +1,399 @@
+//! The share coordinator of one partition of `__share_group_state`.
+//!
+//! A command changes the state at once and responds when its own record is committed. If the append fails, the outcome
+//! is unknown to the caller, and the key's next record is a snapshot. A read writes a snapshot too, so a leader never
+//! starts from state that the log lacks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
+
+use super::records::{self, Change};
+use super::state::combine;
+use super::{ShareKey, ShareState};
+use crate::charge;
+use crate::command::{Append, AppendId, CoordinatorRecord, Token};
+use crate::config::{Growth, Usage};
+use crate::error::{AppendError, ReplayError};
+use crate::records::MAX_STRING_BYTES;
+
+/// A maintenance pass has at most this many bytes under way.
+const PASS_BYTES: usize = 16 * 1024;
+const PASS_STEP_MS: i64 = 50;
+
+/// A request to the share coordinator, for one share partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StateCommand {
+    /// Creates or resets the state, with a state epoch and a start offset.
+    Initialize(i32, i64),
+    /// Reads the state for the leader of this epoch, and fences earlier leaders.
+    Read(i32),
+    /// Merges an update into the state.
+    Write(ShareState),
+    /// Deletes the state.
+    Delete,
+    /// Reads the state without its batches.
+    Summarize,
+}
+
+/// What one call to a [`ShareShard`] leads to.
+#[derive(Debug, Default)]
+#[must_use = "replies must be sent and appends written"]
+#[non_exhaustive]
+pub struct ShareEffects {
+    /// Only the reads return a state other than the default.
+    pub replies: Vec<(Token, Result<ShareState, ErrorCode>)>,
+    /// To be written in this order.
+    pub appends: Vec<Append>,
+    /// A command was refused for lack of memory.
+    pub lacked_memory: bool,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    state: ShareState,
+    snapshot_epoch: i32,
+    /// The key needs no record before this offset.
+    snapshot_offset: i64,
+    updates: u32,
+    needs_snapshot: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    key: ShareKey,
+    is_snapshot: bool,
+    reply: Option<(Token, ShareState)>,
+    bytes: usize,
+}
+
+fn entry_bytes(key: &ShareKey, state: &ShareState) -> usize {
+    charge::tree_entry(size_of::<(ShareKey, Box<Entry>)>())
+        + charge::block(size_of::<Entry>())
+        + charge::shared(key.group_id.len())
+        + charge::block(size_of_val(&*state.batches))
+}
+
+/// What a key is charged after this snapshot or tombstone; `None` for any other record.
+pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<usize> {
+    match records::decode(key, value).ok()?? {
+        (key, Change::Snapshot(state, _)) => Some(entry_bytes(&key, &state)),
+        (_, Change::Delete) => Some(0),
+        (_, Change::Update(_)) => None,
+    }
+}
+
+/// The state of the share partitions whose keys belong to one partition. Its life is that of a [`crate::Shard`].
+#[derive(Debug)]
+pub struct ShareShard {
+    usage: Arc<Usage>,
+    updates_per_snapshot: u32,
+    snapshot_interval_ms: i64,
+    /// Why it does not serve.
+    refusal: Option<ErrorCode>,
+    entries: BTreeMap<ShareKey, Box<Entry>>,
+    pending: BTreeMap<AppendId, Box<Pending>>,
+    next_append: u64,
+    /// Of the last committed batch.
+    last_offset: i64,
+    /// Commands have written since the last maintenance pass began.
+    has_grown: bool,
+    is_in_pass: bool,
+    next_tick_ms: i64,
+    bytes: usize,
+}
+
+impl ShareShard {
+    /// An empty shard that is loading. Idle keys get a snapshot every `snapshot_interval_ms` while the log grows.
+    pub fn new(usage: Arc<Usage>, updates_per_snapshot: u32, snapshot_interval_ms: i64) -> Self {
+        ShareShard {
+            usage,
+            updates_per_snapshot,
+            snapshot_interval_ms,
+            refusal: Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            entries: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            next_append: 0,
+            last_offset: 0,
+            has_grown: true,
+            is_in_pass: false,
+            next_tick_ms: i64::MAX,
+            bytes: 0,
+        }
+    }
+
+    /// Replays a record of the batch at `offset`, and returns whether its type is known. Input is untrusted.
+    ///
+    /// # Errors
+    /// As [`crate::Shard::replay`].
+    pub fn replay(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<bool, ReplayError> {
+        if self.refusal != Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) {
+            return Err(ReplayError::NotLoading);
+        }
+        let Some((key, change)) = records::decode(key, value)? else { return Ok(false) };
+        self.last_offset = offset;
+        match change {
+            Change::Snapshot(state, epoch) => {
+                let entry = self.put(&key, state);
+                (entry.snapshot_epoch, entry.snapshot_offset, entry.updates) = (epoch, offset, 0);
+            }
+            Change::Update(update) => {
+                let state =
+                    merged(self.entries.get(&key).map_or(&ShareState::default(), |it| &it.state), &update);
+                let entry = self.put(&key, state);
+                entry.updates = entry.updates.saturating_add(1);
+            }
+            Change::Delete => self.remove(&key),
+        }
+        let admitted = self.usage.admit(0, usize::MAX, Growth::Replay);
+        admitted.map(|()| true).map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })
+    }
+
+    /// Everything is replayed.
+    pub fn loaded(&mut self, now_ms: i64) {
+        (self.refusal, self.next_tick_ms) = (None, now_ms.saturating_add(self.snapshot_interval_ms));
+    }
+
+    /// Handles a command. Its reply is in the effects of this call or of a later one.
+    pub fn handle(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        key: &ShareKey,
+        command: &StateCommand,
+    ) -> ShareEffects {
+        let mut effects = ShareEffects::default();
+        if let Err(code) = self.run(now_ms, token, key, command, &mut effects) {
+            effects.replies.push((token, Err(code)));
+        }
+        effects
+    }
+
+    fn run(
+        &mut self,
+        now_ms: i64,
+        token: Token,
+        key: &ShareKey,
+        command: &StateCommand,
+        effects: &mut ShareEffects,
+    ) -> Result<(), ErrorCode> {
+        self.refusal.map_or(Ok(()), Err)?;
+        if key.group_id.len() > MAX_STRING_BYTES {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        let known = self.entries.get(key).map(|entry| &entry.state);
+        let (mut reply, mut update) = (ShareState::default(), None);
+        let state = match (command, known) {
+            (StateCommand::Summarize, _) => {
+                effects
+                    .replies
+                    .push((token, Ok(known.map_or(reply, |it| ShareState { batches: Vec::new(), ..*it }))));
+                return Ok(());
+            }
+            (StateCommand::Delete, _) => {
+                self.remove(key);
+                self.append(key, (records::tombstone(key), false), Some((token, reply)), effects);
+                return Ok(());
+            }
+            // A repeated request must not reset a partition that is in use by now.
+            (StateCommand::Initialize(epoch, -1), Some(known)) if *epoch == known.state_epoch => {
+                known.clone()
+            }
+            (&StateCommand::Initialize(state_epoch, start_offset), _) => {
+                known.map_or(Ok(()), |known| check_epochs(known, -1, state_epoch))?;
+                let delivery_complete_count = if start_offset == -1 { -1 } else { 0 };
+                ShareState { state_epoch, start_offset, delivery_complete_count, ..Default::default() }
+            }
+            (_, None) => return Err(ErrorCode::INVALID_REQUEST),
+            (&StateCommand::Read(leader_epoch), Some(known)) => {
+                check_epochs(known, leader_epoch, -1)?;
+                reply = ShareState { leader_epoch: leader_epoch.max(known.leader_epoch), ..known.clone() };
+                reply.clone()
+            }
+            (StateCommand::Write(sent), Some(known)) => {
+                check_epochs(known, sent.leader_epoch, sent.state_epoch)?;
+                // An update that was overtaken must not move the start offset back.
+                let newer = if (0..known.start_offset).contains(&sent.start_offset) { known } else { sent };
+                let batches = combine(&sent.batches, newer.start_offset);
+                merged(
+                    known,
+                    update.insert(ShareState { leader_epoch: known.leader_epoch, batches, ..*newer }),
+                )
+            }
+        };
+        let more_bytes = entry_bytes(key, &state).saturating_sub(known.map_or(0, |it| entry_bytes(key, it)));
+        let growth = if known.is_some() { Growth::ExistingGroup } else { Growth::NewGroup };
+        if more_bytes > 0 && self.usage.admit(2 * more_bytes, usize::MAX, growth).is_err() {
+            effects.lacked_memory = true;
+            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
+        let (limit, wall_ms) = (self.updates_per_snapshot, self.usage.wall_ms(now_ms));
+        let entry = self.put(key, state);
+        let record = match update.filter(|_| entry.updates < limit && !entry.needs_snapshot) {
+            Some(update) => {
+                entry.updates += 1;
+                (records::update(key, &update, entry.snapshot_epoch), false)
+            }
+            None => (entry.snapshot(key, wall_ms), true),
+        };
+        self.append(key, record, Some((token, reply)), effects);
+        Ok(())
+    }
+
+    /// The result of an append: its offset, or why it is not in the log.
+    pub fn append_done(&mut self, id: AppendId, result: Result<i64, AppendError>) -> ShareEffects {
+        let mut effects = ShareEffects::default();
+        let Some(pending) = self.pending.remove(&id) else { return effects };
+        self.account(pending.bytes, 0);
+        self.last_offset = result.unwrap_or(self.last_offset);
+        match (self.entries.get_mut(&pending.key), result) {
+            (Some(entry), Ok(offset)) if pending.is_snapshot => entry.snapshot_offset = offset,
+            (Some(entry), Err(_)) => entry.needs_snapshot = true,
+            _ => {}
+        }
+        let result = result.map_err(|error| match error {
+            AppendError::NotAvailable => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            AppendError::NotLeader => ErrorCode::NOT_COORDINATOR,
+            AppendError::TooLarge | AppendError::Other => ErrorCode::UNKNOWN_SERVER_ERROR,
+        });
+        // The next pass repeats what fails in this one.
+        self.is_in_pass &= result.is_ok();
+        effects.replies.extend(pending.reply.map(|(token, state)| (token, result.map(|_| state))));
+        effects
+    }
+
+    /// When [`ShareShard::tick`] is due.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
+        self.refusal.is_none().then_some(self.next_tick_ms)
+    }
+
+    /// One step of the maintenance pass, which deletes the keys of deleted topics and writes a snapshot of the others.
+    pub fn tick(&mut self, now_ms: i64, topic_exists: impl Fn(Uuid) -> bool) -> ShareEffects {
+        let mut effects = ShareEffects::default();
+        if !self.is_in_pass && std::mem::take(&mut self.has_grown) {
+            self.entries.values_mut().for_each(|entry| entry.needs_snapshot = true);
+        }
+        let mut bytes: usize = self.pending.values().filter(|it| it.reply.is_none()).map(|it| it.bytes).sum();
+        let (mut due, wall_ms) = (Vec::new(), self.usage.wall_ms(now_ms));
+        for (key, entry) in &mut self.entries {
+            let exists = topic_exists(key.topic_id);
+            if bytes < PASS_BYTES && (entry.needs_snapshot || !exists) {
+                bytes += entry_bytes(key, &entry.state);
+                due.push((
+                    key.clone(),
+                    if exists { entry.snapshot(key, wall_ms) } else { records::tombstone(key) },
+                    exists,
+                ));
+            }
+        }
+        for (key, record, exists) in due {
+            if !exists {
+                self.remove(&key);
+            }
+            self.append(&key, (record, exists), None, &mut effects);
+        }
+        self.is_in_pass = bytes >= PASS_BYTES;
+        self.next_tick_ms =
+            now_ms.saturating_add(if self.is_in_pass { PASS_STEP_MS } else { self.snapshot_interval_ms });
+        effects
+    }
+
+    /// The offset before which the log can be deleted. The topic is not compacted, because updates share a key.
+    pub fn first_needed_offset(&self) -> Option<i64> {
+        self.refusal
+            .is_none()
+            .then(|| self.entries.values().map(|it| it.snapshot_offset).fold(self.last_offset, i64::min))
+    }
+
+    /// The partition is no longer led here: every waiting request gets NOT_COORDINATOR and all state is dropped.
+    pub fn unload(&mut self) -> ShareEffects {
+        self.refusal = Some(ErrorCode::NOT_COORDINATOR);
+        self.entries.clear();
+        self.account(self.bytes, 0);
+        let waiting = std::mem::take(&mut self.pending).into_values().filter_map(|it| it.reply);
+        ShareEffects {
+            replies: waiting.map(|(token, _)| (token, Err(ErrorCode::NOT_COORDINATOR))).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn account(&mut self, before: usize, after: usize) {
+        self.bytes = self.bytes + after - before;
+        Usage::shift(&self.usage.bytes, before, after);
+    }
+
+    fn put(&mut self, key: &ShareKey, state: ShareState) -> &mut Entry {
+        self.account(
+            self.entries.get(key).map_or(0, |it| entry_bytes(key, &it.state)),
+            entry_bytes(key, &state),
+        );
+        let new = || {
+            Box::new(Entry { snapshot_epoch: -1, snapshot_offset: self.last_offset, ..Default::default() })
+        };
+        let entry = self.entries.entry(key.clone()).or_insert_with(new);
+        entry.state = state;
+        entry
+    }
+
+    fn remove(&mut self, key: &ShareKey) {
+        if let Some(entry) = self.entries.remove(key) {
+            self.account(entry_bytes(key, &entry.state), 0);
+        }
+    }
+
+    fn append(
+        &mut self,
+        key: &ShareKey,
+        (record, is_snapshot): (CoordinatorRecord, bool),
+        reply: Option<(Token, ShareState)>,
+        effects: &mut ShareEffects,
+    ) {
+        let id = AppendId(self.next_append);
+        self.next_append += 1;
+        self.has_grown |= reply.is_some();
+        // With the runtime's queue entry, and the record as a batch and in the reply.
+        let bytes = 3 * charge::block(size_of::<Pending>() + record.size_bytes());
+        self.account(0, bytes);
+        self.pending.insert(id, Box::new(Pending { key: key.clone(), is_snapshot, reply, bytes }));
+        effects.appends.push(Append { id, records: vec![record] });
+    }
+}
+
+impl Drop for ShareShard {
+    fn drop(&mut self) {
+        self.account(self.bytes, 0);
+    }
+}
+
+impl Entry {
+    fn snapshot(&mut self, key: &ShareKey, wall_ms: i64) -> CoordinatorRecord {
+        (self.snapshot_epoch, self.updates, self.needs_snapshot) =
+            (self.snapshot_epoch.wrapping_add(1), 0, false);
+        records::snapshot(key, &self.state, self.snapshot_epoch, wall_ms)
+    }
+}
+
+/// -1 skips a check.
+fn check_epochs(known: &ShareState, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
+    if leader_epoch != -1 && leader_epoch < known.leader_epoch {
+        Err(ErrorCode::FENCED_LEADER_EPOCH)
+    } else if state_epoch != -1 && state_epoch < known.state_epoch {
+        Err(ErrorCode::FENCED_STATE_EPOCH)
+    } else {
+        Ok(())
+    }
+}
+
+fn merged(known: &ShareState, update: &ShareState) -> ShareState {
+    let start_offset = if update.start_offset == -1 { known.start_offset } else { update.start_offset };
+    ShareState {
+        state_epoch: known.state_epoch,
+        leader_epoch: known.leader_epoch.max(update.leader_epoch),
+        start_offset,
+        delivery_complete_count: update.delivery_complete_count,
+        batches: combine(known.batches.iter().chain(&update.batches), start_offset),
+    }
+}

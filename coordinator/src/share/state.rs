@@ -1,0 +1,137 @@
+//! The durable state of a share partition, and how an update is merged into it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use weir_protocol::wire::Uuid;
+
+/// A share partition: one group's view of one partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct ShareKey {
+    /// The share group.
+    pub group_id: Arc<str>,
+    /// The topic.
+    pub topic_id: Uuid,
+    /// The partition's index.
+    pub partition: i32,
+}
+
+impl ShareKey {
+    /// The key of a group's partition.
+    pub fn new(group_id: &Arc<str>, (topic_id, partition): (Uuid, i32)) -> Self {
+        ShareKey { group_id: Arc::clone(group_id), topic_id, partition }
+    }
+}
+
+/// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
+impl fmt::Display for ShareKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.group_id, self.topic_id, self.partition)
+    }
+}
+
+/// Consecutive offsets with one delivery state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StateBatch {
+    /// The first offset.
+    pub first_offset: i64,
+    /// The last offset, inclusive.
+    pub last_offset: i64,
+    /// 0 available, 1 acquired, 2 acknowledged, 3 on the way to the dead-letter topic, 4 archived.
+    pub delivery_state: i8,
+    /// How often the records were delivered.
+    pub delivery_count: i16,
+}
+
+/// Kafka's messages have one struct each for the same four fields.
+macro_rules! convert_batches {
+    ($($message:ident),*) => {$(
+        impl From<&weir_protocol::messages::$message> for StateBatch {
+            fn from(it: &weir_protocol::messages::$message) -> Self {
+                let (first_offset, last_offset) = (it.first_offset, it.last_offset);
+                Self { first_offset, last_offset, delivery_state: it.delivery_state, delivery_count: it.delivery_count }
+            }
+        }
+
+        impl From<&StateBatch> for weir_protocol::messages::$message {
+            fn from(&StateBatch { first_offset, last_offset, delivery_state, delivery_count }: &StateBatch) -> Self {
+                Self { first_offset, last_offset, delivery_state, delivery_count, ..Default::default() }
+            }
+        }
+    )*};
+}
+
+convert_batches!(SnapshotStateBatch, UpdateStateBatch, ReadStateBatch, WriteStateBatch);
+
+/// The stored state of a share partition, or an update of it. The default is that of an unknown partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareState {
+    /// The group epoch of the last initialization.
+    pub state_epoch: i32,
+    /// The epoch of the last partition leader that read the state.
+    pub leader_epoch: i32,
+    /// All records before it are done; -1 until `share.auto.offset.reset` was applied.
+    pub start_offset: i64,
+    /// The records from the start offset on that are done, or -1.
+    pub delivery_complete_count: i32,
+    /// Offsets that no batch covers were never delivered.
+    pub batches: Vec<StateBatch>,
+}
+
+impl Default for ShareState {
+    fn default() -> Self {
+        ShareState {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start_offset: -1,
+            delivery_complete_count: -1,
+            batches: Vec::new(),
+        }
+    }
+}
+
+/// Sorted, disjoint batches from `start_offset` on. Where inputs overlap, the higher delivery count wins, and then the
+/// higher state, so the order of updates does not matter. Input is untrusted.
+pub(super) fn combine<'a>(
+    batches: impl IntoIterator<Item = &'a StateBatch>,
+    start_offset: i64,
+) -> Vec<StateBatch> {
+    let mut edges = Vec::new();
+    for batch in batches {
+        let (first, end) = (batch.first_offset.max(start_offset).max(0), batch.last_offset.saturating_add(1));
+        if first < end {
+            let rank = (batch.delivery_count, batch.delivery_state);
+            edges.extend([(first, rank, 1), (end, rank, -1)]);
+        }
+    }
+    edges.sort_unstable();
+    let (mut combined, mut open) = (Vec::<StateBatch>::new(), BTreeMap::<(i16, i8), i32>::new());
+    for (&(first_offset, rank, step), &(end, ..)) in edges.iter().zip(edges.iter().skip(1)) {
+        let count = open.entry(rank).or_default();
+        *count += step;
+        if *count == 0 {
+            open.remove(&rank);
+        }
+        let Some((&top, _)) = open.last_key_value().filter(|_| first_offset < end) else { continue };
+        match combined.last_mut() {
+            Some(last)
+                if last.last_offset + 1 == first_offset
+                    && (last.delivery_count, last.delivery_state) == top =>
+            {
+                last.last_offset = end - 1
+            }
+            _ => combined.push(StateBatch {
+                first_offset,
+                last_offset: end - 1,
+                delivery_count: top.0,
+                delivery_state: top.1,
+            }),
+        }
+    }
+    combined.shrink_to_fit();
+    combined
+}

@@ -1,0 +1,214 @@
+//! A leader and its share coordinator under random requests, failed appends, restarts and pruning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use weir_protocol::messages::ErrorCode;
+use weir_protocol::wire::Uuid;
+
+use super::state::combine;
+use super::*;
+use crate::{AppendError, CoordinatorRecord, GroupMemory, Growth, Token, Usage};
+
+struct Coordinator {
+    shard: ShareShard,
+    log: Vec<CoordinatorRecord>,
+    log_start: usize,
+}
+
+fn key(partition: i32) -> ShareKey {
+    ShareKey::new(&"g".into(), (Uuid([1; 16]), partition))
+}
+
+impl Coordinator {
+    fn new(usage: Usage) -> Self {
+        let mut shard = ShareShard::new(Arc::new(usage), 5, 1_000);
+        shard.loaded(0);
+        Coordinator { shard, log: Vec::new(), log_start: 0 }
+    }
+
+    fn carry_out(&mut self, mut effects: ShareEffects, fails: bool) -> Option<Result<ShareState, ErrorCode>> {
+        for append in effects.appends {
+            let result = if fails { Err(AppendError::NotAvailable) } else { Ok(self.log.len() as i64) };
+            self.log.extend(append.records.into_iter().filter(|_| !fails));
+            effects.replies.extend(self.shard.append_done(append.id, result).replies);
+        }
+        effects.replies.pop().map(|(_, reply)| reply)
+    }
+
+    fn call(&mut self, partition: i32, command: StateCommand, fails: bool) -> Result<ShareState, ErrorCode> {
+        let effects = self.shard.handle(0, Token(0), &key(partition), &command);
+        self.carry_out(effects, fails).unwrap()
+    }
+
+    fn prune_and_restart(&mut self) {
+        self.log_start = self.shard.first_needed_offset().unwrap() as usize;
+        self.shard = ShareShard::new(Arc::default(), 5, 1_000);
+        for (offset, record) in self.log.iter().enumerate().skip(self.log_start) {
+            assert_eq!(self.shard.replay(offset as i64, &record.key, record.value.as_deref()), Ok(true));
+        }
+        self.shard.loaded(0);
+    }
+}
+
+#[test]
+fn combined_batches_have_the_highest_rank_of_each_offset() {
+    let mut rng = weir_testkit::rng();
+    for _ in 0..2_000 {
+        let (count, start) = (rng.usize(..8), rng.i64(-1..10));
+        let batch = |_| StateBatch {
+            first_offset: rng.i64(-2..30),
+            last_offset: rng.i64(-2..30),
+            delivery_state: rng.i8(0..5),
+            delivery_count: rng.i16(0..3),
+        };
+        let batches: Vec<StateBatch> = (0..count).map(batch).collect();
+        let combined = combine(&batches, start);
+        assert!(combined.windows(2).all(|pair| pair[0].last_offset < pair[1].first_offset));
+        for offset in 0..31 {
+            let rank = |all: &[StateBatch]| {
+                let covering = all.iter().filter(|it| (it.first_offset..=it.last_offset).contains(&offset));
+                covering.map(|it| (it.delivery_count, it.delivery_state)).max()
+            };
+            assert_eq!(rank(&combined), rank(&batches).filter(|_| offset >= start), "{batches:?}");
+        }
+    }
+}
+
+#[test]
+fn every_record_ends_and_none_returns_after_a_confirmed_acknowledgement() {
+    let mut rng = weir_testkit::rng();
+    for _ in 0..40 {
+        let settings = DeliverySettings {
+            max_record_locks: 40,
+            lock_duration_ms: 60,
+            delivery_limit: rng.i16(2..6),
+            has_dead_letter_topic: true,
+            ..Default::default()
+        };
+        let (mut log, mut end) = (Vec::<LogBatch>::new(), 0);
+        while end < 200 {
+            let first = end + rng.i64(0..8) / 6;
+            end = first + rng.i64(1..12);
+            log.push((first, end - 1, rng.u8(..8) == 0));
+        }
+        let records: BTreeSet<i64> = log.iter().filter(|it| !it.2).flat_map(|it| it.0..=it.1).collect();
+        let mut coordinator = Coordinator::new(Usage::default());
+        let mut leader =
+            SharePartition::new(&coordinator.call(0, StateCommand::Initialize(0, 0), false).unwrap(), 0);
+        let (mut locks, mut held) = (BTreeMap::new(), Vec::new());
+        let (mut ended, mut unconfirmed, mut confirmed) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for now_ms in 0.. {
+            assert!(now_ms < 200_000, "no progress: {leader:?}");
+            leader.expire(now_ms, &settings);
+            locks.retain(|_, deadline_ms| *deadline_ms > now_ms);
+            held.retain(|(_, _, since_ms)| since_ms + 60 > now_ms);
+            let has_memory = rng.u8(..10) > 0;
+            match rng.u8(..100) {
+                0..35 => {
+                    let fetch = Acquisition {
+                        owner: rng.u64(..3),
+                        max_records: rng.i64(1..20),
+                        is_strict: rng.bool(),
+                        max_ranges: 4,
+                    };
+                    let Some((from, last)) = leader.wanted(fetch.max_records, &settings) else { continue };
+                    let rest = &log[log.partition_point(|it| it.1 < from)..];
+                    let read = &rest[..rest.len().min(1 + rest.partition_point(|it| it.1 < last))];
+                    let before = locks.len();
+                    for range in leader.acquire(now_ms, (from, read), &fetch, &settings, &mut |_| has_memory)
+                    {
+                        assert!(range.delivery_count <= settings.delivery_limit);
+                        for offset in range.first_offset..=range.last_offset {
+                            assert!(records.contains(&offset) && !confirmed.contains(&offset), "{offset}");
+                            assert_eq!(locks.insert(offset, now_ms + 60), None, "{offset} has two owners");
+                        }
+                        held.push((fetch.owner, range, now_ms));
+                    }
+                    assert!(!fetch.is_strict || locks.len() - before <= fetch.max_records as usize);
+                }
+                35..65 if !held.is_empty() => {
+                    let (owner, range, _) = held.swap_remove(rng.usize(..held.len()));
+                    let offsets = range.first_offset..=range.last_offset;
+                    let kinds: Vec<i8> = offsets.clone().map(|_| rng.i8(1..5)).collect();
+                    let sent = || std::iter::once((range.first_offset, range.last_offset, &kinds[..]));
+                    assert_eq!(
+                        leader.acknowledge(now_ms, 9, sent(), &settings, &mut |_| true),
+                        Err(ErrorCode::INVALID_RECORD_STATE)
+                    );
+                    if leader.acknowledge(now_ms, owner, sent(), &settings, &mut |_| has_memory).is_err() {
+                        assert!(!has_memory);
+                        continue;
+                    }
+                    for (offset, &kind) in offsets.zip(&kinds) {
+                        locks.insert(offset, if kind == 4 { now_ms + 60 } else { 0 });
+                        ended.extend((kind == 1).then_some(offset));
+                        unconfirmed.extend(matches!(kind, 1 | 3).then_some(offset));
+                    }
+                }
+                65..85 => {
+                    if let Some(update) = leader.unwritten()
+                        && coordinator.call(0, StateCommand::Write(update), rng.u8(..5) == 0).is_ok()
+                    {
+                        leader.written(leader.version());
+                        confirmed.append(&mut unconfirmed);
+                    }
+                }
+                85..97 => {
+                    if let Some(range) = leader.next_dead_letters() {
+                        ended.extend(range.first_offset..=range.last_offset);
+                        leader.archive(range.first_offset, range.last_offset);
+                    }
+                }
+                97 => coordinator.prune_and_restart(),
+                98 => {
+                    let stored = coordinator.call(0, StateCommand::Read(0), false).unwrap();
+                    if stored.start_offset == end {
+                        break;
+                    }
+                    leader = SharePartition::new(&stored, stored.start_offset);
+                    (locks, held, unconfirmed) = Default::default();
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(ended, records);
+    }
+}
+
+#[test]
+fn maintenance_lets_the_log_be_pruned_past_idle_keys_and_deleted_topics() {
+    let mut coordinator = Coordinator::new(Usage::default());
+    for partition in 0..200 {
+        coordinator.call(partition, StateCommand::Initialize(1, 7), false).unwrap();
+    }
+    for (exists, log_start, start_offset) in [(true, 200, 7), (false, 599, -1)] {
+        for _ in 0..20 {
+            let effects = coordinator.shard.tick(0, |_| exists);
+            coordinator.carry_out(effects, false);
+        }
+        coordinator.prune_and_restart();
+        assert_eq!(coordinator.log_start, log_start);
+        assert_eq!(coordinator.call(0, StateCommand::Summarize, false).unwrap().start_offset, start_offset);
+    }
+}
+
+#[test]
+fn a_full_coordinator_refuses_new_keys_and_lets_existing_ones_advance() {
+    #[derive(Debug)]
+    struct Limit;
+    impl GroupMemory for Limit {
+        fn reserve(&self, total_bytes: usize, _: Growth) -> Result<(), usize> {
+            if total_bytes <= 10_000 { Ok(()) } else { Err(10_000) }
+        }
+    }
+    let mut coordinator = Coordinator::new(Usage::with_memory(Arc::new(Limit)));
+    let refusal = (0..100)
+        .find_map(|partition| coordinator.call(partition, StateCommand::Initialize(0, 0), false).err());
+    assert_eq!(refusal, Some(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    coordinator
+        .call(0, StateCommand::Write(ShareState { start_offset: 9, ..Default::default() }), false)
+        .unwrap();
+    coordinator.call(1, StateCommand::Delete, false).unwrap();
+    coordinator.call(100, StateCommand::Initialize(0, 0), false).unwrap();
+}

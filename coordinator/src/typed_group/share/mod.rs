@@ -1,0 +1,245 @@
+//! A share group: its members, and which of its partitions have state in the share coordinator.
+
+mod assignor;
+mod member;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use weir_protocol::messages::share_group_records::{
+    ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataValue as PartitionsValue,
+    ShareStateTopicInfo, ShareStateTopicPartitionsInfo,
+};
+use weir_protocol::messages::{ShareAssignment, ShareDescribedGroup, ShareMember, ShareTopicPartitions};
+use weir_protocol::wire::Uuid;
+
+pub(crate) use self::member::{Current, Metadata};
+use self::member::{by_topic, of_topic};
+use super::roster::{Part, Protocol, Roster};
+use super::{TypedRecord, metadata_hash};
+use crate::charge;
+use crate::command::CoordinatorRecord;
+use crate::consumer_group::records::{read, record};
+use crate::consumer_group::{Assignment, TopicCatalog, TopicPartition};
+use crate::error::ReplayError;
+
+pub(super) const METADATA: i16 = 10;
+pub(super) const EPOCH: i16 = 11;
+pub(super) const TARGET: i16 = 13;
+pub(super) const CURRENT: i16 = 14;
+pub(super) const STATE_PARTITIONS: i16 = 15;
+
+/// A topic with the longest name in a decoded message.
+const NAMED_TOPIC_BYTES: usize = 448;
+
+#[derive(Debug, Default)]
+pub(crate) struct Share;
+
+impl Protocol for Share {
+    type Metadata = Metadata;
+    type Target = Assignment;
+    type Current = Current;
+
+    const TARGET_EPOCH: i16 = 12;
+}
+
+/// Partitions whose state the broker must now initialize or delete in the share coordinator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StateChange {
+    /// Fences the leaders that have read an earlier state.
+    pub state_epoch: i32,
+    /// The partitions.
+    pub partitions: Assignment,
+}
+
+/// A partition is recorded here before its state is created and until that is deleted, so no state is orphaned.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct StatePartitions {
+    pub(crate) initializing: Assignment,
+    /// Only these are assigned.
+    pub(crate) initialized: Assignment,
+    pub(crate) deleting: BTreeSet<Uuid>,
+}
+
+impl StatePartitions {
+    pub(crate) fn charge_bytes(&self) -> usize {
+        let deleting = charge::tree_node(size_of::<Uuid>())
+            + self.deleting.len() * charge::tree_entry(size_of::<Uuid>());
+        self.initializing.charge_bytes() + self.initialized.charge_bytes() + deleting
+    }
+
+    pub(crate) fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        let live = self.initializing.by_topic().chain(self.initialized.by_topic());
+        live.map(|(id, _)| id).chain(self.deleting.iter().copied())
+    }
+
+    pub(crate) fn retain_topics(&mut self, keeps: impl Fn(Uuid) -> bool) {
+        for partitions in [&mut self.initializing, &mut self.initialized] {
+            *partitions = partitions.iter().copied().filter(|(id, _)| keeps(*id)).collect();
+        }
+        self.deleting.retain(|id| keeps(*id));
+    }
+
+    /// The memory that making and queueing its record takes.
+    pub(crate) fn record_charge_bytes(&self) -> usize {
+        self.charge_bytes() + 2 * NAMED_TOPIC_BYTES * self.topic_ids().count()
+    }
+
+    pub(crate) fn record(&self, group_id: &str, topics: &dyn TopicCatalog) -> CoordinatorRecord {
+        let name = |id| topics.name_of(id).unwrap_or_default().to_owned();
+        let live = |(topic_id, partitions)| ShareStateTopicPartitionsInfo {
+            topic_id,
+            topic_name: name(topic_id),
+            partitions,
+            ..Default::default()
+        };
+        let deleting =
+            |id: &Uuid| ShareStateTopicInfo { topic_id: *id, topic_name: name(*id), ..Default::default() };
+        let value = PartitionsValue {
+            initializing_topics: by_topic(&self.initializing).map(live).collect(),
+            initialized_topics: by_topic(&self.initialized).map(live).collect(),
+            deleting_topics: self.deleting.iter().map(deleting).collect(),
+            ..Default::default()
+        };
+        record(STATE_PARTITIONS, &[group_id], |sink| value.encode(sink, 0))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct ShareGroup {
+    pub(crate) roster: Roster<Share>,
+    pub(crate) partitions: StatePartitions,
+    /// A subscribed partition is not initialized.
+    pub(crate) lacks_state: bool,
+    /// Until then a [`StateChange`] may be under way, which no other one must overtake.
+    pub(crate) busy_until_ms: i64,
+    metadata_hash: i64,
+}
+
+impl ShareGroup {
+    pub(super) fn new(id: Arc<str>) -> Self {
+        ShareGroup {
+            roster: Roster::new(id),
+            partitions: StatePartitions::default(),
+            lacks_state: false,
+            busy_until_ms: i64::MIN,
+            metadata_hash: 0,
+        }
+    }
+
+    pub(super) fn charge_bytes(&self) -> usize {
+        self.roster.charge_bytes() + self.partitions.charge_bytes()
+    }
+
+    pub(super) fn state(&self) -> &'static str {
+        if self.roster.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    pub(crate) fn bump_epoch(&mut self) {
+        let value = EpochValue {
+            epoch: self.roster.next_epoch(),
+            metadata_hash: self.metadata_hash,
+            ..Default::default()
+        };
+        self.roster.journal.push(record(EPOCH, &[&self.roster.id], |sink| value.encode(sink, 0)));
+    }
+
+    pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>) {
+        self.bump_epoch();
+        for id in ids {
+            self.roster.remove(id);
+        }
+        if self.roster.is_empty() {
+            self.roster.set_targets(Vec::new(), 0);
+        }
+    }
+
+    pub(crate) fn set_partitions(&mut self, partitions: StatePartitions, record: CoordinatorRecord) {
+        self.partitions = partitions;
+        self.roster.journal.push(record);
+        self.roster.topics_version = None;
+    }
+
+    pub(crate) fn subscribed_partitions(
+        &self,
+        topics: &dyn TopicCatalog,
+    ) -> impl Iterator<Item = TopicPartition> + use<> {
+        let mut known = BTreeSet::new();
+        for (_, member) in self.roster.members() {
+            known.extend(member.metadata.topics.iter().filter_map(|name| topics.by_name(name)));
+        }
+        known.into_iter().flat_map(|(id, count)| (0..count).map(move |index| (id, index)))
+    }
+
+    /// Compares the group with the topics, and returns whether the assignable partitions have changed.
+    pub(crate) fn refresh(&mut self, topics: &dyn TopicCatalog) -> bool {
+        if self.roster.topics_version.replace(topics.version()) == Some(topics.version()) {
+            return false;
+        }
+        self.lacks_state = false;
+        let assignable = self.subscribed_partitions(topics).filter(|partition| {
+            let is_initialized = self.partitions.initialized.has(partition);
+            self.lacks_state |= !is_initialized;
+            is_initialized
+        });
+        let hash =
+            metadata_hash(assignable.flat_map(|(id, index)| id.0.into_iter().chain(index.to_be_bytes())));
+        std::mem::replace(&mut self.metadata_hash, hash) != hash
+    }
+
+    pub(super) fn replay(&mut self, record: &TypedRecord<'_>) -> Result<(), ReplayError> {
+        match record.key_type {
+            EPOCH => {
+                let value = read(record.value, EpochValue::NAME, EpochValue::decode)?.unwrap_or_default();
+                (self.roster.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
+            }
+            STATE_PARTITIONS => {
+                let value =
+                    read(record.value, PartitionsValue::NAME, PartitionsValue::decode)?.unwrap_or_default();
+                let partitions = |it: ShareStateTopicPartitionsInfo| of_topic(it.topic_id, it.partitions);
+                self.partitions = StatePartitions {
+                    initializing: value.initializing_topics.into_iter().flat_map(partitions).collect(),
+                    initialized: value.initialized_topics.into_iter().flat_map(partitions).collect(),
+                    deleting: value.deleting_topics.iter().map(|it| it.topic_id).collect(),
+                };
+            }
+            _ => self.roster.replay(record)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn description_bytes(&self) -> usize {
+        let topics: usize = self.roster.members().map(|(_, it)| it.current.assigned.by_topic().count()).sum();
+        self.charge_bytes() * 3 / 2 + NAMED_TOPIC_BYTES * topics
+    }
+
+    pub(super) fn describe(&self, topics: &dyn TopicCatalog) -> ShareDescribedGroup {
+        let topic = |(topic_id, partitions)| {
+            let topic_name = topics.name_of(topic_id)?.to_owned();
+            Some(ShareTopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
+        };
+        let members = self.roster.members().map(|(id, member)| ShareMember {
+            member_id: id.to_string(),
+            rack_id: member.metadata.rack_id.clone(),
+            member_epoch: member.current.epoch,
+            client_id: member.metadata.client_id.clone(),
+            client_host: member.metadata.client_host.clone(),
+            subscribed_topic_names: member.metadata.topics.iter().map(str::to_owned).collect(),
+            assignment: ShareAssignment {
+                topic_partitions: by_topic(&member.current.assigned).filter_map(topic).collect(),
+                ..Default::default()
+            },
+            ..Default::default()
+        });
+        ShareDescribedGroup {
+            group_id: self.roster.id.to_string(),
+            group_state: self.state().to_owned(),
+            group_epoch: self.roster.epoch,
+            assignment_epoch: self.roster.assignment_epoch,
+            assignor_name: "simple".to_owned(),
+            members: members.collect(),
+            ..Default::default()
+        }
+    }
+}

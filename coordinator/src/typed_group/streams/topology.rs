@@ -1,0 +1,235 @@
+//! A streams topology, and the partition counts of its internal topics that follow from its source topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_protocol::messages::{ErrorCode, StreamsSubtopology, StreamsTopicInfo, StreamsTopology};
+use weir_protocol::wire::{DecodeError, Reader};
+
+use crate::charge;
+use crate::consumer_group::{ConsumerError, TopicCatalog};
+
+/// The codes of a heartbeat response's status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    StaleTopology = 0,
+    MissingSourceTopics = 1,
+    IncorrectlyPartitionedTopics = 2,
+    MissingInternalTopics = 3,
+    ShutdownApplication = 4,
+    AssignmentDelayed = 5,
+    MissingClientTags = 6,
+}
+
+/// Why a topology has no tasks.
+#[derive(Debug)]
+pub(crate) enum Problem {
+    /// A change of the topics can fix it.
+    Topics(Status, String),
+    Invalid(ConsumerError),
+}
+
+fn invalid(message: impl Into<String>) -> Problem {
+    Problem::Invalid(ConsumerError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message))
+}
+
+fn mismatch(mut message: String) -> Problem {
+    message.truncate(message.floor_char_boundary(1024));
+    message.shrink_to_fit();
+    Problem::Topics(Status::IncorrectlyPartitionedTopics, message)
+}
+
+/// Every topic that a topology names, with repetitions.
+pub fn topology_topics(topology: &StreamsTopology) -> impl Iterator<Item = &str> {
+    topology.subtopologies.iter().flat_map(|it| {
+        let named = it.source_topics.iter().chain(&it.repartition_sink_topics);
+        named.chain(internal_topics(it).map(|topic| &topic.name)).map(String::as_str)
+    })
+}
+
+/// The topics that a subtopology's tasks consume.
+pub(super) fn inputs(subtopology: &StreamsSubtopology) -> impl Iterator<Item = &str> {
+    let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+    subtopology.source_topics.iter().chain(repartitioned).map(String::as_str)
+}
+
+pub(super) fn internal_topics(subtopology: &StreamsSubtopology) -> impl Iterator<Item = &StreamsTopicInfo> {
+    subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
+}
+
+/// One for each partition of its largest input.
+pub(crate) fn task_count(subtopology: &StreamsSubtopology, topics: &dyn TopicCatalog) -> i32 {
+    inputs(subtopology).filter_map(|name| topics.by_name(name)).map(|(_, count)| count).max().unwrap_or(0)
+}
+
+/// A heartbeat's topology, sorted by subtopology id. The topology record has the same wire format.
+#[derive(Debug)]
+pub(crate) struct Topology {
+    pub(crate) value: StreamsTopology,
+    pub(crate) charge_bytes: usize,
+}
+
+impl Topology {
+    /// Input is untrusted.
+    pub(crate) fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
+        let mut value = StreamsTopology::decode(reader, version)?;
+        value.subtopologies.sort_unstable_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
+        Ok(Topology { value, charge_bytes: charge::block(reader.charged() * 3 / 2) })
+    }
+
+    pub(crate) fn subtopology(&self, id: &str) -> Option<&StreamsSubtopology> {
+        let all = &self.value.subtopologies;
+        all.binary_search_by(|it| it.subtopology_id.as_str().cmp(id)).ok().map(|index| &all[index])
+    }
+
+    /// Whether all topics exist with the partition counts that the topology needs.
+    pub(crate) fn check(&self, topics: &dyn TopicCatalog) -> Result<(), Problem> {
+        let counts = self.partition_counts(topics)?;
+        match summary(counts.into_keys().filter(|name| topics.by_name(name).is_none()).collect()) {
+            Some(names) => Err(Problem::Topics(
+                Status::MissingInternalTopics,
+                format!("Internal topics are missing: {names}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The partition count that each internal topic must have.
+    pub(super) fn partition_counts(&self, topics: &dyn TopicCatalog) -> Result<BTreeMap<&str, i32>, Problem> {
+        let all = &self.value.subtopologies;
+        if all.windows(2).any(|pair| pair[0].subtopology_id == pair[1].subtopology_id) {
+            return Err(invalid("Two subtopologies have the same id."));
+        }
+        let sources = all.iter().flat_map(|it| &it.source_topics).map(String::as_str);
+        if let Some(names) = summary(sources.filter(|name| topics.by_name(name).is_none()).collect()) {
+            return Err(Problem::Topics(
+                Status::MissingSourceTopics,
+                format!("Source topics {names} are missing."),
+            ));
+        }
+        let repartitioned = all.iter().flat_map(|it| &it.repartition_source_topics);
+        let fixed: BTreeMap<&str, i32> = repartitioned
+            .filter(|it| it.partitions != 0)
+            .map(|it| (it.name.as_str(), it.partitions))
+            .collect();
+        let mut counts = Counts { topics, decided: fixed.clone(), fixed };
+        counts.propagate(all)?;
+        all.iter().try_for_each(|it| counts.copartition(it))?;
+        for it in all {
+            let tasks = inputs(it).map(|name| counts.of(name)).max();
+            let tasks = tasks.ok_or_else(|| {
+                invalid(format!("No source topics found for subtopology {}", it.subtopology_id))
+            })?;
+            counts.decided.extend(it.state_changelog_topics.iter().map(|topic| (topic.name.as_str(), tasks)));
+        }
+        let names = all.iter().flat_map(internal_topics).map(|topic| topic.name.as_str());
+        names.map(|name| Ok((name, counts.expected(name)?))).collect()
+    }
+}
+
+/// The first few names, unless there is none.
+fn summary(names: BTreeSet<&str>) -> Option<String> {
+    let shown = names.iter().take(3).copied().collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => None,
+        1..=3 => Some(shown),
+        count => Some(format!("{shown} and {} additional topics", count - 3)),
+    }
+}
+
+/// Partition counts while they are being decided.
+struct Counts<'a, 'b> {
+    topics: &'b dyn TopicCatalog,
+    /// The repartition topics whose count the application has set.
+    fixed: BTreeMap<&'a str, i32>,
+    decided: BTreeMap<&'a str, i32>,
+}
+
+impl<'a> Counts<'a, '_> {
+    fn existing(&self, name: &str) -> Option<i32> {
+        self.topics.by_name(name).map(|(_, count)| count)
+    }
+
+    fn of(&self, name: &str) -> i32 {
+        self.existing(name).or_else(|| self.decided.get(name).copied()).unwrap_or(0)
+    }
+
+    fn expected(&self, name: &str) -> Result<i32, Problem> {
+        let expected = self.fixed.get(name).or_else(|| self.decided.get(name)).copied().unwrap_or(0);
+        match self.existing(name) {
+            Some(found) if found != expected => Err(mismatch(format!(
+                "Existing topic {name} has different number of partitions: expected {expected}, found {found}"
+            ))),
+            _ => Ok(expected),
+        }
+    }
+
+    /// A repartition topic gets the count of the largest known input of the first subtopology that writes it.
+    fn propagate(&mut self, all: &'a [StreamsSubtopology]) -> Result<(), Problem> {
+        let mut waiting: Vec<&StreamsSubtopology> = all.iter().collect();
+        // The result can depend on the order. This is that of Kafka's hash map for small numeric ids.
+        waiting.sort_by_key(|it| it.subtopology_id.len());
+        while !waiting.is_empty() {
+            let before = waiting.len();
+            waiting.retain(|it| {
+                let upstream = it
+                    .repartition_source_topics
+                    .iter()
+                    .filter_map(|topic| self.decided.get(topic.name.as_str()).copied());
+                let sinks = &it.repartition_sink_topics;
+                let Some(count) =
+                    upstream.chain(it.source_topics.iter().filter_map(|name| self.existing(name))).max()
+                else {
+                    return sinks.iter().any(|name| !self.decided.contains_key(name.as_str()));
+                };
+                for name in sinks {
+                    self.decided.entry(name).or_insert(count);
+                }
+                false
+            });
+            if waiting.len() == before {
+                return Err(invalid(
+                    "The partition counts of the repartition topics depend on each other in a loop.",
+                ));
+            }
+        }
+        match all
+            .iter()
+            .flat_map(|it| &it.repartition_source_topics)
+            .find(|it| !self.decided.contains_key(it.name.as_str()))
+        {
+            Some(topic) => {
+                Err(invalid(format!("No subtopology writes the repartition topic {}.", topic.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the topics of each copartition group one count: that of those that cannot change, or else the largest.
+    fn copartition(&mut self, subtopology: &'a StreamsSubtopology) -> Result<(), Problem> {
+        for group in &subtopology.copartition_groups {
+            let sources =
+                group.source_topics.iter().map(|index| subtopology.source_topics.get(*index as usize));
+            let repartitioned = (group.repartition_source_topics.iter())
+                .map(|index| subtopology.repartition_source_topics.get(*index as usize).map(|it| &it.name));
+            let names: Option<BTreeSet<&str>> =
+                sources.chain(repartitioned).map(|it| it.map(String::as_str)).collect();
+            let names = names
+                .ok_or_else(|| invalid("A copartition group has a topic index that is out of range."))?;
+            let (flexible, rigid): (Vec<&str>, Vec<&str>) = names
+                .iter()
+                .partition(|name| self.decided.contains_key(**name) && !self.fixed.contains_key(**name));
+            let deciding = if rigid.is_empty() { &flexible } else { &rigid };
+            let count = deciding.iter().map(|name| self.of(name)).max().unwrap_or(0);
+            if rigid.iter().any(|name| self.of(name) != count) {
+                let counts: Vec<String> =
+                    rigid.iter().map(|name| format!("{name}={}", self.of(name))).collect();
+                let counts = counts.join(", ");
+                return Err(mismatch(format!(
+                    "Following topics do not have the same number of partitions: [{{{counts}}}]"
+                )));
+            }
+            self.decided.extend(flexible.into_iter().map(|name| (name, count)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,219 @@
+//! Share and streams groups under random joins, leaves and restarts from a compacted log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use weir_coordinator::{
+    ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects, Shard, StreamsSettings, Token,
+    TopicCatalog,
+};
+use weir_protocol::messages::*;
+use weir_protocol::wire::Uuid;
+
+const PARTITIONS: usize = 7;
+
+/// One topic, `t`.
+#[derive(Debug)]
+struct Cluster;
+
+impl TopicCatalog for Cluster {
+    fn version(&self) -> i64 {
+        0
+    }
+
+    fn by_name(&self, name: &str) -> Option<(Uuid, i32)> {
+        (name == "t").then_some((Uuid([1; 16]), PARTITIONS as i32))
+    }
+
+    fn name_of(&self, _: Uuid) -> Option<&str> {
+        Some("t")
+    }
+}
+
+impl ConsumerEnvironment for Cluster {
+    fn settings(&self, _: &str) -> ConsumerSettings<'_> {
+        ConsumerSettings::default()
+    }
+
+    fn topics(&self) -> Box<dyn TopicCatalog> {
+        Box::new(Cluster)
+    }
+
+    fn streams_settings(&self, _: &str) -> StreamsSettings {
+        let mut settings = StreamsSettings::default();
+        settings.standby_replicas = 1;
+        settings
+    }
+}
+
+struct World {
+    shard: Shard,
+    log: Vec<CoordinatorRecord>,
+    now_ms: i64,
+}
+
+impl World {
+    fn load(log: Vec<CoordinatorRecord>, now_ms: i64) -> World {
+        let mut shard = Shard::new(Arc::default(), Arc::default(), Arc::default())
+            .with_consumer_groups(Arc::new(Cluster));
+        for record in &log {
+            shard.replay(&record.key, record.value.as_deref()).unwrap();
+        }
+        assert!(shard.loaded(now_ms).is_empty());
+        World { shard, log, now_ms }
+    }
+
+    fn run<R>(&mut self, call: impl FnOnce(&mut Shard, i64) -> (R, Effects)) -> R {
+        self.now_ms += 1_000;
+        let (result, mut effects) = call(&mut self.shard, self.now_ms);
+        while let Some(append) = effects.appends.pop() {
+            for record in append.records {
+                self.log.retain(|earlier| earlier.key != record.key);
+                self.log.push(record);
+            }
+            effects.appends.extend(self.shard.append_done(self.now_ms, append.id, Ok(0)).appends);
+        }
+        assert!(self.shard.is_consistent());
+        result
+    }
+
+    fn restart(&mut self) {
+        let describe = |it: &World| {
+            it.shard
+                .find_typed_group("g")
+                .map(|it| (it.describe_share(&Cluster), it.describe_streams(&Cluster)))
+        };
+        let before = describe(self);
+        *self = World::load(self.log.clone(), self.now_ms);
+        assert_eq!(describe(self), before);
+    }
+
+    fn expire_sessions(&mut self) {
+        self.run(|shard, now_ms| ((), shard.tick(now_ms + 45_000)));
+        assert_eq!(self.shard.find_typed_group("g").map_or(0, |it| it.member_count()), 0);
+    }
+}
+
+#[test]
+fn share_members_cover_all_partitions() {
+    let (mut rng, mut world, mut members) =
+        (weir_testkit::rng(), World::load(Vec::new(), 0), BTreeSet::new());
+    for _ in 0..60 {
+        let mut beat = |member: u8, member_epoch| {
+            let (member_id, subscribed_topic_names) = (member.to_string(), Some(vec!["t".into()]));
+            let request = ShareGroupHeartbeatRequest {
+                group_id: "g".into(),
+                member_id,
+                member_epoch,
+                subscribed_topic_names,
+                ..Default::default()
+            };
+            let (reply, change) = world
+                .run(|shard, now_ms| shard.share_heartbeat(now_ms, Token(0), &request, ("c", "h")))
+                .unwrap();
+            if let Some(change) = change {
+                world
+                    .run(|shard, now_ms| {
+                        shard.share_state_initialized(now_ms, Token(0), "g", &change.partitions)
+                    })
+                    .unwrap();
+            }
+            reply.assignment.unwrap_or_default().to_vec()
+        };
+        let member = rng.u8(..20);
+        beat(member, if members.insert(member) { 0 } else { -i32::from(members.remove(&member)) });
+        let shares: Vec<_> = members.iter().map(|member| beat(*member, 0)).collect();
+        assert!(shares.iter().all(|share| !share.is_empty()));
+        assert!(members.is_empty() || BTreeSet::from_iter(shares.concat()).len() == PARTITIONS);
+        world.restart();
+    }
+    world.expire_sessions();
+}
+
+fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {
+    let state_changelog_topics = vec![StreamsTopicInfo { name: "t".into(), ..Default::default() }];
+    let subtopologies = vec![StreamsSubtopology {
+        source_topics: vec!["t".into()],
+        state_changelog_topics,
+        ..Default::default()
+    }];
+    StreamsGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: member.to_string(),
+        process_id: Some((member / 2).to_string()),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(StreamsTopology { subtopologies, ..Default::default() }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    }
+}
+
+/// Sends the request, and turns it into the member's next one.
+fn streams_beat(world: &mut World, request: &mut StreamsGroupHeartbeatRequest) {
+    let reply = world
+        .run(|shard, now_ms| shard.streams_heartbeat(now_ms, Token(0), (request, 1), ("c", "h")))
+        .unwrap();
+    let Some(response) = world.shard.streams_group("g").unwrap().complete(reply, &Cluster) else { return };
+    (request.member_epoch, request.topology) = (response.member_epoch, None);
+    for (owned, sent) in [
+        (&mut request.active_tasks, response.active_tasks),
+        (&mut request.standby_tasks, response.standby_tasks),
+    ] {
+        if let Some(sent) = sent {
+            *owned = Some(
+                sent.into_iter()
+                    .map(|it| StreamsTaskIds { partitions: it.partitions, ..Default::default() })
+                    .collect(),
+            );
+        }
+    }
+}
+
+#[test]
+fn streams_tasks_never_have_two_owners_and_end_up_even() {
+    let (mut rng, mut world) = (weir_testkit::rng(), World::load(Vec::new(), 0));
+    let mut members: BTreeMap<u8, StreamsGroupHeartbeatRequest> = BTreeMap::new();
+    let tasks = |list: &Option<Vec<StreamsTaskIds>>| {
+        list.iter().flatten().flat_map(|it| it.partitions.clone()).collect::<Vec<_>>()
+    };
+    for _ in 0..60 {
+        let member = rng.u8(..8);
+        match members.remove(&member) {
+            Some(request) => {
+                streams_beat(&mut world, &mut StreamsGroupHeartbeatRequest { member_epoch: -1, ..request })
+            }
+            None => streams_beat(&mut world, members.entry(member).or_insert(streams_join(member))),
+        }
+        let rounds = if rng.bool() { 1 } else { 6 };
+        for member in Vec::from_iter(members.keys().copied()).repeat(rounds) {
+            streams_beat(&mut world, members.get_mut(&member).unwrap());
+            let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+            for (member, it) in &members {
+                assert!(
+                    tasks(&it.active_tasks)
+                        .into_iter()
+                        .all(|task| active.insert(task) && in_process.insert((member / 2, task)))
+                );
+                assert!(
+                    tasks(&it.standby_tasks).into_iter().all(|task| in_process.insert((member / 2, task)))
+                );
+            }
+        }
+        world.restart();
+        if rounds > 1 && !members.is_empty() {
+            assert_eq!(world.shard.streams_group("g").unwrap().state(), "Stable");
+            let loads: Vec<usize> = members.values().map(|it| tasks(&it.active_tasks).len()).collect();
+            assert!(
+                loads.iter().sum::<usize>() == PARTITIONS
+                    && loads.iter().all(|it| it - PARTITIONS / loads.len() <= 1),
+                "{loads:?}"
+            );
+            let processes = BTreeSet::from_iter(members.keys().map(|member| member / 2)).len();
+            let standby: usize = members.values().map(|it| tasks(&it.standby_tasks).len()).sum();
+            assert_eq!(standby, if processes > 1 { PARTITIONS } else { 0 });
+        }
+    }
+    world.expire_sessions();
+}

@@ -1,0 +1,172 @@
+"""Share groups on a standalone server: locks, restarts, dead letters, large and remote batches, and the memory bounds."""
+
+import json
+import time
+
+import pytest
+
+from weirtest import batches, brokers, logins, stores, tiered
+from weirtest.budgeted import Server, await_coordinator, create
+from weirtest.kit import check, equal, wait_until
+from weirtest.messages import Connection
+from weirtest.sharing import (
+    ACCEPT,
+    EARLIEST,
+    ENABLED,
+    REJECT,
+    RELEASE,
+    RENEW,
+    Session,
+    StreamsMember,
+    accept_all,
+    acquired,
+    configure,
+    partitions_of,
+    start_at,
+)
+
+pytestmark = pytest.mark.external
+UNSUPPORTED_VERSION, INVALID_RECORD_STATE, SESSION_LIMIT_REACHED = 35, 121, 133
+
+
+def prepare(server, partitions=1, records=10, config=None):
+    """The topic t with one batch in each partition, and the group g at its start."""
+    client = Connection(server.bootstrap)
+    create(client, "t", partitions, config)
+    batch = batches.build([b"value %d" % n for n in range(records)])
+    for index in range(partitions if records else 0):
+        equal(client.produce("t", index, batch)[0], 0, "Produce")
+    start_at(client, "g", "t", dict.fromkeys(range(partitions), 0))
+    return client, client.topics()["t"][0]
+
+
+def test_features_locks_and_restarts(test):
+    pruning = {"share.coordinator.state.topic.prune.interval.ms": 100, "share.coordinator.state.topic.num.partitions": 1}
+    with Server(test, 64, ENABLED | pruning | {"log.dirs.format.release": "4.0"}) as server:
+        equal(Session(server.bootstrap, "g", "a", bytes(16)).fetch()["error_code"], UNSUPPORTED_VERSION, "before the upgrade")
+        logins.weir("features", "-b", server.bootstrap, "--upgrade", "--feature", "share.version=2")
+        client, topic = prepare(server)
+        first, second, third = (Session(server.bootstrap, "g", name, topic) for name in "abc")
+        equal(len(acquired(first.take())), 10, "acquired records")
+        equal(first.acknowledge({0: [(1, 3, [ACCEPT, REJECT, ACCEPT]), (6, 9, [ACCEPT])]}), {0: 0}, "acknowledgements")
+        configure(client, "g", {"share.record.lock.duration.ms": 1000})
+        equal(first.acknowledge({0: [(4, 4, [RENEW])]}, is_renew_ack=True), {0: 0}, "a renewal with the shorter duration")
+        equal(acquired(second.take()), {(0, 4): 2}, "after the lock's expiry")
+        equal(first.acknowledge({0: [(4, 4, [ACCEPT])]}), {0: INVALID_RECORD_STATE}, "a late acknowledgement")
+        configure(client, "g", {"share.record.lock.duration.ms": 60_000})
+        equal(third.acknowledge(accept_all(third.take())), {0: 0}, "its third delivery")
+        first.client.close()
+        equal(acquired(third.take()), {(0, 0): 2, (0, 5): 2}, "after a closed connection")
+        wait_until(lambda: client.offset_for("__share_group_state", 0, -2)[1] > 0, "the pruning of the state topic")
+        server.kill()
+        server.start()
+        equal(acquired(Session(server.bootstrap, "g", "d", topic).take()), {(0, 0): 2, (0, 5): 2}, "after kill -9")
+        shown = test.run(brokers.BINARY, "group", "-b", server.bootstrap, "--describe", "--all-groups", "--format", "json")
+        equal([(it["type"], it["lag"]) for it in json.loads(shown)], [("share", 2)], "weir group")
+    test.prove("locks expire, are renewed and end with their connection; acknowledgements survive pruning and kill -9")
+
+
+def test_transactions_and_dead_letters(test):
+    from confluent_kafka import Consumer, Producer, TopicPartition
+    with Server(test, 64, ENABLED | {"errors.deadletterqueue.auto.create.topics.enable": "true", "transaction.state.log.num.partitions": 1}) as server:
+        client, topic = prepare(server, records=0)
+        configure(client, "g", {"share.isolation.level": "read_committed", "share.delivery.count.limit": 2,
+                                "errors.deadletterqueue.topic.name": "dlq.g", "errors.deadletterqueue.copy.record.enable": "true"})
+        producer = Producer({"bootstrap.servers": server.bootstrap, "transactional.id": "p", "compression.type": "zstd"})
+        producer.init_transactions(60)
+        for end in (producer.abort_transaction, producer.commit_transaction, producer.flush):
+            producer.begin_transaction()
+            for key in (b"rejected", b"released"):
+                producer.produce("t", key * 100, key)
+            producer.flush(60)
+            end(60)
+        session = Session(server.bootstrap, "g", "a", topic)
+        equal([offset for _, offset in acquired(session.take())], [2, 3, 4, 5], "the committed records and two markers")
+        session.acknowledge({0: [(2, 5, [0, REJECT, RELEASE, 0])]})
+        equal(acquired(session.take()), {(0, 4): 2}, "the released record")
+        session.acknowledge({0: [(4, 4, [RELEASE])]})
+        wait_until(lambda: client.offset_for("dlq.g", 0, -1) == (0, 2), "two dead letters")
+        consumer = Consumer({"bootstrap.servers": server.bootstrap, "group.id": "reader"})
+        consumer.assign([TopicPartition("dlq.g", 0, 0)])
+        equal([(it.key(), it.value(), [value for _, value in it.headers()][:5]) for it in consumer.consume(2, 60)],
+              [(b"rejected", b"rejected" * 100, [b"t", b"0", b"3", b"g", b"1"]), (b"released", b"released" * 100, [b"t", b"0", b"4", b"g", b"2"])],
+              "the dead letters")
+        equal(acquired(session.fetch()), {}, "further records")
+    test.prove("aborted and open transactions are not delivered; rejected and exhausted records reach the dead-letter topic")
+
+
+def test_remote_batches_and_the_reset_by_duration(test):
+    with tiered.Tiered(test, stores.Directory(test.scratch / "store"), ENABLED) as server:
+        client = Connection(server.bootstrap)
+        tiered.tiered_topic(client, "t")
+        sent = [batches.build(batches.random_values(300_000, 100_000), batches.now_ms() - (7_200_000 if n < 2 else 0)) for n in range(10)]
+        tiered.produce_all(client, "t", 0, sent)
+        tiered.await_offloaded(server, "t")
+        configure(client, "g", {"share.auto.offset.reset": "by_duration:PT1H"})
+        start_at(client, "g", "t", {0: -1})
+        sessions = [Session(server.bootstrap, "g", name, client.topics()["t"][0]) for name in "ab"]
+        for number, batch in enumerate(sent[2:]):
+            check(batches.same(partitions_of(sessions[number % 2].take(max_records=1))[0]["records"], batch), f"batch {number} differs")
+    test.prove("two members take turns through remote and local segments, from the first record of the last hour")
+
+
+def test_a_batch_larger_than_the_budget(test):
+    with Server(test, 64, ENABLED) as server:
+        client, topic = prepare(server, records=0, config={"max.message.bytes": 100 << 20})
+        batch = batches.build(batches.random_values(79 << 20))
+        equal(client.produce("t", 0, batch), (0, 0), "Produce")
+        session = Session(server.bootstrap, "g", "a", topic)
+        response = session.take(max_bytes=1 << 20)
+        check(batches.same(partitions_of(response)[0]["records"], batch), "the batch differs")
+        equal(session.acknowledge(accept_all(response)), {0: 0}, "its acknowledgement")
+    test.prove("a batch of 79 MiB is delivered within 64 MiB")
+
+
+def test_a_thousand_consumers_that_never_acknowledge(test):
+    brokers.descriptors(4096)
+    with Server(test, 64, ENABLED | {"group.share.max.size": 1000, "group.share.session.timeout.ms": 600_000}) as server:
+        client, topic = prepare(server, 100, 2000)
+        configure(client, "idle", EARLIEST | {"share.record.lock.duration.ms": 60_000})
+
+        def join(member):
+            response = client.ask("ShareGroupHeartbeat", group_id="idle", member_id=member, subscribed_topic_names=["t"])
+            equal(response["error_code"], 0, "a heartbeat")
+            return response["assignment"]["topic_partitions"]
+        members = [str(number) for number in range(1000)]
+        for member in members:
+            join(member)
+        assigned = [wait_until(lambda it=it: join(it), "an assignment")[0]["partitions"] for it in reversed(members)]
+        equal(sorted(assigned), [[index // 10] for index in range(1000)], "the assignment")
+        sessions = [Session(server.bootstrap, "idle", member, topic, own) for member, own in zip(members, assigned, strict=True)]
+        for session in sessions:
+            session.take(max_records=200, share_acquire_mode=1)
+        for session in sessions:
+            session.begin_fetch({index: [] for index in range(100)} if test.full else {}, max_wait_ms=60_000)
+
+        began, other = time.monotonic(), Session(server.bootstrap, "g", "a", topic, range(100))
+        for _ in range(100):
+            equal(set(other.acknowledge(accept_all(other.take())).values()), {0}, "another share group's acknowledgement")
+        equal(client.commit("consumers", "t", 0, 1), 0, "a consumer group's commit")
+        equal(server.metric("weir_share_sessions"), 1001, "sessions")
+        check(not server.said("cannot delay") and not server.said("no memory"), server.tail())
+        test.prove(f"while 1,000 consumers hold 200,000 locks and wait, another group takes 200,000 records in {time.monotonic() - began:.1f} s")
+
+
+def test_full_budgets_refuse_new_state_only(test):
+    with Server(test, 32, ENABLED) as server:
+        client, topic = prepare(server)
+        await_coordinator(client)
+        session, greedy = (Session(server.bootstrap, "g", name, topic) for name in "ab")
+        taken = session.take()
+        for number in range(2000):
+            greedy.names, greedy.epoch = {"group_id": "g" * 20_000, "member_id": str(number)}, 0
+            if code := greedy.fetch(max_records=0)["error_code"]:
+                break
+        equal(code, SESSION_LIMIT_REACHED, f"after {number} sessions")
+        large = [{"subtopology_id": "s" * 30_000, "source_topics": ["t"]}]
+        codes = (StreamsMember(f"app-{n}", "m", large).beat(client)["error_code"] for n in range(2000))
+        equal(next(filter(None, codes), 0), 15, "the refusal of a streams group")
+        equal(session.acknowledge(accept_all(taken)), {0: 0}, "an existing member's acknowledgement")
+        greedy.client.close()
+        wait_until(lambda: server.metric("weir_share_sessions") == 1, "the end of the sessions")
+    test.prove("sessions and streams groups are refused at their budgets, and an existing member goes on")
