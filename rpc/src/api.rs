@@ -126,11 +126,12 @@ apis! {
     StreamsGroupDescribeRequest StreamsGroupDescribeResponse client(0..=1);
     DeleteGroupsRequest DeleteGroupsResponse client(0..=2);
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
+    DescribeLogDirsRequest DescribeLogDirsResponse client(1..=4);
 
     // Brokers and controllers.
     FetchSnapshotRequest FetchSnapshotResponse broker(0..=1);
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
-    DescribeQuorumRequest DescribeQuorumResponse broker(0..=0);
+    DescribeQuorumRequest DescribeQuorumResponse client(1..=1) broker(0..=0);
     WriteTxnMarkersRequest WriteTxnMarkersResponse broker(1..=2);
     InitializeShareGroupStateRequest InitializeShareGroupStateResponse broker(0..=0);
     ReadShareGroupStateRequest ReadShareGroupStateResponse broker(0..=0);

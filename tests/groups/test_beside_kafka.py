@@ -18,7 +18,7 @@ PROPERTIES = {
     **{f"group.{kind}.{name}": value for kind in ("share", "streams")
        for name, value in (("assignment.interval.ms", 0), ("assignor.offload.enable", "false"))}}
 # docs/limits.md explains each. All but the topology description (93) are advertised by a cluster member.
-MISSING_APIS = {34, 80, 81, 93, 94}
+MISSING_APIS = {80, 81, 93, 94}
 
 
 def without(value, *names):
