@@ -38,7 +38,7 @@ def drain(broker: brokers.Broker, client: Connection, records: int) -> None:
     while delivered < records or any(held.values()):
         for session, acknowledgements in held.items():
             session.begin_fetch(acknowledgements, max_wait_ms=20, max_bytes=50 << 20)
-        for session in held:
+        for session in list(held):
             response = session.client.finish()
             codes = [it[name] for it in sharing.partitions_of(response) for name in ("error_code", "acknowledge_error_code")]
             check(not any([response["error_code"], *codes]), "ShareFetch failed:", response["error_code"], codes)

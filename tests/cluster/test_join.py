@@ -3,7 +3,6 @@
 import contextlib
 import json
 import re
-import shlex
 import shutil
 import subprocess
 import urllib.error

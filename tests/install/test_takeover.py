@@ -173,5 +173,5 @@ def test_takeover_of_a_broker_in_a_cluster(test):
 @pytest.mark.jvm
 def test_takeover_of_a_broker_with_share_groups(test):
     with Cluster(test, [JVM]) as cluster:
-        equal(plan(test, cluster[1].file)["blockers"], [], "the blockers")
+        equal(report(test, cluster[1].file)["blockers"], [], "the blockers")
         test.prove("the default features of Kafka 4.4 do not block a broker's takeover")

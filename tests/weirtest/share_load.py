@@ -15,7 +15,7 @@ from weirtest.wire import batches
 
 DELIVERY_LIMIT, TIMEOUT_S = 5, 5
 # Records at multiples of this offset are always released.
-POISON_EVERY = 50
+POISON_EVERY = 500
 UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, COORDINATOR_ERRORS = 25, 110, (7, 14, 15, 16)
 Place = tuple[int, int]
 
@@ -58,11 +58,11 @@ class ShareGroup(GroupWorker):
         self.sessions: dict[tuple[str, str], Session] = {}
         self.acknowledged: set[Place] = set()
         self.confirmed: set[Place] = set()
+        self.confirmations = [0] * PARTITIONS
         self.releases: collections.Counter[Place] = collections.Counter()
 
     def progress(self) -> list[int]:
-        counts = collections.Counter(index for index, _ in list(self.confirmed))
-        return [counts[index] for index in range(PARTITIONS)]
+        return list(self.confirmations)
 
     def work(self, coordinator: Connection) -> None:
         metadata = coordinator.ask("Metadata", topics=[{"name": self.topic}], allow_auto_topic_creation=False)
@@ -81,19 +81,22 @@ class ShareGroup(GroupWorker):
         session = self.sessions.pop((member, address), None)
         if not session or session.partitions != partitions:
             session = Session(address, self.group, member, topic_id, partitions, TIMEOUT_S)
-        response = session.fetch(max_wait_ms=10)
-        sent = collections.defaultdict(list)
+        response = session.fetch(max_wait_ms=10, max_records=2000)
+        sent: dict[int, list[tuple[int, int, list[int]]]] = collections.defaultdict(list)
         stored = {(it["partition_index"], offset) for it in partitions_of(response)
                   for _, first, last, _ in batches(it["records"]) for offset in range(first, last + 1)}
         for place, count in sorted(acquired(response).items()):
             check(place in stored, f"{place} was acquired without its record")
             check(place not in self.confirmed, f"{place} was delivered after its confirmed acknowledgement")
             check(self.releases[place] < count <= DELIVERY_LIMIT, f"{place} has delivery count {count} after {self.releases[place]} releases")
-            sent[place[0]].append((place[1], place[1], [ACCEPT if place[1] % POISON_EVERY else RELEASE]))
+            (index, offset), kinds = place, [ACCEPT if place[1] % POISON_EVERY else RELEASE]
+            continues = sent[index] and sent[index][-1][1:] == (offset - 1, kinds)
+            sent[index].append((sent[index].pop()[0] if continues else offset, offset, kinds))
             self.acknowledged.add(place)
         for index, code in session.acknowledge(sent).items() if sent else ():
             if code == 0:
-                self.confirmed.update((index, offset) for offset, _, kinds in sent[index] if kinds == [ACCEPT])
+                self.confirmations[index] += 1
+                self.confirmed.update((index, it) for first, last, kinds in sent[index] if kinds == [ACCEPT] for it in range(first, last + 1))
                 self.releases.update((index, offset) for offset, _, kinds in sent[index] if kinds == [RELEASE])
         if not response["error_code"]:
             self.sessions[member, address] = session

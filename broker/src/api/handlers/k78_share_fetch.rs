@@ -170,6 +170,7 @@ impl Fetch {
         acquisition.max_records = asked.max_records.into();
         acquisition.is_strict = asked.share_acquire_mode == RECORD_LIMIT_MODE;
         let max_bytes = quota_bytes
+            .max(1)
             .min(asked.max_bytes.min(broker.fetch_max_bytes).clamp(0, MAX_RECORD_BYTES) as u64)
             as u32;
         let deadline = Instant::now() + Duration::from_millis(asked.max_wait_ms.max(0) as u64);
@@ -236,7 +237,10 @@ impl Fetch {
             (&request.broker, request.access(), self.share.session.partition_count());
         if count == 0 || self.acquisition.max_records <= 0 {
             return true;
-        } else if self.min_bytes > 1 && !is_last && !self.has_min_bytes(request, &access).await {
+        } else if self.max_bytes == 0
+            || (self.min_bytes > 1 && !is_last && !self.has_min_bytes(request, &access).await)
+        {
+            // Unlike Fetch, a request for no bytes gets no first batch, as in Kafka.
             return false;
         }
         let (sources, mut is_first) = (broker.sources(), true);
