@@ -72,6 +72,12 @@ impl Oracle {
 
     /// The versions that Kafka and we both have of a message.
     fn common_versions(&mut self, info: &MessageInfo) -> Option<(i16, i16)> {
+        // The preview of share groups in 3.9 has other messages and records under the same names and versions.
+        if info.name.contains("Share")
+            && self.ask("range ShareFetchRequest") == Response::Ok("0 0".to_owned())
+        {
+            return None;
+        }
         let Response::Ok(range) = self.ask(&format!("range {}", info.name)) else { return None };
         let (min, max) = range.split_once(' ').unwrap();
         Some((info.min_version.max(min.parse().unwrap()), info.max_version.min(max.parse().unwrap())))
