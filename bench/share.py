@@ -12,7 +12,7 @@ import time
 import uuid
 from pathlib import Path
 
-from weirtest import batches, brokers, measure, sharing
+from weirtest import brokers, frames, measure, sharing
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 
@@ -24,7 +24,7 @@ def fill(client: Connection, records: int) -> int:
     """Returns the exact number of records."""
     equal(client.create_topic(TOPIC, PARTITIONS), 0, "CreateTopics")
     wait_until(lambda: all(client.offset_for(TOPIC, index, -1)[0] == 0 for index in range(PARTITIONS)), "the leaders")
-    batch = batches.build([b"x" * RECORD_BYTES] * BATCH_RECORDS)
+    batch = frames.batch([b"x" * RECORD_BYTES] * BATCH_RECORDS, int(time.time() * 1000))
     for number in range(records // BATCH_RECORDS):
         equal(client.produce(TOPIC, number % PARTITIONS, batch)[0], 0, "Produce")
     return records // BATCH_RECORDS * BATCH_RECORDS
