@@ -10,6 +10,9 @@ use crate::record_frame::MetadataRecord;
 /// The most tokens that one sweep removes.
 const MAX_REMOVALS: usize = 256;
 
+/// Creating a token needs no ACL, so one principal must not fill the memory for metadata.
+const MAX_BYTES_PER_REQUESTER: usize = 1 << 20;
+
 type Decision<R> = ControllerResult<Result<R, ErrorCode>>;
 
 fn is_expired(token: &DelegationTokenRecord, now_ms: i64) -> bool {
@@ -32,6 +35,9 @@ impl Controller<'_> {
         mut token: DelegationTokenRecord,
         max_lifetime_ms: i64,
     ) -> Decision<DelegationTokenRecord> {
+        if self.image.security().token_bytes_of(&token.requester) >= MAX_BYTES_PER_REQUESTER {
+            return self.decide_tokens(Err(ErrorCode::POLICY_VIOLATION));
+        }
         let lifetime_ms = at_most(max_lifetime_ms, self.config.get(keys::DELEGATION_TOKEN_MAX_LIFETIME_MS));
         let period_ms = lifetime_ms.min(self.config.get(keys::DELEGATION_TOKEN_EXPIRY_TIME_MS));
         token.max_timestamp = token.issue_timestamp.saturating_add(lifetime_ms);

@@ -52,6 +52,11 @@ impl SecurityImage {
         &self.tokens
     }
 
+    /// The memory of the delegation tokens that a principal has created.
+    pub(crate) fn token_bytes_of(&self, requester: &str) -> usize {
+        self.tokens.values().filter(|it| it.requester == requester).map(|it| token_bytes(it)).sum()
+    }
+
     pub(super) fn apply_quota(&mut self, record: &ClientQuotaRecord) {
         let mut entity: QuotaEntity =
             record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect();
