@@ -49,7 +49,6 @@ fn direct_bytes(heap_bytes: u64) -> u64 {
 pub struct Installation {
     java: PathBuf,
     libs: PathBuf,
-    version: String,
 }
 
 impl Installation {
@@ -65,13 +64,12 @@ impl Installation {
         let refuse = |why: &dyn fmt::Display| format!("kafka.libs is {}, {why}", libs.display());
         let entries =
             libs.read_dir().map_err(|error| refuse(&format_args!("which cannot be read: {error}")))?;
-        let version = entries.flatten().find_map(|entry| {
-            let name = entry.file_name().into_string().ok()?;
-            Some(name.split_once("kafka-storage-api-")?.1.strip_suffix(".jar")?.to_owned())
-        });
-        let version = version.ok_or_else(|| {
-            refuse(&"which has no kafka-storage-api jar; set it to the libs directory of your Kafka installation")
-        })?;
+        let is_api_jar = |name: &str| name.contains("kafka-storage-api-") && name.ends_with(".jar");
+        if !entries.flatten().any(|entry| entry.file_name().to_str().is_some_and(is_api_jar)) {
+            return Err(refuse(
+                &"which has no kafka-storage-api jar; set it to the libs directory of your Kafka installation",
+            ));
+        }
         if libs.as_os_str().as_encoded_bytes().contains(&b':') {
             return Err(refuse(&"but a class path cannot hold a colon"));
         }
@@ -83,12 +81,7 @@ impl Installation {
         .map(|dir| dir.join("java"));
         let java = (candidates.find(|it| it.is_file() && access(it, Access::EXEC_OK).is_ok()))
             .ok_or("java was not found in JAVA_HOME or, without that, on the PATH; install a Java runtime")?;
-        Ok(Self { java, libs, version })
-    }
-
-    /// Kafka's version, as the name of a jar gives it.
-    pub fn version(&self) -> &str {
-        &self.version
+        Ok(Self { java, libs })
     }
 }
 

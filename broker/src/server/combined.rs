@@ -10,7 +10,7 @@ use weir_storage::LogManager;
 
 use super::error::ServerError;
 use super::{children, config, directories};
-use crate::cluster::member::{check_features, millis};
+use crate::cluster::member::millis;
 use crate::cluster::quorum;
 
 /// Returns once the controller listens. `None` on any other kind of node.
@@ -71,13 +71,6 @@ fn storage_tool(config: &BrokerConfig) -> Result<Launch, String> {
              initial.controllers for a new cluster, or format them with kafka-storage.sh",
         )?;
         launch.arguments.push(format!("--initial-controllers={voters}"));
-    }
-    // Kafka 4.2 and later would enable features that this broker lacks. Older tools refuse their names.
-    let installation = children::installation(config, Program::StorageTool)?;
-    if !["3.", "4.0."].iter().any(|old| installation.version().starts_with(old)) {
-        let defaults = [("share.version", 2), ("streams.version", 1)].into_iter();
-        let lacking = defaults.filter(|level| check_features([*level], "").is_err());
-        launch.arguments.extend(lacking.map(|(name, _)| format!("--feature={name}=0")));
     }
     Ok(launch)
 }

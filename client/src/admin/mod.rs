@@ -9,6 +9,7 @@ mod offsets;
 mod quorum;
 mod quotas;
 mod topics;
+mod typed_groups;
 mod users;
 
 use weir_protocol::messages::{ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse};
