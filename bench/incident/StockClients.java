@@ -48,7 +48,8 @@ public final class StockClients {
     }
 
     private static String produce(Map<String, Object> config, int partition, byte[] value) {
-        config.putAll(Map.of("max.request.size", 100 << 20, "buffer.memory", 100 << 20));
+        // The JDK copies the rest of the batch for each write, so a small send buffer costs seconds of CPU time.
+        config.putAll(Map.of("max.request.size", 100 << 20, "buffer.memory", 100 << 20, "send.buffer.bytes", -1));
         try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
             producer.send(new ProducerRecord<>("large", partition, null, value)).get();
             return "producer " + metric(producer.metrics(), "request-latency-max") + " " + metric(producer.metrics(), "record-retry-total");

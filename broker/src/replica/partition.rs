@@ -370,8 +370,8 @@ impl Partition {
     }
 
     pub(crate) fn flush(&self, now_ms: i64) -> Result<(), StorageError> {
- self.log.flush(now_ms).map(drop)
-}
+        self.log.flush(now_ms).map(drop)
+    }
 
     pub(crate) fn persist_log_start(&self, moved: MovedLogStart) -> Result<LogStartOffset, StorageError> {
         self.log.persist_log_start(moved)

@@ -47,7 +47,7 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
     loop {
         let progress = leader.progress.notified();
         let Some(range) = leader.look(SharePartition::next_dead_letters)?.flatten() else {
-failing_since = None;
+            failing_since = None;
             progress.await;
             continue;
         };

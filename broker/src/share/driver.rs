@@ -101,11 +101,11 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
         };
         (update.state_epoch, update.leader_epoch) = (state_epoch, leader.epoch);
         let deadline = Some(Instant::now() + CHECK_EVERY);
-match broker.share_states.call(&leader.key, &StateCommand::Write(update), deadline).await {
- // The coordinator may lack memory, and later acknowledgements can make the state smaller.
- Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => continue,
- outcome => drop(outcome?),
-}
+        match broker.share_states.call(&leader.key, &StateCommand::Write(update), deadline).await {
+            // The coordinator may lack memory, and later acknowledgements can make the state smaller.
+            Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => continue,
+            outcome => drop(outcome?),
+        }
         leader.change(&broker.groups.configs().delivery(&leader.key.group_id), |records, _| {
             records.written(version)
         })?;

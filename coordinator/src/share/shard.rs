@@ -215,8 +215,10 @@ impl ShareShard {
             }
             (StateCommand::Write(sent), Some(known)) => {
                 check_epochs(known, sent.leader_epoch, sent.state_epoch)?;
-// Its leader has the state of a deleted group of the same name.
-if sent.state_epoch > known.state_epoch { return Err(ErrorCode::FENCED_STATE_EPOCH); }
+                // Its leader has the state of a deleted group of the same name.
+                if sent.state_epoch > known.state_epoch {
+                    return Err(ErrorCode::FENCED_STATE_EPOCH);
+                }
                 // An update that was overtaken must not move the start offset back.
                 let newer = if (0..known.start_offset).contains(&sent.start_offset) { known } else { sent };
                 let batches = combine(&sent.batches, newer.start_offset);

@@ -80,10 +80,13 @@ impl ShareStates {
             let Some(offset) = needed.filter(|offset| *offset > partition.log_start_offset().get()) else {
                 continue;
             };
-            let prune = || block_in_place(|| {
-// The snapshots must be durable before the log start is.
-partition.flush(crate::runtime::now_ms())?;
-partition.persist_log_start(partition.move_log_start(offset)?)});
+            let prune = || {
+                block_in_place(|| {
+                    // The snapshots must be durable before the log start is.
+                    partition.flush(crate::runtime::now_ms())?;
+                    partition.persist_log_start(partition.move_log_start(offset)?)
+                })
+            };
             if let Err(error) = partition.disk.syncs.run(prune).await {
                 self.services.telemetry.storage_failed("prune", partition.name(), &error);
             }
