@@ -24,11 +24,11 @@ from weirtest import measure
 measure.in_venv()
 
 import page_supply
-from weirtest import jvm, plugins, records, stores
+from weirtest import batches, jvm, plugins, records, stores
 from weirtest.brokers import Broker
 from weirtest.kit import wait_until
 from weirtest.proxy import Proxy
-from weirtest.tiered import QUICK
+from weirtest.tiered import QUICK, produce_all, tiered_topic
 from weirtest.wire import Wire
 
 MIB = 1 << 20
@@ -78,6 +78,14 @@ def through_plugin(directory: Path) -> list[Result]:
     def cpu_seconds(broker: Any) -> float:
         return float(sum(measure.cpu_seconds(pid) - measure.compiler_seconds(pid) for pid in (broker.pid, *jvm.children(broker.pid))))
 
+    def write(client: Wire) -> None:
+        tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})
+        wait_until(lambda: all(client.offset_for(TOPIC, index, -1)[0] == 0 for index in range(READERS)), "the leaders")
+        batch = batches.build(list(records.values(0, 1, MIB)))
+        for index in range(READERS):
+            produce_all(client, TOPIC, index, [batch] * (end + 1))
+
+    end = 55
     with contextlib.ExitStack() as running:
         hdfs = stores.Hdfs(directory / "hdfs")
         running.callback(hdfs.stop)
@@ -85,16 +93,19 @@ def through_plugin(directory: Path) -> list[Result]:
         both = [Broker(kind, directory / f"plugin-{kind}", settings, heap="3g", budget="64MiB") for kind in ("weir", "kafka-3.9.2")]
         for broker in both:
             running.callback(broker.kill)
-            end = records.write(Wire(broker.bootstrap), TOPIC, READERS, 1, 55, MIB)
+            write(Wire(broker.bootstrap))
         wait_until(lambda: all(len(list(it.data.glob(f"{TOPIC}-*/*.log"))) == READERS for it in both), "both have offloaded the topic", 600)
         results: list[Result] = []
         for name, partitions in (("each reader its own partition", READERS), (f"{READERS // SEGMENTS} readers of a partition", SEGMENTS)):
             figures: list[list[float]] = [[], []]
             for _ in range(2 + ROUNDS):
                 for broker, own in zip(both, figures, strict=True):
-                    before = cpu_seconds(broker)
-                    read = records.read_at_once(broker, TOPIC, partitions, end, READERS, end, verify=False)
-                    own.append(read["bytes"] / MIB / (cpu_seconds(broker) - before))
+                    with page_supply.supplied(1024 * MIB):
+                        before, own_before = cpu_seconds(broker), measure.cpu_seconds(broker.pid)
+                        read = records.read_at_once(broker, TOPIC, partitions, end, READERS, end, verify=False)
+                        spent = cpu_seconds(broker) - before
+                    own.append(read["bytes"] / MIB / spent)
+                    print(f"{broker.kind}, {name}: {spent:.1f} CPU-seconds, {measure.cpu_seconds(broker.pid) - own_before:.1f} in the broker's process", flush=True)
             ours, kafka = (statistics.median(own[-ROUNDS:]) for own in figures)
             results.append((f"plug-in, {name}, MiB per CPU-second", ours, kafka, 1, 2))
         return results

@@ -64,7 +64,7 @@ def test_a_move_is_throttled_cancelled_and_resumed(test):
         check(time.monotonic() - began > 1.5, "6 MiB moved faster than the throttle allows")
         equal((second / "t-0" / f"{0:020}.log").stat().st_size, 12 * len(BATCH), "the size of the moved segment")
 
-        equal([client.alter("", {log_dirs.THROTTLE: 1}, BROKER), log_dirs.alter(server, first, "t")], [0, 0], "the move back")
+        equal([client.alter("", {log_dirs.THROTTLE: 1}, BROKER)[0], log_dirs.alter(server, first, "t")], [0, 0], "the move back")
         client.call("DeleteTopics", names=["t"], timeout_ms=60_000)
         wait_until(lambda: not list(test.scratch.glob("[ab]/t-0*")), "a deleted topic leaves nothing of its move")
         test.prove("a move follows its throttle, survives kill -9, and ends with a request for the old directory or with its topic")
