@@ -90,6 +90,7 @@ def test_liveness(test: Context) -> None:
     state, response, member = {"leader": 1, "replicas": [1, 2, 3], "isr": [1, 2]}, {"error": 16}, Member()
     producer, transactional = SimpleNamespace(written_s={}, errors={}), SimpleNamespace(name="t", error="", committed_s=0)
     liveness = Liveness(SimpleNamespace(
+        share_groups=[], streams_groups=[],
         watchers=[SimpleNamespace(node=SimpleNamespace(running=True), view={P: state, P._replace(topic=schedule.OFFSETS): state})],
         producer=producer, members={"classic": member}, transactor=SimpleNamespace(ids=[transactional]),
         router=SimpleNamespace(coordinator=lambda *_: SimpleNamespace(call=lambda *_, **__: response))))
