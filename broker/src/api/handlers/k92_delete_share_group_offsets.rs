@@ -53,9 +53,6 @@ async fn delete(
     }
     let (slot, ids): (_, BTreeSet<_>) =
         (broker.groups.home_of_named(&asked.group_id)?, results.iter().map(|it| it.topic_id).collect());
-    if results.iter().all(|it| !it.error_code.is_ok()) {
-        return Ok(results);
-    }
     let deleted = lifecycle::delete(broker, &slot, &asked.group_id, |id| ids.contains(&id)).await?;
     for it in results.iter_mut().filter(|it| it.error_code.is_ok()) {
         match deleted.get(&it.topic_id) {

@@ -168,6 +168,24 @@ const fn at_times(
 /// The differences that are meant.
 pub(crate) static INTENDED: &[Intended] = &[
     intended(
+        (ApiKey::ShareGroupHeartbeat, "an absent group"),
+        "error_message",
+        (WORDS, WORDS),
+        "one text for all types of group",
+    ),
+    intended(
+        (ApiKey::StreamsGroupHeartbeat, "an absent group"),
+        "error_message",
+        (WORDS, WORDS),
+        "one text for all types of group",
+    ),
+    intended(
+        (ApiKey::AlterShareGroupOffsets, "an empty group id"),
+        "error_message",
+        (WORDS, "null"),
+        "Kafka repeats the code's own text",
+    ),
+    intended(
         (ApiKey::CreateTopics, "create \"many-partitions\""),
         "topics[].error_message",
         (WORDS, WORDS),

@@ -31,6 +31,7 @@ mod produce;
 mod quotas;
 mod topics;
 mod transactions;
+mod typed_groups;
 mod typed_probes;
 mod value;
 
@@ -73,6 +74,7 @@ const FAMILIES: &[Family] = &[
     ("features", cluster::compare_features),
     ("transactions", transactions::compare),
     ("consumer groups", consumer_groups::compare),
+    ("typed groups", typed_groups::compare),
 ];
 
 fn compare(release: Release, libs_variable: &str) {
