@@ -210,7 +210,7 @@ class Replay:
         """Starts all clients together. The readers continue until the last batch is acknowledged."""
         nodes, load = list(cluster.brokers.values()), Load(cluster, self.form, self.history, 1)
         check(is_remote_only(cluster, self.history), "a broker has the history on its disk")
-        leaders, before, store_before = leaderships(cluster), counters(cluster), hdfs.read_bytes()
+        leaders, before, store_before = leaderships(cluster), counters(cluster), hdfs.sent_packets()
         children = [pid for node in nodes for pid in node.children()]
         start = threading.Barrier(len(load.clients) + 1)
         for client in load.clients:
@@ -248,8 +248,8 @@ class Replay:
               f"only {remote_bytes:.0f} of {load.read_bytes()} bytes came from the remote store")
         remote = f"{size_text(load.read_bytes())} compared byte for byte, from {size_text(sum(map(len, self.history.logs)))} that no broker has in its log"
         # Hadoop caches its metrics for 10 s.
-        wait_until(lambda: hdfs.read_bytes() - store_before >= FETCH_BYTES, "the DataNode counts the reads", pause=0.5)
-        self.report("remote reads", f"{remote}; the DataNode sent at least {size_text(hdfs.read_bytes() - store_before)}")
+        wait_until(lambda: hdfs.sent_packets() - store_before >= FETCH_BYTES >> 16, "the DataNode counts the reads", pause=0.5)
+        self.report("remote reads", f"{remote}; the DataNode sent at least {hdfs.sent_packets() - store_before:,} packets")
 
         large = {**earlier, **{(it.partition, it.offset or 0): it.value for it in load.producers}}
         equal(len(large), len(earlier) + len(load.producers), "batches with an offset of their own")

@@ -7,6 +7,9 @@ import pytest
 
 from weirtest import brokers
 
+# Each saturates two cores, and each has clients with timeouts.
+one_at_a_time = pytest.mark.xdist_group("saturating")
+
 
 def run(script, *arguments):
     code = subprocess.call([*brokers.DIE_WITH_PARENT, sys.executable, brokers.ROOT / "bench" / script, *arguments],
@@ -17,6 +20,7 @@ def run(script, *arguments):
 @pytest.mark.external
 @pytest.mark.seconds(210)
 @pytest.mark.timeout(3000)
+@one_at_a_time
 def test_memory_attacks(pytestconfig):
     run("attack.py", "--start", "weir", "--budget", "64MiB", "--check", *[] if pytestconfig.option.full else ["--short"])
 
@@ -35,7 +39,8 @@ def test_memory_of_the_java_and_python_consumers():
 
 
 @pytest.mark.jvm
-@pytest.mark.seconds(90)
+@pytest.mark.seconds(220)
 @pytest.mark.timeout(3600)
+@one_at_a_time
 def test_incident_replay(pytestconfig):
     run("replay.py", *[] if pytestconfig.option.full else ["--short"])

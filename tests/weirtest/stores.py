@@ -215,9 +215,10 @@ class Hdfs(Store):
     def properties(self):
         return {"remote.log.storage.url": f"hdfs://127.0.0.1:{self.port}/{PREFIX}", "rsm.config.hdfs.user": "weirtest"}
 
-    def read_bytes(self):
-        """What the DataNode has sent to clients."""
-        return json.loads(http("GET", f"http://{self.datanode_web}/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*"))["beans"][0]["BytesRead"]
+    def sent_packets(self):
+        """Of at most 64 KiB each. The DataNode's count of bytes omits the streams that a client closes early."""
+        beans = json.loads(http("GET", f"http://{self.datanode_web}/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*"))["beans"]
+        return beans[0]["SendDataPacketTransferNanosNumOps"]
 
     def request(self, method, key, operation):
         return json.loads(http(method, f"http://{self.web}/webhdfs/v1/{PREFIX}/{key}?op={operation}&user.name=weirtest"))
