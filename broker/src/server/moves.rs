@@ -53,7 +53,7 @@ fn next(broker: &Broker) -> Option<Arc<PlannedMove>> {
 fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
     let partition = planned.log().topic_partition();
     let (from, to) = (planned.log().log_dir().path().display(), planned.target().path().display());
-    tracing::info!(%partition, %from, %to, "moving a replica");
+    tracing::info!(%partition, %from, %to, "moving a replica to another log directory");
     let outcome = match copy(broker, planned, quota) {
         Ok(copied) => switch(broker, planned, copied),
         Err(_) if planned.is_over() => Err(MoveError::Cancelled),
