@@ -16,7 +16,6 @@ use super::groups::Groups;
 use super::runtime::{self, BatchKind, Coordinator, Runtime, Services, Step};
 use crate::net::peer::Peers;
 use crate::replica::Partition;
-use crate::runtime::task::block_in_place;
 
 /// The topic that holds the delivery state of share groups.
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
@@ -81,11 +80,9 @@ impl ShareStates {
                 continue;
             };
             let prune = || {
-                block_in_place(|| {
-                    // The snapshots must be durable before the log start is.
-                    partition.flush(crate::runtime::now_ms())?;
-                    partition.persist_log_start(partition.move_log_start(offset)?)
-                })
+                // The snapshots must be durable before the log start is.
+                partition.flush(crate::runtime::now_ms())?;
+                partition.persist_log_start(partition.move_log_start(offset)?)
             };
             if let Err(error) = partition.disk.syncs.run(prune).await {
                 self.services.telemetry.storage_failed("prune", partition.name(), &error);
