@@ -31,7 +31,7 @@ def rates(kind: str, loads: dict[str, list[bytes]], warm_up: int, rounds: int) -
         client = Wire(broker.bootstrap)
 
         def cpu_seconds() -> float:
-            return float(measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid))
+            return float(measure.working_seconds(broker.pid))
 
         def one_round(topic: str, load: list[bytes]) -> float:
             equal(client.create_topic(topic, 1, TOPIC), 0, "CreateTopics")

@@ -4,15 +4,12 @@
 In each pass, the members of a new share group drain one topic. As the Java consumer does by default, they fetch 500 records at a time and
 accept them with their next fetch. Kafka's JIT compiler time is not counted."""
 
-import argparse
-import statistics
 import sys
-import tempfile
 import time
 import uuid
-from pathlib import Path
 
-from weirtest import brokers, frames, measure, sharing
+import beside_kafka
+from weirtest import brokers, frames, sharing
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 
@@ -49,42 +46,25 @@ def drain(broker: brokers.Broker, client: Connection, records: int) -> None:
         session.client.close()
 
 
-def one_round(broker: brokers.Broker, client: Connection, records: int, seconds: float) -> float:
-    """Records per CPU-second of the broker."""
-    before: float = measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid)
+def one_round(broker: brokers.Broker, client: Connection, records: int, seconds: float) -> int:
+    """Returns the number of acknowledged records."""
     passes, end = 0, time.monotonic() + seconds
     while not passes or time.monotonic() < end:
         drain(broker, client, records)
         passes += 1
-    after: float = measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid)
-    return passes * records / (after - before)
+    return passes * records
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help=f"fail below {GATE} times Kafka")
+    parser = beside_kafka.parser(__doc__, GATE)
     parser.add_argument("--records", type=int, default=1_000_000, help="in the topic")
-    parser.add_argument("--warm-up", type=float, default=60, metavar="SECONDS", help="for Kafka")
-    parser.add_argument("--seconds", type=float, default=5, help="of each round")
-    parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    measure.in_venv()
-    rates = {}
-    for kind in ("weir", "kafka-4.4.0"):
-        with tempfile.TemporaryDirectory(prefix="weir-share-") as directory:
-            broker = brokers.Broker(kind, Path(directory), {"log.dirs.format.release": "4.4"})
-            try:
-                client = Connection(broker.bootstrap)
-                records = fill(client, options.records)
-                one_round(broker, client, records, 1 if kind == "weir" else options.warm_up)
-                rounds = [one_round(broker, client, records, options.seconds) for _ in range(options.rounds)]
-            finally:
-                broker.kill()
-        rates[kind] = statistics.median(rounds)
-        print(f"{kind}: {rates[kind]:.0f} records per CPU-second ({min(rounds):.0f} to {max(rounds):.0f})", flush=True)
-    ratio = rates["weir"] / rates["kafka-4.4.0"]
-    print(f"weir / Kafka: {ratio:.2f} (gate {GATE}: {'met' if ratio >= GATE else 'MISSED'}; goal {GOAL}: {'met' if ratio >= GOAL else 'missed'})")
-    return int(options.check and ratio < GATE)
+
+    def prepare(broker: brokers.Broker) -> beside_kafka.Load:
+        client = Connection(broker.bootstrap)
+        records = fill(client, options.records)
+        return lambda seconds: one_round(broker, client, records, seconds)
+    return beside_kafka.compare(options, "records", GATE, GOAL, prepare, {"log.dirs.format.release": "4.4"})
 
 
 if __name__ == "__main__":

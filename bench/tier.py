@@ -64,9 +64,9 @@ def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
         end, figures = fill(broker, segment_mib), []
         # Two rounds warm the JVM up, and its compiler's time is left out.
         for _ in range(2 + ROUNDS):
-            before = measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid)
+            before = measure.working_seconds(broker.pid)
             read = records.read_at_once(broker, TOPIC, 1, end, READERS, min(55, segment_mib), verify=False)
-            figures.append(read["bytes"] / MIB / (measure.cpu_seconds(broker.pid) - measure.compiler_seconds(broker.pid) - before))
+            figures.append(read["bytes"] / MIB / (measure.working_seconds(broker.pid) - before))
         return float(statistics.median(figures[-ROUNDS:]))
     finally:
         broker.kill()
@@ -76,7 +76,7 @@ def mib_per_cpu_second(kind: str, directory: Path, segment_mib: int) -> float:
 def through_plugin(directory: Path) -> list[Result]:
     """Both brokers run side by side and take turns. Each partition has one segment of 55 MiB."""
     def cpu_seconds(broker: Any) -> float:
-        return float(sum(measure.cpu_seconds(pid) - measure.compiler_seconds(pid) for pid in (broker.pid, *jvm.children(broker.pid))))
+        return float(sum(measure.working_seconds(pid) for pid in (broker.pid, *jvm.children(broker.pid))))
 
     def write(client: Wire) -> None:
         tiered_topic(client, TOPIC, READERS, end * MIB, {"max.message.bytes": 2 * MIB})

@@ -46,6 +46,11 @@ def compiler_seconds(pid):
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
+def working_seconds(pid: int) -> float:
+    """`cpu_seconds` without `compiler_seconds`."""
+    return cpu_seconds(pid) - compiler_seconds(pid)
+
+
 def rss_anon(pid):
     """Anonymous memory in bytes, 0 when the process has gone."""
     try:
