@@ -21,6 +21,12 @@ impl Accounted {
         Accounted(bytes)
     }
 
+    /// Moves `bytes` to another claim. The counter stays as it is.
+    pub(crate) fn split(&mut self, bytes: u64) -> Self {
+        self.0 -= bytes;
+        Accounted(bytes)
+    }
+
     pub(crate) fn set(&mut self, bytes: u64) {
         if bytes >= self.0 {
             ACCOUNTED.fetch_add(bytes - self.0, Ordering::Relaxed);

@@ -8,7 +8,7 @@
 )]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering, fence};
 
 use crate::account::accounted_bytes;
 
@@ -32,10 +32,22 @@ fn grew(bytes: usize) {
     if live > PEAK.load(Ordering::Relaxed) {
         PEAK.fetch_max(live, Ordering::Relaxed);
     }
-    let unaccounted = live - accounted_bytes() as i64;
-    if unaccounted > PEAK_UNACCOUNTED.load(Ordering::Relaxed) {
-        PEAK_UNACCOUNTED.fetch_max(unaccounted, Ordering::Relaxed);
+    let accounted = accounted_bytes() as i64;
+    if live - accounted > PEAK_UNACCOUNTED.load(Ordering::Relaxed) {
+        PEAK_UNACCOUNTED.fetch_max(unaccounted_now(), Ordering::Relaxed);
     }
+}
+
+/// Another thread may free memory and its lease between the loads of the two counters. The lower of two readings leaves
+/// that out.
+#[cold]
+fn unaccounted_now() -> i64 {
+    let reading = || {
+        let before = accounted_bytes();
+        fence(Ordering::Acquire);
+        LIVE.load(Ordering::Acquire) - before.max(accounted_bytes()) as i64
+    };
+    reading().min(reading())
 }
 
 fn shrank(bytes: usize) {
@@ -101,5 +113,5 @@ pub fn peak_unaccounted_bytes() -> u64 {
 pub fn reset_peaks() {
     let live = LIVE.load(Ordering::Relaxed);
     PEAK.store(live, Ordering::Relaxed);
-    PEAK_UNACCOUNTED.store(live - accounted_bytes() as i64, Ordering::Relaxed);
+    PEAK_UNACCOUNTED.store(unaccounted_now(), Ordering::Relaxed);
 }

@@ -293,13 +293,14 @@ impl Lease {
     /// Moves `bytes` of the claim into a lease of their own; all of it if that is less.
     pub fn split(&mut self, bytes: u64) -> Lease {
         let bytes = bytes.min(self.bytes);
-        self.set_bytes(self.bytes - bytes);
+        self.bytes -= bytes;
         let account = &mut self.budget.ledger().accounts[self.budget.0.index];
         let own = account.holders[self.slot as usize];
         let (holder, since) =
             own.map_or_else(|| (Holder::default(), Instant::now()), |it| (it.holder, it.since));
         account.set_held(self.slot, self.bytes);
-        self.budget.lease_of(bytes, account.add_holder(Held { holder, bytes, since }))
+        let slot = account.add_holder(Held { holder, bytes, since });
+        Lease { budget: self.budget.clone(), bytes, slot, accounted: self.accounted.split(bytes) }
     }
 
     /// Takes over the bytes of `other`, a lease on the same budget.
