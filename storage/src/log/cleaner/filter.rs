@@ -62,19 +62,14 @@ struct Selection {
 }
 
 impl Selection {
-    #[inline(always)]
-    fn push(&mut self, index: usize, is_retained: bool) -> io::Result<()> {
-        if index.is_multiple_of(64) {
-            self.words.truncate(index / 64);
-            if self.words.len() == self.words.capacity() {
-                let words = self.words.len() + SELECTION_STEP_WORDS.max(self.words.len() / 4);
-                // Both the old and the new buffer exist while it grows.
-                self.lease.try_cover(16 * words as u64).map_err(io::Error::other)?;
-                self.words.reserve_exact(words - self.words.len());
-            }
-            self.words.push(0);
+    fn push(&mut self, word: u64) -> io::Result<()> {
+        if self.words.len() == self.words.capacity() {
+            let words = self.words.len() + SELECTION_STEP_WORDS.max(self.words.len() / 4);
+            // Both the old and the new buffer exist while it grows.
+            self.lease.try_cover(16 * words as u64).map_err(io::Error::other)?;
+            self.words.reserve_exact(words - self.words.len());
         }
-        self.words[index / 64] |= u64::from(is_retained) << (index % 64);
+        self.words.push(word);
         Ok(())
     }
 
@@ -156,13 +151,13 @@ impl<'a> Filter<'a> {
         Ok(())
     }
 
-    /// Asks `retains` about each record, given its offset, and remembers the results for [`Self::rewrite`]. Starts again
-    /// at the first record if decompression needs more memory.
+    /// Passes up to 64 records at a time to `retains`, which returns a bit for each, and keeps those for [`Self::rewrite`].
+    /// Starts again at the first record if decompression needs more memory.
     pub(super) fn select(
         &mut self,
         header: &BatchHeader,
         body: StoredBody<'_>,
-        mut retains: impl FnMut(i64, &Record) -> bool,
+        mut retains: impl FnMut(&[Record]) -> u64,
     ) -> io::Result<Selected> {
         if header.record_count == 0 {
             return Ok(Selected::default());
@@ -273,20 +268,25 @@ fn select(
     header: &BatchHeader,
     hasher: &SipHasher13,
     selection: &mut Selection,
-    retains: &mut impl FnMut(i64, &Record) -> bool,
+    retains: &mut impl FnMut(&[Record]) -> u64,
 ) -> io::Result<Selected> {
     let count =
         usize::try_from(header.record_count).map_err(|_| malformed("the record count is negative"))?;
     let (mut selected, mut next_delta) = (Selected::default(), 0);
-    for index in 0..count {
-        let record = read_record(source, hasher)?;
-        if !(next_delta..=i64::from(header.last_offset_delta)).contains(&record.offset_delta) {
-            return Err(malformed("a record's offset is out of order"));
+    let mut records = [Record::default(); 64];
+    selection.words.clear();
+    for first in (0..count).step_by(64) {
+        let records = &mut records[..(count - first).min(64)];
+        for record in records.iter_mut() {
+            *record = read_record(source, hasher)?;
+            if !(next_delta..=i64::from(header.last_offset_delta)).contains(&record.offset_delta) {
+                return Err(malformed("a record's offset is out of order"));
+            }
+            next_delta = record.offset_delta + 1;
         }
-        next_delta = record.offset_delta + 1;
-        let is_retained = retains(header.base_offset + record.offset_delta, &record);
-        selection.push(index, is_retained)?;
-        if is_retained {
+        let word = retains(records);
+        selection.push(word)?;
+        for (_, record) in records.iter().enumerate().filter(|(bit, _)| (word >> bit) & 1 == 1) {
             let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
             selected.records += 1;
             selected.has_tombstone |= record.is_tombstone;

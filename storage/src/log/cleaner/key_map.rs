@@ -43,10 +43,19 @@ impl KeyMap {
         Ok(Self { slots: vec![0; slots as usize], len: 0, capacity, base_offset })
     }
 
+    fn home(&self, hash: u128) -> usize {
+        ((u64::from(hash as u32) * self.slots.len() as u64) >> 32) as usize
+    }
+
+    /// Brings the slots of some keys into the CPU's cache. These loads overlap, whereas each probe waits for its own.
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u128>) {
+        std::hint::black_box(hashes.fold(0, |sum, hash| sum ^ self.slots[self.home(hash)] as u64));
+    }
+
     /// The slot that holds `hash`, or the empty one where it belongs.
     #[inline]
     fn find(&self, hash: u128) -> usize {
-        let mut index = ((u64::from(hash as u32) * self.slots.len() as u64) >> 32) as usize;
+        let mut index = self.home(hash);
         while self.slots[index] != 0 && self.slots[index] >> 32 != hash >> 32 {
             index = if index + 1 == self.slots.len() { 0 } else { index + 1 };
         }

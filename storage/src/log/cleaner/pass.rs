@@ -190,13 +190,17 @@ impl<'a> Pass<'a> {
                 return Ok(true);
             }
             let (map, end_offset) = (&mut self.map, &mut self.stats.end_offset);
-            let mapped = self.filter.select(header, batch.body, |offset, record| {
-                if (from..*end_offset).contains(&offset)
-                    && record.key_hash.is_some_and(|hash| !map.put(hash, offset))
-                {
-                    *end_offset = offset;
+            let mapped = self.filter.select(header, batch.body, |records| {
+                map.prefetch(records.iter().filter_map(|it| it.key_hash));
+                for record in records {
+                    let offset = header.base_offset + record.offset_delta;
+                    if (from..*end_offset).contains(&offset)
+                        && record.key_hash.is_some_and(|hash| !map.put(hash, offset))
+                    {
+                        *end_offset = offset;
+                    }
                 }
-                false
+                0
             });
             mapped.map_err(|error| batch.error(log, error))?;
             Ok(header.next_offset() <= self.stats.end_offset)
@@ -323,11 +327,16 @@ impl<'a> Pass<'a> {
         let map = &self.map;
         let selected = match (is_aborted, header.is_control()) {
             (true, _) => Ok(Selected::default()),
-            (_, true) => self.filter.select(header, batch.body, |_, _| !is_expired),
-            _ => self.filter.select(header, batch.body, |offset, record| {
-                offset >= end_offset
-                    || (!(record.is_tombstone && is_expired)
-                        && record.key_hash.is_some_and(|hash| !map.supersedes(hash, offset)))
+            (_, true) => self.filter.select(header, batch.body, |_| if is_expired { 0 } else { u64::MAX }),
+            _ => self.filter.select(header, batch.body, |records| {
+                map.prefetch(records.iter().filter_map(|it| it.key_hash));
+                records.iter().rfold(0, |word, record| {
+                    let offset = header.base_offset + record.offset_delta;
+                    let is_retained = offset >= end_offset
+                        || (!(record.is_tombstone && is_expired)
+                            && record.key_hash.is_some_and(|hash| !map.supersedes(hash, offset)));
+                    (word << 1) | u64::from(is_retained)
+                })
             }),
         };
         let selected = selected.map_err(|error| batch.error(self.log, error))?;

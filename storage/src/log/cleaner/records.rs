@@ -16,7 +16,7 @@ pub(super) const UNLIMITED: InflateLimits = InflateLimits {
 };
 
 /// What the cleaner needs to know of a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) offset_delta: i64,
     pub(super) timestamp_delta: i64,
