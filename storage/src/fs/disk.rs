@@ -98,6 +98,15 @@ impl std::fmt::Debug for Disk {
     }
 }
 
+/// Even with `relatime`, the first read after each write would journal a new access time. Only a file's owner may prevent that.
+fn open_without_atime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt;
+    match options.custom_flags(rustix::fs::OFlags::NOATIME.bits() as i32).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => options.custom_flags(0).open(path),
+        opened => opened,
+    }
+}
+
 impl Disk {
     /// The real file system.
     pub fn new() -> Self {
@@ -122,12 +131,16 @@ impl Disk {
     /// Opens an existing file for reading.
     pub fn open_read(&self, path: &Path) -> io::Result<File> {
         self.check(Op::OpenRead, path, 0)?;
-        if no_wait::is_on() { no_wait::open(path) } else { File::open(path) }
+        if no_wait::is_on() {
+            no_wait::open(path)
+        } else {
+            open_without_atime(OpenOptions::new().read(true), path)
+        }
     }
 
     pub(crate) fn open_write(&self, path: &Path) -> io::Result<File> {
         self.check(Op::OpenWrite, path, 0)?;
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
+        open_without_atime(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)
     }
 
     /// Fills `buffer` from `position` as far as the file goes; returns the bytes read.

@@ -1,5 +1,8 @@
 //! Counts the segments on disk at startup, before anything is written or allocated for them.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::threads::{on_threads, threads_for};
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
 use crate::log::recovery::files::split_name;
@@ -53,12 +56,33 @@ impl LogManager {
     /// [`StorageError::Io`] when a log directory cannot be listed.
     pub fn survey(&self, mut found: impl FnMut(TopicPartition, u64)) -> Result<(), StorageError> {
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
-            self.list(dir, |partition| {
-                let charged = count_segments(dir, &partition).saturating_sub(PREPAID_SEGMENTS);
+            for (partition, [segments, _]) in self.census(dir, false)? {
+                let charged = segments.into_inner().saturating_sub(PREPAID_SEGMENTS);
                 found(partition, charged as u64 * SegmentQuota::SEGMENT_BYTES);
-            })?;
+            }
         }
         Ok(())
+    }
+
+    /// The partitions of `dir`, each with the number of its segments and, if asked for, of the full ones.
+    fn census(
+        &self,
+        dir: &LogDir,
+        counts_full: bool,
+    ) -> Result<Vec<(TopicPartition, [AtomicUsize; 2])>, StorageError> {
+        let (mut all, next) = (Vec::new(), AtomicUsize::new(0));
+        self.list(dir, |partition| all.push((partition, [0, 0].map(AtomicUsize::new))))?;
+        on_threads(threads_for(all.len(), self.recovery_threads), || {
+            while let Some((partition, [segments, full])) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
+                for_each_segment(dir, partition, |path| {
+                    let is_full =
+                        counts_full && dir.disk().length(path).is_ok_and(|size| size > FULL_SEGMENT_BYTES);
+                    segments.fetch_add(1, Ordering::Relaxed);
+                    full.fetch_add(is_full.into(), Ordering::Relaxed);
+                });
+            }
+        });
+        Ok(all)
     }
 
     /// All segments on disk, and those that are charged.
@@ -67,19 +91,13 @@ impl LogManager {
         let has_cap = quota.limit() != usize::MAX;
         let (mut total, mut sealed, mut charged, mut capped) = (0, 0, 0, 0);
         for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
-            self.list(dir, |partition| {
-                let (mut segments, mut exempt) = (0usize, 0);
-                for_each_segment(dir, &partition, |path| {
-                    segments += 1;
-                    exempt += usize::from(
-                        has_cap && dir.disk().length(path).is_ok_and(|size| size > FULL_SEGMENT_BYTES),
-                    );
-                });
+            for (_, counts) in self.census(dir, has_cap)? {
+                let [segments, exempt] = counts.map(AtomicUsize::into_inner);
                 total += segments;
                 sealed += segments.saturating_sub(1);
                 charged += segments.saturating_sub(PREPAID_SEGMENTS);
                 capped += segments.saturating_sub(PREPAID_SEGMENTS + exempt);
-            })?;
+            }
         }
         if capped > quota.limit() {
             return Err(StorageError::SegmentsExceedCap { segments: sealed, limit: quota.limit() });

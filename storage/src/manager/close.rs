@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::threads::on_threads;
+use super::threads::{on_threads, threads_for};
 use super::{LastCheckpoints, LogManager};
 use crate::dir::log_dir::LogDir;
 use crate::error::{IoContext, StorageError};
@@ -52,7 +52,7 @@ impl LogManager {
         let one_by_one = to_sync <= SYNC_ONE_BY_ONE;
         let next = AtomicUsize::new(0);
         let failure = Mutex::new(None);
-        on_threads(self.recovery_threads.min(logs.len()), || {
+        on_threads(threads_for(logs.len(), self.recovery_threads), || {
             while let Some(log) = logs.get(next.fetch_add(1, Ordering::Relaxed)) {
                 if let Err(error) = log.close(now_ms, one_by_one) {
                     tracing::warn!(partition = %log.topic_partition(), %error, "cannot close the log");

@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::claim::{Claim, LogTopics, StartSummary};
-use super::threads::on_threads;
+use super::threads::{on_threads, threads_for};
 use super::{LogManager, Unopened};
 use crate::dir::checkpoint::{
     CLEANER_OFFSET_CHECKPOINT, OffsetMap, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
@@ -71,7 +71,7 @@ impl LogManager {
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
         let next = AtomicUsize::new(0);
-        on_threads(self.recovery_threads.min(jobs.len()), || {
+        on_threads(threads_for(jobs.len(), self.recovery_threads), || {
             while let Some((dir, options)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let is_tiered = topics.is_tiered(&options.topic_partition);
                 let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
