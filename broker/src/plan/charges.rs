@@ -15,8 +15,8 @@ pub const SEGMENT_BYTES: u64 = SegmentQuota::SEGMENT_BYTES;
 /// One producer id on one partition: its last five batches.
 pub const PRODUCER_ID_BYTES: u64 = ProducerIdQuota::ENTRY_BYTES;
 /// One unit of a fetch session: a partition; `fetch_sessions` counts what else a session holds in such units.
-pub const SESSION_PARTITION_BYTES: u64 = 128;
-/// One fetch request that waits: its future, timer and watch. One that watches many partitions counts for several.
+pub const SESSION_PARTITION_BYTES: u64 = 160;
+/// One fetch request that waits: its future, timer and watch. One with many partitions and no session counts for several.
 pub const WAITING_BYTES: u64 = 1792;
 /// One open file of a log, its path included.
 pub const FILE_BYTES: u64 = 512;

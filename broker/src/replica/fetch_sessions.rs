@@ -10,6 +10,7 @@
 //! Invariant: the units of all sessions together are covered by a lease.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,10 +20,12 @@ use weir_metadata::properties::keys;
 use weir_protocol::wire::Uuid;
 
 use super::leader::Inbox;
+use super::subscription::{POSITION_BYTES, Subscription};
 use crate::plan::SESSION_PARTITION_BYTES;
 
 /// A session may be evicted for another one after idling this long; Kafka uses the same figure.
 const MIN_EVICTION: Duration = Duration::from_secs(120);
+const UNSUBSCRIBE_AFTER: Duration = Duration::from_secs(10);
 /// Units of a session beside its partitions: itself and its slot.
 const SESSION_UNITS: usize = 3;
 /// Units of a name that is the session's own: that of a topic that does not exist.
@@ -33,8 +36,9 @@ const FEW: usize = 16;
 const MAX_NAME_BYTES: usize = 249;
 /// Memory of one partition in an [`Agenda`] and its inbox.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
-/// Names of topics that were deleted stay with the sessions that hold them: an eighth of the plan's term is for them.
-const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + AGENDA_BYTES);
+/// Names of topics that were deleted stay with the sessions that hold them: a tenth of the plan's term is for them.
+const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);
+const _: () = assert!(AGENDA_BYTES <= POSITION_BYTES);
 
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,6 +141,8 @@ pub(crate) struct Session {
     start: usize,
     /// Only followers have one. It ends when the partitions change their positions.
     agenda: Option<Box<Agenda>>,
+    /// The same for consumers.
+    subscription: Option<Subscription>,
 }
 
 impl Session {
@@ -155,6 +161,7 @@ impl Session {
                     if let Some(agenda) = &mut self.agenda {
                         Agenda::add(&mut agenda.due, &mut self.partitions, at as u32);
                     }
+                    self.subscription.iter().for_each(|it| it.mark(at));
                 }
                 Err(_) => new.push(Cached::new(wanted)),
             }
@@ -212,6 +219,9 @@ impl Session {
 
     /// Bytes of names that a response about all partitions repeats.
     pub(crate) fn name_bytes(&self) -> usize {
+        if self.uses_topic_ids {
+            return 0;
+        }
         self.partitions
             .chunk_by(|a, b| a.wanted.topic == b.wanted.topic)
             .filter_map(<[Cached]>::first)
@@ -219,12 +229,15 @@ impl Session {
             .sum()
     }
 
-    /// The partitions in the order in which this response should serve them, with their positions.
-    pub(crate) fn visit(&mut self) -> impl Iterator<Item = (usize, &mut Cached)> {
-        let start = if self.partitions.is_empty() { 0 } else { self.start % self.partitions.len() };
-        let (behind, ahead) = self.partitions.split_at_mut(start);
-        let ahead = ahead.iter_mut().enumerate().map(move |(i, cached)| (start + i, cached));
-        ahead.chain(behind.iter_mut().enumerate())
+    /// A consumer's partitions, their positions in the order in which this response should serve them, and its subscription.
+    pub(super) fn visit(&mut self) -> (&[Cached], [Range<usize>; 2], &mut Subscription) {
+        let count = self.partitions.len();
+        let start = self.start.checked_rem(count).unwrap_or(0);
+        (
+            &self.partitions,
+            [start..count, 0..start],
+            self.subscription.get_or_insert_with(|| Subscription::new(count)),
+        )
     }
 
     /// A follower's partitions and its agenda. A new agenda begins with a sweep.
@@ -387,6 +400,8 @@ impl FetchSessions {
     ) -> Result<Begun, SessionError> {
         const FINAL_EPOCH: i32 = -1;
         const INITIAL_EPOCH: i32 = 0;
+        // Dropped after the locks, because that visits all of its partitions.
+        let _outdated;
         if request.epoch == FINAL_EPOCH || request.epoch == INITIAL_EPOCH {
             let cannot_be_kept = request.is_too_long();
             let mut session = Session {
@@ -397,6 +412,7 @@ impl FetchSessions {
                 own_names: request.own_names,
                 start: 0,
                 agenda: None,
+                subscription: None,
             };
             let sessionless = |session| Context::Sessionless(Arc::new(Mutex::new(session)));
             let is_kept = request.epoch == INITIAL_EPOCH && !cannot_be_kept;
@@ -463,6 +479,7 @@ impl FetchSessions {
             return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
         }
         session.own_names = own_names;
+        _outdated = session.subscription.take_if(|_| added > 0 || !request.forgotten.is_empty());
         session.put(request.wanted);
         session.forget(request.forgotten);
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
@@ -492,6 +509,14 @@ impl FetchSessions {
     /// Ends a session whose id was never sent to its client.
     pub(crate) fn close(&self, id: i32) {
         self.table.lock().remove(id);
+    }
+
+    /// Keeps abandoned sessions from slowing down appends. A session that is still in use subscribes again.
+    pub(crate) fn unsubscribe_idle(&self, now: Instant) {
+        let is_idle = |slot: &&Slot| now.duration_since(slot.last_used) >= UNSUBSCRIBE_AFTER;
+        let idle: Vec<_> =
+            self.table.lock().slots.values().filter(is_idle).map(|it| Arc::clone(&it.session)).collect();
+        idle.iter().for_each(|session| session.lock().subscription = None);
     }
 
     /// Evicts every session that has been idle long enough.
@@ -539,7 +564,7 @@ impl Table {
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.slots.remove(&id) {
             let mut session = slot.session.lock();
-            (session.partitions, session.agenda) = (Vec::new(), None);
+            (session.partitions, session.agenda, session.subscription) = (Vec::new(), None, None);
             self.partitions -= slot.partitions;
             self.set_units(self.units - slot.units);
         }
@@ -608,7 +633,13 @@ mod tests {
 
     fn positions(context: &Context) -> Vec<(i32, i64)> {
         let mut session = context.session().lock();
-        session.visit().map(|(_, cached)| (cached.wanted.partition, cached.wanted.fetch_offset)).collect()
+        let (partitions, order, _) = session.visit();
+        order
+            .into_iter()
+            .flatten()
+            .map(|at| &partitions[at].wanted)
+            .map(|it| (it.partition, it.fetch_offset))
+            .collect()
     }
 
     #[test]

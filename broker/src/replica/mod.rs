@@ -21,6 +21,7 @@ mod remote_log;
 pub(crate) mod replay;
 pub(crate) mod segment_files;
 pub(crate) mod share;
+pub(crate) mod subscription;
 pub(crate) mod throttle;
 mod topics;
 mod transactions;

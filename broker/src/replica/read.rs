@@ -17,7 +17,8 @@ use super::errors::storage_code;
 use super::fetch_sessions::{Cached, Context, TopicKey, Wanted};
 use super::partition::PartitionRead;
 use super::remote::{RemoteFetch, RemoteReads};
-use super::{Partition, RecordSource, Topics, Watch};
+use super::subscription::Changes;
+use super::{Partition, RecordSource, Topic, Topics};
 use crate::telemetry::Telemetry;
 use crate::telemetry::metrics::{Metrics, Traffic};
 
@@ -62,26 +63,15 @@ impl Sources<'_> {
     }
 
     pub(super) fn find(&self, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
-        find(self.topics, wanted)
+        self.topic(&wanted.topic)?.served(wanted.partition)
     }
-}
 
-fn find(topics: &Topics, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
-    let (topic, unknown) = match &wanted.topic {
-        TopicKey::Id(id) => (topics.by_id(*id), ErrorCode::UNKNOWN_TOPIC_ID),
-        TopicKey::Name(name) => (topics.by_name(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-    };
-    topic.ok_or(unknown)?.served(wanted.partition)
-}
-
-pub(crate) fn watch_all(topics: &Topics, context: &Context) -> Watch {
-    let mut watch = Watch::default();
-    for (_, cached) in context.session().lock().visit() {
-        if let Ok(partition) = find(topics, &cached.wanted) {
-            watch.add(partition);
+    fn topic(&self, key: &TopicKey) -> Result<Arc<Topic>, ErrorCode> {
+        match key {
+            TopicKey::Id(id) => self.topics.by_id(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+            TopicKey::Name(name) => self.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }
-    watch
 }
 
 /// The arguments of [`Partition::read`].
@@ -251,15 +241,17 @@ impl FetchPlan {
         self.results.push(result);
     }
 
-    /// The plan for a consumer. `is_near` returns whether a broker is in its rack, if that is not this broker's.
+    /// The plan for a consumer, and what to wait for if it is not due. `is_near` returns whether a broker is in the consumer's
+    /// rack, if that is not this broker's.
     pub(crate) fn make(
         sources: Sources<'_>,
         is_near: Option<&dyn Fn(i32) -> bool>,
         context: &Context,
         params: &FetchParams,
         lease: Lease,
-        mut may_read: impl FnMut(&TopicKey) -> Result<(), ErrorCode>,
-    ) -> FetchPlan {
+        metadata_offset: i64,
+        may_read: impl Fn(&TopicKey) -> Result<(), ErrorCode>,
+    ) -> (FetchPlan, Arc<Changes>) {
         let incremental = matches!(context, Context::Incremental(_));
         let mut session = context.session().lock();
         let most = if incremental { session.len().min(MAX_INCREMENTAL_RESULTS) } else { session.len() };
@@ -267,22 +259,41 @@ impl FetchPlan {
         let mut plan = FetchPlan::new(first, lease);
         plan.is_urgent = session.len() == 0;
         let (mut last, mut last_included, mut is_first_deferred) = (None, 0, false);
-        for (position, cached) in session.visit() {
+        let ((partitions, [mut ahead, mut behind], subscription), now) = (session.visit(), Instant::now());
+        subscription.begin(!incremental || now >= params.deadline, now, metadata_offset);
+        let (changes, mut found) = (Arc::clone(&subscription.changes), None);
+        while let Some(position) = subscription.take(&mut ahead).or_else(|| subscription.take(&mut behind)) {
             if plan.results.len() >= most {
                 // Those behind must have their turn too, where none of these has data.
                 last = last.or(Some(last_included));
+                subscription.mark(position);
                 break;
             }
-            let result = match may_read(&cached.wanted.topic) {
-                Ok(()) => plan.ask(sources, is_near, &cached.wanted, params),
-                Err(code) => PartitionFetch::error(&cached.wanted, code),
+            let cached @ Cached { wanted, .. } = &partitions[position];
+            found.take_if(|(key, _)| *key != &wanted.topic);
+            let find = || may_read(&wanted.topic).and_then(|()| sources.topic(&wanted.topic));
+            let (_, topic) = found.get_or_insert_with(|| (&wanted.topic, find()));
+            let result = match topic.as_ref().map_err(|code| *code).and_then(|it| it.served(wanted.partition))
+            {
+                Ok(partition) => {
+                    if incremental || plan.has_deferred || !plan.is_due(params) {
+                        subscription.follow(position, partition.watchers.subscribers());
+                    }
+                    plan.ask(sources, is_near, wanted, &partition, params)
+                }
+                Err(code) => PartitionFetch::error(wanted, code),
             };
+            let is_included = !incremental || result.is_news_to(cached);
+            // This plan may never be sent, and a limit or an open transaction may have kept records out of it.
+            if is_included || wanted.fetch_offset != result.high_watermark {
+                subscription.mark(position);
+            }
             // A deferred first batch may displace all that follows it, which must then come first in the next response.
             if result.has_records() && !is_first_deferred {
                 is_first_deferred = last.is_none() && result.deferred.is_some();
                 last = Some(position);
             }
-            if incremental && !result.is_news_to(cached) {
+            if !is_included {
                 continue;
             }
             if plan.results.len() == plan.results.capacity() {
@@ -294,7 +305,7 @@ impl FetchPlan {
         if let Some(position) = last {
             session.rotate_after(position);
         }
-        plan
+        (plan, changes)
     }
 
     fn ask(
@@ -302,27 +313,24 @@ impl FetchPlan {
         sources: Sources<'_>,
         is_near: Option<&dyn Fn(i32) -> bool>,
         wanted: &Wanted,
+        partition: &Arc<Partition>,
         params: &FetchParams,
     ) -> PartitionFetch {
-        let partition = match sources.find(wanted) {
-            Ok(partition) => partition,
-            Err(code) => return PartitionFetch::error(wanted, code),
-        };
-        if let Err(code) = check_readable(wanted, &partition, params) {
+        if let Err(code) = check_readable(wanted, partition, params) {
             return PartitionFetch::error(wanted, code);
         }
-        match diverging(wanted, &partition) {
+        match diverging(wanted, partition) {
             Ok(None) => {}
-            Ok(Some(end)) => return PartitionFetch::diverged(wanted, &partition, end),
+            Ok(Some(end)) => return PartitionFetch::diverged(wanted, partition, end),
             Err(code) => return PartitionFetch::error(wanted, code),
         }
         if let Some(preferred_replica) =
             is_near.and_then(|it| partition.read_replica(wanted.fetch_offset, it))
         {
-            return PartitionFetch { preferred_replica, ..PartitionFetch::of(wanted, &partition) };
+            return PartitionFetch { preferred_replica, ..PartitionFetch::of(wanted, partition) };
         }
         let isolation = if params.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
-        self.read(sources, wanted, &partition, params, isolation)
+        self.read(sources, wanted, partition, params, isolation)
     }
 
     /// Locates as many of a partition's records as the plan's limits leave.

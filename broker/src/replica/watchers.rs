@@ -1,19 +1,26 @@
 //! The delayed fetches that wait for one partition.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::subscription::Subscribers;
 
 /// The long polls that wait for one partition.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     any: AtomicBool,
     list: Mutex<Vec<Arc<Notify>>>,
+    subscribers: OnceLock<Arc<Subscribers>>,
 }
 
 impl Watchers {
+    pub(super) fn subscribers(&self) -> &Arc<Subscribers> {
+        self.subscribers.get_or_init(Arc::default)
+    }
+
     pub(super) fn add(&self, watcher: &Arc<Notify>) {
         let mut list = self.list.lock();
         list.push(Arc::clone(watcher));
@@ -39,6 +46,9 @@ impl Watchers {
         fence(Ordering::SeqCst);
         if self.any.load(Ordering::Relaxed) {
             self.list.lock().iter().for_each(|watcher| watcher.notify_one());
+        }
+        if let Some(subscribers) = self.subscribers.get() {
+            subscribers.signal();
         }
     }
 }

@@ -141,6 +141,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.appender.scratches.trim();
         broker.window_pool.trim();
         broker.quotas.expire();
+        broker.fetch_sessions.unsubscribe_idle(Instant::now());
         let (passed, now) = (since.elapsed(), busy());
         let threads = broker.layout().thread_plan.cores;
         let most = passed.as_micros().max(1) as u64 * threads.max(1) as u64;

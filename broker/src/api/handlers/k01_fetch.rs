@@ -1,5 +1,5 @@
 //! Fetch: the response is a list of headers and file ranges. Records are sent with `sendfile`; they enter this process only
-//! with TLS, and in small responses to followers.
+//! with TLS, and where a range is small.
 //!
 //! Method: the partitions of the session (or of the request) are asked for file ranges until the bytes run out; if
 //! that is less than the client's minimum, the request waits with its partitions watched and asks again when one of them
@@ -27,9 +27,9 @@ use crate::api::response::Response;
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
-use crate::replica::Watch;
 use crate::replica::fetch_sessions::{Cached, Context, SessionError, SessionRequest, TopicKey, Wanted};
-use crate::replica::read::{FEW_RESULTS, FetchParams, FetchPlan, MAX_INCREMENTAL_RESULTS, watch_all};
+use crate::replica::read::{FEW_RESULTS, FetchParams, FetchPlan, MAX_INCREMENTAL_RESULTS};
+use crate::replica::subscription::{Changes, POSITION_BYTES};
 use crate::runtime::lease_or_retry;
 use crate::runtime::lease_with_timeout;
 
@@ -42,8 +42,8 @@ const FIRST_WITH_RACK: i16 = 11;
 const DEBUGGER: i32 = -2;
 /// Longest name of a topic.
 const MAX_NAME_BYTES: usize = 249;
-/// Memory of a waiting request for each partition that it watches: two lists that double as they grow.
-const WATCH_BYTES: usize = 4 * size_of::<usize>();
+/// The part of [`WAITING_BYTES`] that is for the partitions of a fetch without a session.
+pub(crate) const PREPAID_BYTES: usize = 192;
 /// Plans up to this size do not wait for larger ones.
 const SMALL_PLAN_BYTES: u64 = 16 * 1024;
 /// Throttle time of a response that should have waited.
@@ -83,7 +83,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         _ => &broker.budgets.fetch,
     };
     let holder = Holder::new("fetch", request.connection.id);
-    let (mut watch, mut waiting): (Option<Watch>, Option<Lease>) = (None, None);
+    let mut waiting: Option<Lease> = None;
     loop {
         let lease = match share.try_lease(needs.plan_bytes, holder) {
             Ok(lease) => lease,
@@ -107,7 +107,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Err(error) => return Err(error.into()),
         };
         request.park();
-        let mut plan = make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
+        let (mut plan, changes) =
+            make_plan(&request, &context, &params, neighbour.as_deref(), lease, is_follower);
         if plan.has_deferred {
             Box::pin(plan.read_deferred(broker.sources(), &params, false)).await;
         }
@@ -123,30 +124,17 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             plan.count(&broker.telemetry.metrics);
             let throttle = if is_due { Duration::ZERO } else { params.throttle() };
             let throttle_ms = throttle.as_millis() as i32;
-            let sending = Sending { throttle_ms, holding: needs.holding(), copy_bytes: 0 };
+            let sending = Sending { throttle_ms, holding: needs.holding() };
             let response = plan.into_response(&request, &context, &params, sending)?;
             return Ok(Some(response.throttled(delay_ms)));
         }
         drop(plan);
-        match &watch {
-            // Registered first, then asked once more: what is appended in between is not missed.
-            None => watch = Some(watch_all(&broker.topics, &context)),
-            Some(watch) => {
-                let rest = params.deadline.saturating_duration_since(Instant::now());
-                let began = Instant::now();
-                // A time-out ends the wait like a change does: the plan is made once more.
-                let waiting = broker.telemetry.metrics.waiting_fetch();
-                if tokio::time::timeout(rest, watch.changed()).await.is_err() {
-                    broker.telemetry.metrics.expired_fetches.inc();
-                }
-                drop(waiting);
-                request.connection.waited(began);
-            }
+        let (began, _counted) = (Instant::now(), broker.telemetry.metrics.waiting_fetch());
+        // After a timeout too, the plan is made once more.
+        if tokio::time::timeout_at(params.deadline.into(), changes.wait()).await.is_err() {
+            broker.telemetry.metrics.expired_fetches.inc();
         }
-        if watch.as_ref().is_some_and(Watch::is_stale) {
-            // The next plan may find new partitions of the same names, which are to be watched then.
-            watch = None;
-        }
+        request.connection.waited(began);
     }
 }
 
@@ -166,7 +154,7 @@ fn make_plan(
     neighbour: Option<&RegisterBrokerRecord>,
     lease: Lease,
     is_follower: bool,
-) -> FetchPlan {
+) -> (FetchPlan, Arc<Changes>) {
     let broker = &request.broker;
     let is_near = neighbour.map(|neighbour| {
         let (image, listener) = (broker.image.load(), broker.listener_name(request.connection.listener));
@@ -179,21 +167,26 @@ fn make_plan(
         }
     });
     let is_near = is_near.as_ref().map(|it| it as &dyn Fn(i32) -> bool);
-    FetchPlan::make(broker.sources(), is_near, context, params, lease, authorize(request, is_follower))
+    let offset = broker.image.load().last_offset();
+    FetchPlan::make(
+        broker.sources(),
+        is_near,
+        context,
+        params,
+        lease,
+        offset,
+        authorize(request, is_follower),
+    )
 }
 
-/// The check of one plan. It covers every partition of the session, so a revoked ACL stops incremental and waiting fetches.
-fn authorize(request: &Request, is_follower: bool) -> impl FnMut(&TopicKey) -> Result<(), ErrorCode> {
+/// The check of one plan. It covers every partition that is read, so a revoked ACL stops incremental and waiting fetches.
+fn authorize(request: &Request, is_follower: bool) -> impl Fn(&TopicKey) -> Result<(), ErrorCode> {
     let access = request.access();
-    let mut last: Option<(TopicKey, Result<(), ErrorCode>)> = None;
     move |key| {
         if access.is_unrestricted() {
             return Ok(());
         }
-        if let Some((_, result)) = last.as_ref().filter(|(last, _)| last == key) {
-            return *result;
-        }
-        let result = match key {
+        match key {
             _ if is_follower => access
                 .check(Operation::ClusterAction, Resource::Cluster)
                 .map_err(|_| ErrorCode::TOPIC_AUTHORIZATION_FAILED),
@@ -202,9 +195,7 @@ fn authorize(request: &Request, is_follower: bool) -> impl FnMut(&TopicKey) -> R
                 Some(topic) => access.check(Operation::Read, Resource::Topic(&topic.name)),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
             },
-        };
-        last = Some((key.clone(), result));
-        result
+        }
     }
 }
 
@@ -253,13 +244,13 @@ impl Needs {
             Context::Incremental(_) => (count.min(MAX_INCREMENTAL_RESULTS), 0),
             Context::Full(_) => (count, 0),
             // What it wants is its own.
-            Context::Sessionless(_) => (count, count * size_of::<Cached>() + names),
+            Context::Sessionless(_) => (count, count * (size_of::<Cached>() + POSITION_BYTES) + names),
         };
         // The response that is being built, and the few results that it began with.
         let results = (most + FEW_RESULTS) * RESULT_BYTES + names.min(most * MAX_NAME_BYTES);
         Needs {
             plan_bytes: (RESPONSE_BYTES + results + own) as u64,
-            waiting_bytes: (WAITING_BYTES as usize).max(count * WATCH_BYTES + own) as u64,
+            waiting_bytes: WAITING_BYTES + own.saturating_sub(PREPAID_BYTES) as u64,
         }
     }
 }
@@ -269,7 +260,7 @@ fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
     let waiting = &request.broker.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
     // Those that take the place of several leave a quarter to those that take one.
-    let is_large = needs.waiting_bytes > WAITING_BYTES;
+    let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
     let fits = !is_large || waiting.used() + needs.waiting_bytes <= waiting.limit() / 4 * 3;
     let lease = fits.then(|| waiting.try_lease(needs.waiting_bytes, holder).ok()).flatten();
     if lease.is_none() {

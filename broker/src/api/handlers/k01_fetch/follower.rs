@@ -22,8 +22,6 @@ use crate::replica::read::FetchParams;
 
 /// Memory of [`serve`]'s future, and of a throw-away session without its partitions.
 const FUTURE_BYTES: usize = 2048;
-/// Small ranges are copied into a response up to this total, so that it leaves in one packet.
-const COPY_BYTES: u64 = 64 * 1024;
 /// A new high watermark waits this long after the request's arrival for records to go with. Under load that halves the
 /// number of fetches.
 const LINGER: Duration = Duration::from_millis(25);
@@ -97,7 +95,7 @@ pub(super) async fn serve(
         if is_due || now >= params.deadline {
             broker.telemetry.metrics.replication.expired_follower_fetches.inc_by(u64::from(!is_due));
             follower.count(&plan);
-            let sending = Sending { throttle_ms: 0, holding: Holding::Replication, copy_bytes: COPY_BYTES };
+            let sending = Sending { throttle_ms: 0, holding: Holding::Replication };
             return Ok(plan.into_response(request, &context, &params, sending)?.unmetered());
         }
         lease = plan.into_lease();

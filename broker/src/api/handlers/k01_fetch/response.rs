@@ -39,14 +39,14 @@ pub(super) const RESPONSE_BYTES: usize = 1280;
 const ENCODED_ABORTED_BYTES: usize = 17;
 /// A range up to this size is cheaper to copy than to send with system calls and a packet of its own.
 const SMALL_RANGE_BYTES: u64 = 16 * 1024;
+/// Small ranges are copied into a response up to this total, so that it leaves in one packet.
+const COPY_BYTES: u64 = 64 * 1024;
 
 /// How a plan is sent.
 #[derive(Clone, Copy)]
 pub(super) struct Sending {
     pub(super) throttle_ms: i32,
     pub(super) holding: Holding,
-    /// Small ranges are copied into the response up to this total, if its lease can grow.
-    pub(super) copy_bytes: u64,
 }
 
 /// A response in the making.
@@ -56,7 +56,7 @@ struct Encoder<'a> {
     bytes: Vec<u8>,
     /// Each with the position in `bytes` before which it is sent.
     files: Vec<(usize, RecordSource)>,
-    /// What is left of [`Sending::copy_bytes`].
+    /// What is left of the memory for copies.
     copy_bytes: u64,
     /// Set if the response names leaders.
     image: Option<Arc<MetadataImage>>,
@@ -98,7 +98,7 @@ impl FetchPlan {
         let image = has_hints.then(|| request.broker.image());
         let endpoints = image.as_ref().map_or(Vec::new(), |image| self.leader_endpoints(request, image));
         let endpoints_bytes: usize = endpoints.iter().map(endpoint_bytes).sum();
-        let copy_bytes = self.lease_copies(sending.copy_bytes);
+        let copy_bytes = self.lease_copies();
         let (mut topics, mut names) = (0, 0);
         for results in self.results.chunk_by(|a, b| a.topic == b.topic) {
             (topics, names) = (topics + 1, names + results[0].topic.name_bytes());
@@ -138,14 +138,16 @@ impl FetchPlan {
         Ok(Response::with_files(bytes, files, (Some(lease), sending.holding), first_error))
     }
 
-    /// Leases memory for the small ranges that fit in `limit`, and returns their total.
-    fn lease_copies(&mut self, limit: u64) -> u64 {
-        let mut left = limit;
+    /// Leases memory for copies of small ranges, and returns their total.
+    fn lease_copies(&mut self) -> u64 {
+        let mut left = COPY_BYTES;
         for result in &self.results {
             takes_copy(&mut left, result.record_bytes());
         }
-        let total = limit - left;
-        if total > 0 && self.lease.try_grow(total).is_ok() { total } else { 0 }
+        let (total, budget) = (COPY_BYTES - left, self.lease.budget());
+        // Readers that are slow to take their copies must not keep others from making plans.
+        let is_spare = total > 0 && budget.used() + total <= budget.limit() / 4;
+        if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }
 
     /// The endpoints of the leaders that the response names, as far as the lease can grow. Clients can do without.

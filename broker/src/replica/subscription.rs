@@ -1,0 +1,199 @@
+//! Tracks which partitions of a consumer's fetch session have changed, so that a fetch need not look at the others.
+//!
+//! Partitions are known by their positions in the session. A position is due from a change until a plan takes it, which the
+//! plan does before it reads the partition.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64, fence};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+type Subscriber = (Arc<Changes>, usize);
+
+/// Memory of one position: here, in its partition's list, which may be half empty, and its bit.
+pub(crate) const POSITION_BYTES: usize = size_of::<usize>() + 2 * size_of::<Subscriber>() + 1;
+/// Some changes are not signalled, such as a log start offset that retention has moved.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// What partitions write and a fetch waits for.
+#[derive(Debug)]
+pub(crate) struct Changes {
+    due: Box<[AtomicU64]>,
+    is_signalled: AtomicBool,
+    notify: Notify,
+}
+
+impl Changes {
+    fn mark(&self, position: usize) {
+        self.due[position / 64].fetch_or(1 << (position % 64), SeqCst);
+    }
+
+    fn signal(&self) {
+        if !self.is_signalled.swap(true, SeqCst) {
+            self.notify.notify_one();
+        }
+    }
+
+    /// Waits until a partition has changed since the last plan began, or the subscription has ended.
+    pub(crate) async fn wait(&self) {
+        if self.is_signalled.load(SeqCst) {
+            // Appends during every plan must not keep the worker from its other tasks.
+            crate::runtime::watchdog::yield_now().await;
+        }
+        while !self.is_signalled.load(SeqCst) {
+            self.notify.notified().await;
+        }
+    }
+}
+
+/// The sessions of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Subscribers(Mutex<Vec<Subscriber>>);
+
+impl Subscribers {
+    pub(super) fn signal(&self) {
+        for (changes, position) in self.0.lock().iter() {
+            changes.mark(*position);
+            changes.signal();
+        }
+    }
+
+    fn add(&self, changes: &Arc<Changes>, position: usize) {
+        let list = &mut *self.0.lock();
+        if list.len() == list.capacity() {
+            list.reserve_exact(list.len() / 2 + 1);
+        }
+        list.push((Arc::clone(changes), position));
+    }
+
+    fn remove(&self, changes: &Arc<Changes>, position: usize) {
+        let list = &mut *self.0.lock();
+        if let Some(at) = list.iter().rposition(|it| Arc::ptr_eq(&it.0, changes) && it.1 == position) {
+            list.swap_remove(at);
+        }
+        if list.capacity() > 2 * list.len() + 2 {
+            list.shrink_to(list.len() * 3 / 2 + 2);
+        }
+    }
+}
+
+/// A session's registration with its partitions. It does not keep a deleted partition alive.
+#[derive(Debug)]
+pub(super) struct Subscription {
+    pub(super) changes: Arc<Changes>,
+    partitions: Box<[Option<Arc<Subscribers>>]>,
+    /// When all positions were last made due, and under which metadata offset.
+    swept: Option<(Instant, i64)>,
+}
+
+impl Subscription {
+    pub(super) fn new(count: usize) -> Self {
+        let due = (0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
+        let changes = Arc::new(Changes { due, is_signalled: AtomicBool::new(false), notify: Notify::new() });
+        Subscription { changes, partitions: vec![None; count].into(), swept: None }
+    }
+
+    /// Begins a plan. All positions are due with `all`, after a change of metadata, and once a second.
+    pub(super) fn begin(&mut self, all: bool, now: Instant, metadata_offset: i64) {
+        self.changes.is_signalled.store(false, SeqCst);
+        if all || self.swept.is_none_or(|(at, offset)| offset != metadata_offset || now - at >= SWEEP_EVERY) {
+            self.swept = Some((now, metadata_offset));
+            self.changes.due.iter().for_each(|word| word.store(u64::MAX, SeqCst));
+        }
+    }
+
+    /// Takes the first due position of `range`, and moves the range's start past it.
+    pub(super) fn take(&self, range: &mut std::ops::Range<usize>) -> Option<usize> {
+        while range.start < range.end {
+            let (word, bit) = (&self.changes.due[range.start / 64], range.start % 64);
+            match (word.load(SeqCst) >> bit).trailing_zeros() as usize {
+                0 => {
+                    word.fetch_and(!(1 << bit), SeqCst);
+                    return range.next();
+                }
+                skipped => range.start += skipped.min(64 - bit),
+            }
+        }
+        None
+    }
+
+    /// Makes a position due for the next plan, without waking a fetch.
+    pub(super) fn mark(&self, position: usize) {
+        self.changes.mark(position);
+    }
+
+    /// Registers with the partition that is now at `position`.
+    pub(super) fn follow(&mut self, position: usize, partition: &Arc<Subscribers>) {
+        let known = &mut self.partitions[position];
+        if known.as_ref().is_none_or(|it| !Arc::ptr_eq(it, partition)) {
+            if let Some(former) = known.replace(Arc::clone(partition)) {
+                former.remove(&self.changes, position);
+            }
+            partition.add(&self.changes, position);
+            // Pairs with the fence in `Watchers::wake`.
+            fence(SeqCst);
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        for (position, partition) in self.partitions.iter().enumerate().rev() {
+            partition.iter().for_each(|it| it.remove(&self.changes, position));
+        }
+        self.changes.signal();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COUNT: usize = 200;
+
+    fn due(subscription: &mut Subscription, now: Instant, metadata_offset: i64) -> Vec<usize> {
+        subscription.begin(false, now, metadata_offset);
+        let mut range = 0..COUNT;
+        std::iter::from_fn(|| subscription.take(&mut range)).collect()
+    }
+
+    async fn is_woken(changes: &Changes) -> bool {
+        tokio::time::timeout(Duration::from_secs(1), changes.wait()).await.is_ok()
+    }
+
+    #[test]
+    fn between_sweeps_only_changed_partitions_are_due() {
+        let (mut subscription, now) = (Subscription::new(COUNT), Instant::now());
+        let partitions: Vec<Arc<Subscribers>> = (0..COUNT).map(|_| Arc::default()).collect();
+        for position in due(&mut subscription, now, 0) {
+            subscription.follow(position, &partitions[position]);
+        }
+        let changed = [0, 63, 64, 130, 199];
+        changed.iter().for_each(|position| partitions[*position].signal());
+        assert_eq!(due(&mut subscription, now, 0), changed);
+        assert!(due(&mut subscription, now, 0).is_empty());
+        assert_eq!(due(&mut subscription, now, 1).len(), COUNT);
+        assert_eq!(due(&mut subscription, now + SWEEP_EVERY, 1).len(), COUNT);
+        drop(subscription);
+        assert!(partitions.iter().all(|it| it.0.lock().is_empty()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fetch_is_woken_by_the_current_partition_of_a_name_and_by_the_end_of_its_session() {
+        let (mut subscription, deleted, created) = (Subscription::new(COUNT), Arc::default(), Arc::default());
+        let changes = Arc::clone(&subscription.changes);
+        subscription.follow(7, &deleted);
+        subscription.follow(7, &created);
+        deleted.signal();
+        assert!(!is_woken(&changes).await);
+        created.signal();
+        assert!(is_woken(&changes).await);
+        due(&mut subscription, Instant::now(), 0);
+        assert!(!is_woken(&changes).await);
+        drop(subscription);
+        assert!(is_woken(&changes).await);
+    }
+}
