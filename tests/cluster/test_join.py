@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shlex
 import shutil
 import subprocess
 import urllib.error
@@ -204,6 +205,20 @@ def test_lifecycle(test, version):
         if test.full:
             loses_its_id(test, cluster)
         loses_the_controller(test, cluster, topic, third)
+
+
+@pytest.mark.full
+@pytest.mark.seconds(20)
+def test_join_with_an_old_metadata_version(test):
+    with Cluster(test, [WEIR], format_options=["--release-version", "3.8"], start=False) as cluster:
+        node = cluster[1]
+        before = contents(node.data)
+        command = re.search(r"kafka-features\.sh (.*)", said := node.start_fails())
+        check(command, said)
+        equal(contents(node.data), before, "files after the refusal")
+        kafka_tool(cluster, "org.apache.kafka.tools.FeatureCommand", *shlex.split(command[1]))
+        node.start()
+        test.prove(f"refused without a write; it joins after the printed command: {command[0]}")
 
 
 @pytest.mark.full

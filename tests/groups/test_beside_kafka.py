@@ -6,10 +6,11 @@ import random
 
 import pytest
 
-from weirtest import batches, logins
+from weirtest import batches, brokers, jvm, logins, session as transactional
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 from weirtest.sharing import ACCEPT, ENABLED, REJECT, RELEASE, RENEW, Session, StreamsMember, acquired, configure, start_at
+from weirtest.weir import Weir
 
 pytestmark = pytest.mark.jvm
 PROPERTIES = {
@@ -180,3 +181,23 @@ def test_responses_are_kafkas(test):
     equal({key: theirs for key, theirs in versions[1].items() if not set(theirs) <= set(versions[0].get(key, ()))}.keys(), MISSING_APIS,
           "the APIs of which Kafka has further versions")
     test.prove(f"seed {test.seed}: {len(kafka)} results are equal, and weir has every version of {len(versions[1]) - len(MISSING_APIS)} APIs")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(15)
+def test_kafka_loads_a_share_group_whose_name_had_aborted_offsets(test):
+    def join(server):
+        return Connection(server.bootstrap).ask("ShareGroupHeartbeat", group_id="g", member_id="m", subscribed_topic_names=["t"])["error_code"]
+    server = Weir(test, overrides=PROPERTIES)
+    equal(server.wire().create_topic("t", 1), 0, "CreateTopics")
+    transaction = transactional.Session(server, "p")
+    transaction.commit_offset("g", "t", 0)
+    equal(join(server), 69, "a share member while the offset is pending")
+    equal(transaction.end(commit=False), 0, "the abort")
+    equal(server.stop(), 0, "weir's exit code")
+    server.start()
+    wait_until(lambda: join(server) == 0, "the share group", 20)
+    equal(server.stop(), 0, "weir's exit code")
+    kafka = brokers.Broker("kafka-4.4.0", test.scratch / "kafka", PROPERTIES | {"log.dirs": str(server.data)}, java_options=jvm.quick("4.4.0"))
+    wait_until(lambda: join(kafka) == 0, "the group on Kafka")
+    test.prove("the classic group that Kafka makes of the aborted offset has a tombstone")

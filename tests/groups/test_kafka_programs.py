@@ -81,8 +81,23 @@ def test_a_token_is_valid_on_both_kinds_of_broker(test, with_tools):
         for address in addresses:
             wait_until(lambda it=address: logins.token_login(Connection(it), name, password) == 0, "a login with the token")
         tool(test, addresses[0], "TopicCommand", "--create", "--topic", "t", *config(username=name, password=password, tokenauth="true"))
-        check(name in (shown := tool(test, addresses[0], "DelegationTokenCommand", "--describe", *config(username=USER, password=SECRET))), shown)
+        for owners in ([], ["--owner-principal", f"User:{USER}"]):
+            shown = [tool(test, it, "DelegationTokenCommand", "--describe", *owners, *config(username=USER, password=SECRET)) for it in addresses]
+            equal(shown[0], shown[1], "the tool's output")
+        check(name in shown[0], shown)
         equal(Connection(cluster[1].bootstrap).ask("RenewDelegationToken", hmac=token["hmac"])["error_code"], 64, "a renewal without a login")
         equal(owner.ask("ExpireDelegationToken", hmac=token["hmac"], expiry_time_period_ms=-1)["error_code"], 0, "the expiry")
         wait_until(lambda: logins.token_login(Connection(addresses[0]), name, password), "the refusal of the expired token")
     test.prove("a token that weir has forwarded to Kafka's controller logs in on both brokers, also from the Java client, until it expires")
+
+
+@pytest.mark.full
+@pytest.mark.seconds(15)
+def test_a_kerberos_user_obtains_a_token_for_its_executors(test):
+    secured = logins.Secured(test, realm=logins.Realm(test))
+    secured.weir({"delegation.token.secret.key": logins.CANARY})
+    shown = test.run(*brokers.java_command("4.4.0", extra=secured.java_options()), "org.apache.kafka.tools.DelegationTokenCommand", "--create",
+                     "--max-life-time-period", "-1", "--bootstrap-server", secured.address, "--command-config", secured.client("GSSAPI"))
+    check(token := re.search(r"(\S{22}) +(\S{88}) +User:alice ", shown), shown)
+    equal(logins.token_login(logins.Connection(secured.address), *token.groups(), "SCRAM-SHA-512"), 0, "a login with the token")
+    test.prove("kafka-delegation-tokens creates a token over GSSAPI, and it logs in with SCRAM")

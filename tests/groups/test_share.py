@@ -1,12 +1,14 @@
 """Share groups on a standalone server: locks, restarts, dead letters, large and remote batches, and the memory bounds."""
 
 import json
+import selectors
 import time
 
 import pytest
 
 from weirtest import batches, brokers, logins, stores, tiered
 from weirtest.budgeted import Server, await_coordinator, create
+from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 from weirtest.sharing import (
@@ -124,7 +126,8 @@ def test_a_batch_larger_than_the_budget(test):
 
 def test_a_thousand_consumers_that_never_acknowledge(test):
     brokers.descriptors(4096)
-    with Server(test, 64, ENABLED | {"group.share.max.size": 1000, "group.share.session.timeout.ms": 600_000}) as server:
+    with Server(test, 64, ENABLED | {"group.share.max.size": 1000, "group.share.session.timeout.ms": 600_000,
+                                     "group.share.max.session.timeout.ms": 600_000}) as server:
         client, topic = prepare(server, 100, 2000)
         configure(client, "idle", EARLIEST | {"share.record.lock.duration.ms": 60_000})
 
@@ -142,6 +145,15 @@ def test_a_thousand_consumers_that_never_acknowledge(test):
             session.take(max_records=200, share_acquire_mode=1)
         for session in sessions:
             session.begin_fetch({index: [] for index in range(100)} if test.full else {}, max_wait_ms=60_000)
+        # Most requests that add so many partitions return at once, and the next ones wait.
+        with selectors.DefaultSelector() as responses:
+            for session in sessions:
+                responses.register(session.client.socket, selectors.EVENT_READ, session)
+            while ready := responses.select(1):
+                for key, _ in ready:
+                    responses.unregister(key.fileobj)
+                    equal(key.data.client.finish()["throttle_time_ms"], 0, "the throttle time")
+                    key.data.begin_fetch(max_wait_ms=60_000)
 
         began, other = time.monotonic(), Session(server.bootstrap, "g", "a", topic, range(100))
         for _ in range(100):
@@ -163,10 +175,56 @@ def test_full_budgets_refuse_new_state_only(test):
             if code := greedy.fetch(max_records=0)["error_code"]:
                 break
         equal(code, SESSION_LIMIT_REACHED, f"after {number} sessions")
-        large = [{"subtopology_id": "s" * 30_000, "source_topics": ["t"]}]
+        large = [{"subtopology_id": f"{n:0250}", "source_topics": ["t"]} for n in range(100)]
         codes = (StreamsMember(f"app-{n}", "m", large).beat(client)["error_code"] for n in range(2000))
         equal(next(filter(None, codes), 0), 15, "the refusal of a streams group")
         equal(session.acknowledge(accept_all(taken)), {0: 0}, "an existing member's acknowledgement")
         greedy.client.close()
         wait_until(lambda: server.metric("weir_share_sessions") == 1, "the end of the sessions")
     test.prove("sessions and streams groups are refused at their budgets, and an existing member goes on")
+
+
+def test_share_partitions_fill_their_budget_within_their_leases(test):
+    with Server(test, 32, ENABLED) as server:
+        client, topic = prepare(server, 100)
+        session, others = Session(server.bootstrap, "g", "a", topic), []
+        taken, before = session.take(), server.metric("weir_memory_unaccounted_peak_bytes")
+        while not server.said("no memory"):
+            check(len(others) < 100, "10,000 share partitions fit")
+            start_at(client, f"g{len(others)}", "t", dict.fromkeys(range(100), 0))
+            others.append(other := Session(server.bootstrap, f"g{len(others)}", "a", topic, range(100)))
+            while held := accept_all(other.fetch(max_wait_ms=200)):
+                other.acknowledge({index: [(1, 8, [ACCEPT, REJECT] * 4)] for index in held})
+        grown = server.metric("weir_memory_unaccounted_peak_bytes") - before
+        check(grown < 256 << 10, f"{grown} more bytes without a lease")
+        equal(session.acknowledge({0: [(0, 9, [ACCEPT, REJECT] * 5)]}), {0: 0}, f"the acknowledgement of {acquired(taken)}")
+    test.prove(f"group {len(others)} is refused; memory without a lease grew by {grown} bytes, and an existing member goes on")
+
+
+@pytest.mark.jvm
+@pytest.mark.full
+@pytest.mark.seconds(90)
+def test_dead_letters_on_another_broker_that_then_fails(test):
+    with Cluster(test, [WEIR] * 3) as cluster:
+        cluster.create_topic([[1]], name="t")
+        cluster.create_topic([[2]], {"errors.deadletterqueue.group.enable": "true"}, "dlq.g")
+        client, group = Connection(cluster[1].bootstrap), "g"
+        equal(client.produce("t", 0, batches.build([b"value"] * 10))[0], 0, "Produce")
+        configure(client, group, EARLIEST | {"errors.deadletterqueue.topic.name": "dlq.g"})
+
+        def ask_all(api, **fields):
+            client.find_coordinator(group)
+            return [Connection(node.bootstrap).ask(api, **fields) for node in cluster.reachable()]
+
+        def start_offsets():
+            responses = ask_all("DescribeShareGroupOffsets", groups=[{"group_id": group, "topics": None}])
+            return [it["start_offset"] for response in responses for topic in response["groups"][0]["topics"] for it in topic["partitions"]]
+        wait_until(lambda: ask_all("ShareGroupHeartbeat", group_id=group, member_id="a", subscribed_topic_names=["t"]) and start_offsets(), "the state")
+        session = Session(cluster[1].bootstrap, group, "a", client.topics()["t"][0])
+        session.take()
+        equal(session.acknowledge({0: [(0, 1, [REJECT])]}), {0: 0}, "two rejections")
+        wait_until(lambda: Connection(cluster[2].bootstrap).offset_for("dlq.g", 0, -1) == (0, 2), "two dead letters")
+        cluster[2].stop()
+        equal(session.acknowledge({0: [(2, 9, [REJECT, ACCEPT] * 4)]}), {0: 0}, "four more")
+        wait_until(lambda: start_offsets() == [10], "giving up four ranges after one timeout", 110, 1)
+        test.prove("dead letters reach another broker; without it, the group goes on after one timeout")

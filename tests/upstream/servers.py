@@ -67,7 +67,7 @@ def oidc(config, test):
     client = ("sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.method=OIDC", f"sasl.oauthbearer.token.endpoint.url={url}",
               "sasl.oauthbearer.client.id=alice", f"sasl.oauthbearer.client.secret={logins.CANARY}")
     try:
-        with sasl(provider.properties(), *client)(config, test) as server:
+        with sasl(provider.properties() | SHARE_GROUPS, *client)(config, test) as server:
             yield server._replace(environment=(("VALID_OIDC_URL", url),))
     finally:
         provider.server.shutdown()

@@ -71,6 +71,7 @@ def listing(name, server, *marks, **options):
 OWN = pytest.mark.own_broker
 # The client renews a session at 90 %. The consumer's test hangs unless it has a backlog at the end, which the delay ensures.
 REAUTHENTICATION = {"connections.max.reauth.ms": "20000", "group.initial.rebalance.delay.ms": "3000"}
+OAUTH = ("sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.config=principal=admin")
 # Some tests expect members that start together to meet in the first generation.
 TOGETHER = servers.plaintext({"group.initial.rebalance.delay.ms": "3000"})
 CLASSIC = servers.plaintext({"group.initial.rebalance.delay.ms": "1000"})
@@ -83,9 +84,10 @@ TRANSACTIONS = servers.plaintext({})
     listing("one-replica", TRANSACTIONS, one_replica=True),
     listing("share", servers.plaintext(servers.SHARE_GROUPS), pytest.mark.full, one_replica=True, release="4.4.0"),
     listing("share-sasl", servers.sasl(servers.SHARE_GROUPS | REAUTHENTICATION), OWN, pytest.mark.full, one_replica=True, release="4.4.0"),
+    listing("share-oauth", servers.sasl(servers.SHARE_GROUPS | REAUTHENTICATION, *OAUTH), OWN, pytest.mark.full, one_replica=True, release="4.4.0"),
     listing("acls", servers.plaintext(servers.ACLS), OWN, quick=True),
     listing("sasl", servers.sasl(servers.ACLS), OWN, quick=True),
-    listing("oauth", servers.sasl(REAUTHENTICATION, "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.config=principal=admin"), OWN),
+    listing("oauth", servers.sasl(REAUTHENTICATION, *OAUTH), OWN),
     listing("whole", TOGETHER),
     listing("consumer", servers.plaintext(servers.QUICK_HEARTBEATS), quick=True, protocol="consumer"),
     listing("quick", CLASSIC, quick=True),
@@ -93,7 +95,7 @@ TRANSACTIONS = servers.plaintext({})
     listing("cluster", servers.three_brokers, OWN),
     listing("tls", servers.tls, OWN),
     listing("reauthentication", servers.sasl(REAUTHENTICATION), OWN, one_replica=True),
-    listing("oidc", servers.oidc, OWN, one_replica=True),
+    listing("oidc", servers.oidc, OWN, one_replica=True, release="4.4.0"),
     listing("noautocreate", servers.plaintext({"auto.create.topics.enable": "false"}), scenario="noautocreate"))
 def test_upstream(problem):
     assert not problem, problem

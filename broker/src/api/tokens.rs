@@ -46,11 +46,20 @@ pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
     }
 }
 
+pub(super) fn no_token() -> CreateDelegationTokenResponse {
+    CreateDelegationTokenResponse {
+        issue_timestamp_ms: -1,
+        expiry_timestamp_ms: -1,
+        max_timestamp_ms: -1,
+        ..Default::default()
+    }
+}
+
 async fn refuse(request: Request, why: Refusal) -> Responded {
     if request.api != ApiKey::CreateDelegationToken {
         return respond_with_expiry(&request, Err(why.code)).await;
     }
-    let response = CreateDelegationTokenResponse { error_code: why.code, ..Default::default() };
+    let response = CreateDelegationTokenResponse { error_code: why.code, ..no_token() };
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 

@@ -43,7 +43,7 @@ impl<E: std::fmt::Display> From<E> for Failure {
 
 /// Writes the dead letters of a share partition until it is closed.
 pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, ErrorCode> {
-    let mut failing_since = None;
+    let (mut failing_since, mut is_retry) = (None, false);
     loop {
         let progress = leader.progress.notified();
         let Some(range) = leader.look(SharePartition::next_dead_letters)?.flatten() else {
@@ -52,14 +52,18 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             continue;
         };
         let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
+        let may_copy = !is_retry || elapsed < COPY_TIMEOUT;
         let result = match broker.budgets.receive.try_lease(ATTEMPT_BYTES, Holder::new("dead letters", 0)) {
-            Ok(lease) => Box::pin(write(broker, leader, range, elapsed < COPY_TIMEOUT, lease)).await,
+            Ok(lease) => Box::pin(write(broker, leader, range, may_copy, lease)).await,
             Err(error) => Err(error.into()),
         };
         let (first, group_id) = (range.first_offset, &leader.key.group_id);
+        // After one range is given up, those that have waited behind it get one attempt with a copy and one without.
+        failing_since.take_if(|_| result.is_ok());
         let last = match result {
             Ok(last) => last,
-            Err(Failure::Retriable(_)) if elapsed < 2 * COPY_TIMEOUT => {
+            Err(Failure::Retriable(_)) if may_copy || elapsed < 2 * COPY_TIMEOUT => {
+                is_retry = true;
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
             }
@@ -76,7 +80,7 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
                 range.last_offset
             }
         };
-        failing_since = None;
+        is_retry = false;
         leader
             .change(&broker.groups.configs().delivery(group_id), |records, _| records.archive(first, last))?;
     }

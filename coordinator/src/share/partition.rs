@@ -335,7 +335,8 @@ impl SharePartition {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let start_offset = self.start_offset;
-        let spans = acknowledgements.clone().flat_map(spans).filter(move |(_, end, _)| *end > start_offset);
+        let mut spans =
+            acknowledgements.clone().flat_map(spans).filter(move |(_, end, _)| *end > start_offset);
         let (mut splits, mut previous_end) = (0, i64::MIN);
         for acknowledgement in acknowledgements.filter(|(_, last, _)| *last >= start_offset) {
             if acknowledgement.1 >= self.end_offset() {
@@ -359,7 +360,13 @@ impl SharePartition {
             }
         }
         if splits > 0 && !self.may_add(splits, grow) {
-            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            // Finishing the first records only moves the start offset, which needs no memory.
+            let finishes =
+                |kind| matches!(kind, GAP | ACCEPT) || (kind == REJECT && !settings.has_dead_letter_topic);
+            let end = spans.try_fold(start_offset, |done, (first, end, kind)| {
+                (first <= done && finishes(kind)).then_some(end)
+            });
+            return end.map(|end| self.skip_to(end)).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         let deadline_ms = now_ms.saturating_add(settings.lock_duration_ms.into());
         for (first, end, kind) in spans {

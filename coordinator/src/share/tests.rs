@@ -212,3 +212,30 @@ fn a_full_coordinator_refuses_new_keys_and_lets_existing_ones_advance() {
     coordinator.call(1, StateCommand::Delete, false).unwrap();
     coordinator.call(100, StateCommand::Initialize(0, 0), false).unwrap();
 }
+
+#[test]
+fn without_memory_the_first_records_can_still_be_finished() {
+    let (mut leader, settings) =
+        (SharePartition::new(&ShareState::default(), 0), DeliverySettings::default());
+    let fetch = Acquisition { max_records: 10, max_ranges: 1, ..Default::default() };
+    leader.acquire(0, (0, &[(0, 9, false)]), &fetch, &settings, &mut |_| false);
+    let mut send = |sent| leader.acknowledge(0, 0, std::iter::once(sent), &settings, &mut |_| false);
+    assert_eq!(send((1, 2, &[1])), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert_eq!(send((0, 2, &[1, 2, 1])), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    assert_eq!(send((0, 2, &[1, 3, 1])), Ok(()));
+    assert_eq!(leader.unwritten().unwrap().start_offset, 3);
+}
+
+#[test]
+fn the_leader_of_a_deleted_group_cannot_write_into_its_successor() {
+    let mut coordinator = Coordinator::new(Usage::default());
+    for command in [StateCommand::Initialize(5, 0), StateCommand::Delete, StateCommand::Initialize(1, 0)] {
+        coordinator.call(0, command, false).unwrap();
+    }
+    let stale = ShareState { state_epoch: 5, start_offset: 9, ..Default::default() };
+    assert_eq!(
+        coordinator.call(0, StateCommand::Write(stale), false).err(),
+        Some(ErrorCode::FENCED_STATE_EPOCH)
+    );
+    assert_eq!(coordinator.call(0, StateCommand::Summarize, false).unwrap().start_offset, 0);
+}

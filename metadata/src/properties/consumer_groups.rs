@@ -1,8 +1,8 @@
-//! Checks the `group.consumer.*` properties against each other, and the assignors of all group types.
+//! Checks the properties of consumer, share and streams groups against each other, and their assignors.
 
 use super::broker_config::BrokerConfig;
-use super::keys;
 use super::note::{Note, NoteLevel, note};
+use super::{FromValue, keys};
 use crate::MetadataError;
 
 /// The built-in assignor that an entry of `group.consumer.assignors` stands for: a name, or Kafka's class.
@@ -14,42 +14,45 @@ pub fn assignor_name(entry: &str) -> Option<&'static str> {
     }
 }
 
-pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<MetadataError>) {
-    let ascending = [
-        [
-            keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
-            keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
-            keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
-        ],
-        [
-            keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
-            keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
-            keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
-        ],
-        [
-            keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
-            keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
-            keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
-        ],
+/// What contradicts each other among the `group.{kind}.*` properties.
+fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
+    const BOUNDED: [&str; 6] = [
+        "session.timeout.ms",
+        "heartbeat.interval.ms",
+        "assignment.interval.ms",
+        "record.lock.duration.ms",
+        "delivery.count.limit",
+        "partition.max.record.locks",
     ];
-    let shown = |key: keys::Key<i32>| format!("{}={}", key.name, config.get(key));
-    for pair in ascending.iter().flat_map(|keys| keys.windows(2)) {
-        if config.get(pair[0]) > config.get(pair[1]) {
-            errors.push(MetadataError::Conflict(format!(
-                "{} is more than {}",
-                shown(pair[0]),
-                shown(pair[1])
-            )));
-        }
-    }
-    let (heartbeat, session) =
-        (keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS, keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS);
-    if config.get(heartbeat) >= config.get(session) {
-        errors.push(MetadataError::Conflict(format!(
-            "{} must be less than {}",
-            shown(heartbeat),
-            shown(session)
-        )));
+    let get = |name: &str| {
+        let name = format!("group.{kind}.{name}");
+        i32::from_value(config.value(&name)).map(|value| (value, format!("{name}={value}")))
+    };
+    let ascending = BOUNDED
+        .iter()
+        .flat_map(|name| {
+            [get(&format!("min.{name}")).zip(get(name)), get(name).zip(get(&format!("max.{name}")))]
+        })
+        .chain([
+            get("num.standby.replicas").zip(get("max.standby.replicas")),
+            get("max.size").zip(get("max.share.sessions")),
+        ]);
+    let too_slow =
+        get("heartbeat.interval.ms").zip(get("session.timeout.ms")).filter(|(low, high)| low.0 >= high.0);
+    ascending
+        .flatten()
+        .filter(|(low, high)| low.0 > high.0)
+        .map(|(low, high)| format!("{} is more than {}", low.1, high.1))
+        .chain(too_slow.map(|(low, high)| format!("{} must be less than {}", low.1, high.1)))
+        .collect()
+}
+
+pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut Vec<MetadataError>) {
+    errors.extend(conflicts(config, "consumer").into_iter().map(MetadataError::Conflict));
+    // Earlier versions ignored the properties of share and streams groups, so they do not stop a startup.
+    for conflict in ["share", "streams"].iter().flat_map(|kind| conflicts(config, kind)) {
+        let name = conflict.split('=').next().unwrap_or_default();
+        notes.push(note(NoteLevel::Warning, name, format!("{conflict}; Apache Kafka would not start")));
     }
     let built_in = [
         (keys::GROUP_SHARE_ASSIGNORS, "simple", "assignor.SimpleAssignor"),
@@ -59,7 +62,6 @@ pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut V
         let is_other = |entry: &String| {
             entry != name && entry.strip_prefix("org.apache.kafka.coordinator.group.") != Some(class)
         };
-        // Earlier versions ignored these properties, so they do not stop a startup.
         if let Some(other) = config.get(key).into_iter().find(is_other) {
             notes.push(note(
                 NoteLevel::Warning,
@@ -82,6 +84,21 @@ pub(super) fn check(config: &BrokerConfig, notes: &mut Vec<Note>, errors: &mut V
 mod tests {
     use super::*;
     use crate::properties::PropertySet;
+
+    #[test]
+    fn contradictory_share_and_streams_properties_are_warnings() {
+        for (text, warns) in [
+            ("group.share.record.lock.duration.ms=60000", false),
+            ("group.share.record.lock.duration.ms=60001", true),
+            ("group.share.max.share.sessions=199", true),
+            ("group.streams.heartbeat.interval.ms=4999", true),
+            ("group.streams.num.standby.replicas=3", true),
+        ] {
+            let loaded =
+                BrokerConfig::from_properties(&PropertySet::parse(text.as_bytes()).unwrap()).unwrap();
+            assert_eq!(format!("{:?}", loaded.notes).contains("Kafka would not start"), warns, "{text}");
+        }
+    }
 
     #[test]
     fn contradictory_timeouts_and_unknown_assignors_are_refused() {

@@ -1,5 +1,8 @@
 //! The secrets of delegation tokens, which follow from the cluster's key and the token's id.
 
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::hmac;
@@ -7,31 +10,75 @@ use ring::hmac;
 use super::Secret;
 use super::scram::{Credential, Hash, ITERATIONS};
 
+/// All executors of a job log in with one token. An entry takes about 300 bytes.
+const CACHED_CREDENTIALS: usize = 64;
+
 /// `delegation.token.secret.key`.
-#[derive(Debug)]
-pub struct TokenKey(hmac::Key);
+pub struct TokenKey {
+    key: hmac::Key,
+    derived: Mutex<VecDeque<(String, Hash, Credential)>>,
+}
+
+impl std::fmt::Debug for TokenKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TokenKey").finish_non_exhaustive()
+    }
+}
 
 impl TokenKey {
     /// The key for HMAC-SHA-512, as in Kafka.
     pub fn new(secret: &Secret) -> Self {
-        TokenKey(hmac::Key::new(hmac::HMAC_SHA512, secret.expose().as_bytes()))
+        TokenKey {
+            key: hmac::Key::new(hmac::HMAC_SHA512, secret.expose().as_bytes()),
+            derived: Mutex::default(),
+        }
     }
 
     /// A token's HMAC.
     pub fn hmac(&self, token_id: &str) -> Vec<u8> {
-        hmac::sign(&self.0, token_id.as_bytes()).as_ref().to_vec()
+        hmac::sign(&self.key, token_id.as_bytes()).as_ref().to_vec()
     }
 
     /// Compares in constant time.
     pub fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
-        hmac::verify(&self.0, token_id.as_bytes(), hmac).is_ok()
+        hmac::verify(&self.key, token_id.as_bytes(), hmac).is_ok()
     }
 
-    /// The SCRAM credential whose password is the token's HMAC in Base64. It takes a few milliseconds.
+    /// The SCRAM credential whose password is the token's HMAC in Base64. Unless it is cached, it takes a few milliseconds.
     pub fn credential(&self, token_id: &str, hash: Hash, salt: &[u8]) -> Credential {
+        let derived = || self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((.., known)) =
+            derived().iter().find(|it| it.0 == token_id && it.1 == hash && it.2.salt == salt)
+        {
+            return known.clone();
+        }
         let (password, iterations) = (Secret::from(BASE64.encode(self.hmac(token_id))), *ITERATIONS.start());
         let (stored_key, server_key) =
             hash.keys(&hash.salted_password(password.expose().as_bytes(), salt, iterations));
-        Credential { salt: salt.to_vec(), iterations, stored_key, server_key }
+        let (credential, mut derived) =
+            (Credential { salt: salt.to_vec(), iterations, stored_key, server_key }, derived());
+        derived.truncate(CACHED_CREDENTIALS - 1);
+        derived.push_front((token_id.to_owned(), hash, credential.clone()));
+        credential
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_is_bounded_and_returns_what_would_be_derived() {
+        let new = || TokenKey::new(&Secret::from("secret".to_owned()));
+        let key = new();
+        for number in (0..8).chain(0..=CACHED_CREDENTIALS) {
+            let (id, hash, salt) =
+                ((number / 4).to_string(), [Hash::Sha256, Hash::Sha512][number % 2], [number as u8 & 2]);
+            assert_eq!(
+                key.credential(&id, hash, &salt).stored_key,
+                new().credential(&id, hash, &salt).stored_key
+            );
+        }
+        assert_eq!(key.derived.lock().unwrap().len(), CACHED_CREDENTIALS);
     }
 }

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use weir_metadata::acl::{Operation, Resource};
-use weir_protocol::messages::{
-    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DelegationTokenRecord, ErrorCode,
-};
+use weir_protocol::messages::{CreateDelegationTokenRequest, DelegationTokenRecord, ErrorCode};
 use weir_protocol::wire::MAX_STRING_BYTES;
 
 use crate::api::denied::Responded;
@@ -31,12 +29,7 @@ pub(crate) async fn handle(mut request: Request, role: Arc<StandaloneRole>) -> R
     let names = asked.renewers.iter().map(|it| &it.principal_name).chain([&owner, &requester]);
     let size_bytes: usize = names.map(|name| 48 + name.len()).sum();
     request.lease_more(COPIES * size_bytes).await?;
-    let mut response = CreateDelegationTokenResponse {
-        issue_timestamp_ms: -1,
-        expiry_timestamp_ms: -1,
-        max_timestamp_ms: -1,
-        ..Default::default()
-    };
+    let mut response = tokens::no_token();
     (response.principal_type, response.principal_name) = tokens::split(&owner);
     if request.version >= FIRST_WITH_REQUESTER {
         (response.token_requester_principal_type, response.token_requester_principal_name) =

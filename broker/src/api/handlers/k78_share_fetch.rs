@@ -45,6 +45,8 @@ struct Fetch {
     min_bytes: u32,
     max_bytes: u32,
     deadline: Instant,
+    /// A partition was still reading its state. As in Kafka, the first that has records then completes the request.
+    awaits_state: bool,
 }
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
@@ -69,6 +71,10 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         }
     };
     let count = fetch.share.session.partition_count();
+    if result_bytes > WAITING_BYTES && broker.budgets.waiting.used() > broker.budgets.waiting.limit() / 4 {
+        // The member's next request names no partitions, and waits with less memory.
+        fetch.deadline = Instant::now();
+    }
     let waiting = lease_to_wait(&mut request, WAITING_BYTES + result_bytes + count * WATCH_BYTES);
     let may_wait = waiting.is_some() || request.may_wait_for_peers();
     fetch.share.confirm(&request, may_wait).await;
@@ -180,6 +186,7 @@ impl Fetch {
             min_bytes: max_bytes.min(asked.min_bytes.max(0) as u32),
             max_bytes,
             deadline,
+            awaits_state: false,
         })
     }
 
@@ -247,13 +254,16 @@ impl Fetch {
         for index in (self.share.epoch.max(0) as usize..).take(count) {
             let Some((id, known)) = self.share.session.partition(index) else { break };
             let left = &self.acquisition;
-            let is_full =
-                left.max_records <= 0 || (!is_first && (self.max_bytes == 0 || sources.lacks_descriptors()));
+            let is_full = left.max_records <= 0
+                || (!is_first && (self.awaits_state || self.max_bytes == 0 || sources.lacks_descriptors()));
             if is_full || left.max_ranges == 0 {
                 break;
             }
+            let is_new = known.is_none();
+            let leader = self.leader(request, &access, id, known);
+            self.awaits_state |= is_new && matches!(&leader, Ok(Some(it)) if it.look(|_| ()) == Ok(None));
             let acquire = async {
-                let Some(leader) = self.leader(request, &access, id, known)? else { return Ok(None) };
+                let Some(leader) = leader? else { return Ok(None) };
                 let delivery =
                     leader.acquire(sources, (self.max_bytes, is_first), left, &self.share.settings).await?;
                 Ok(delivery.inspect(|it| {

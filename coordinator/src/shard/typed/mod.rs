@@ -133,6 +133,9 @@ impl Shard {
         let mut effects = Effects::default();
         let result = to.and_then(|to| {
             self.check_serving()?;
+            if to.kind == Kind::Share && self.pending_offsets.has_group(&to.group_id.into()) {
+                return Err(to.kind.mismatch(to.group_id));
+            }
             let (groups, mut turn) = self.turn(now_ms, &mut effects);
             let id = match groups.get(to.group_id) {
                 Some(group) => Arc::clone(&group.id),
@@ -185,7 +188,10 @@ impl Turn<'_> {
         if !(to.creates && is_empty_classic && (to.kind == Kind::Streams || group.is_vacant())) {
             return Err(to.kind.mismatch(to.group_id));
         }
-        let tombstone = group.has_records.then(|| records::group_tombstone(&group.id)).transpose()?;
+        // Kafka's replay makes a classic group even of aborted offsets, and fails at a share group of the same name.
+        let tombstone = (group.has_records || to.kind == Kind::Share)
+            .then(|| records::group_tombstone(&group.id))
+            .transpose()?;
         let mut typed = TypedGroup::new(to.kind, &group.id);
         let _for_group = self.scratch(&group.id, typed.charge_bytes())?;
         let result = change(self, &mut typed, environment)?;

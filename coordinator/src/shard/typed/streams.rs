@@ -21,7 +21,7 @@ use crate::shard::Shard;
 use crate::shard::turn::Turn;
 use crate::typed_group::roster::Part;
 use crate::typed_group::streams::{
-    Metadata, Problem, ROLES, Status, StreamsGroup, Tasks, Topology, task_count,
+    Metadata, Problem, ROLES, Role, Status, StreamsGroup, Tasks, Topology, task_count,
 };
 use crate::typed_group::{
     ClientInfo, Kind, StreamsHeartbeatReply, StreamsSettings, TypedGroup, TypedGroupView,
@@ -66,11 +66,18 @@ impl Shard {
     }
 }
 
+/// Kafka Streams uses small numbers. Every comparison of tasks reads their ids.
+const MAX_SUBTOPOLOGY_ID_BYTES: usize = 255;
+
 fn validate(request: &Request) -> Result<(), ConsumerError> {
     let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
     let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let [active, standby, warmup] = lists.map(|list| joins && !list.as_ref().is_some_and(Vec::is_empty));
     let subtopologies = || request.topology.iter().flat_map(|it| &it.subtopologies);
+    let reported = lists.into_iter().flatten().flatten().map(|it| &it.subtopology_id);
+    let mut ids = reported.chain(subtopologies().map(|it| &it.subtopology_id));
+    let mut tags: Vec<_> = request.client_tags.iter().flatten().map(|it| &it.key).collect();
+    tags.sort_unstable();
     check_rules(&[
         (
             subtopologies().any(|it| !it.source_topic_regex.is_empty()),
@@ -95,6 +102,10 @@ fn validate(request: &Request) -> Result<(), ConsumerError> {
             "If one task-type is non-null, all must be non-null.",
         ),
         (!joins && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
+        (ids.any(|id| id.len() > MAX_SUBTOPOLOGY_ID_BYTES), "SubtopologyId is too long."),
+        // Kafka's coordinator cannot load a partition with such records.
+        (tags.windows(2).any(|pair| pair[0] == pair[1]), "ClientTags must have distinct keys."),
+        (request.topology.as_ref().is_some_and(|it| it.epoch < 0), "Topology epoch must be non-negative."),
     ])?;
     match subtopologies().flat_map(|it| &it.state_changelog_topics).find(|it| it.partitions != 0) {
         Some(topic) => {
@@ -164,7 +175,13 @@ impl Heartbeat<'_, '_> {
         if let Some(current) =
             before.map(|it| &it.current).filter(|it| epoch != JOIN_EPOCH && epoch != it.epoch)
         {
-            let is_within = |reported: &Tasks| reported.0.keys().all(|task| current.assigned.has(task));
+            // The lost response may have promoted a standby task.
+            let is_within = |reported: &Tasks| {
+                reported.0.keys().all(|task @ (_, id, partition)| {
+                    current.assigned.has(task)
+                        || current.assigned.has(&(Role::Active, Arc::clone(id), *partition))
+                })
+            };
             if epoch != current.previous_epoch || !reported.as_ref().is_some_and(is_within) {
                 return Err(fenced(epoch, current.epoch));
             }

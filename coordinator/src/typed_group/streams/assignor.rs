@@ -97,15 +97,18 @@ impl<'a> Assignor<'a> {
         task.before.iter().any(|(_, holder)| self.processes[*holder] == self.processes[member])
     }
 
-    /// The loads differ by at most one. Within that, a task stays with its member, or else goes to a process with its state.
+    /// The loads differ by at most one. Within that, a task stays with its member, or else goes to its standby or its process.
     fn place_active(&mut self, tasks: &mut BTreeMap<(Arc<str>, i32), Placement>) {
         let count = self.members.len();
         let (quota, mut extra) = (tasks.len() / count, tasks.len() % count);
         let mut ordered: Vec<_> = tasks.iter_mut().collect();
         // By partition, so that a member that must give up tasks keeps some of each subtopology.
         ordered.sort_by_key(|((_, partition), _)| *partition);
-        let preferences: [fn(&Self, &Placement, usize) -> bool; 2] =
-            [|_, task, member| task.before.contains(&(Role::Active, member)), Self::has_state];
+        let preferences: [fn(&Self, &Placement, usize) -> bool; 3] = [
+            |_, task, member| task.before.contains(&(Role::Active, member)),
+            |_, task, member| task.before.contains(&(Role::Standby, member)),
+            Self::has_state,
+        ];
         for is_preferred in preferences {
             for (_, task) in ordered.iter_mut().filter(|(_, task)| task.members.is_empty()) {
                 let fits = |member: &usize| {

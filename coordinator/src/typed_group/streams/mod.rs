@@ -187,7 +187,12 @@ impl StreamsGroup {
             |task: &Task| member.target.has(task) || member.target.has(&in_role(Role::Active, task));
         let (kept, lost) = current.assigned.0.clone().into_iter().partition(|(task, _)| is_kept(task));
         let mut next = Current { previous_epoch: current.epoch, assigned: Tasks(kept), ..Current::default() };
-        let revoking = Tasks(lost);
+        let mut revoking = Tasks(lost);
+        // A member that has missed a promotion still runs the standby task.
+        let standbys = revoking.0.keys().map(|task| in_role(Role::Standby, task));
+        let running: Vec<_> =
+            standbys.filter(|task| reported.is_some_and(|it| it.has(task)) && !is_kept(task)).collect();
+        revoking.0.extend(running.into_iter().map(|task| (task, 0)));
         if may_run(&revoking) {
             let demoted = revoking.0.keys().map(|task| in_role(Role::Standby, task));
             next.assigned.0.extend(demoted.filter(|task| member.target.has(task)).map(|task| (task, 0)));

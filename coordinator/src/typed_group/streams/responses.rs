@@ -38,9 +38,16 @@ impl StreamsGroup {
     pub(crate) fn response_bytes(&self) -> usize {
         let with_endpoint =
             self.roster.members().filter(|(_, it)| it.metadata.stored.user_endpoint.is_some());
-        let tasks = with_endpoint.flat_map(|(_, member)| member.current.assigned.0.keys());
-        let names = tasks.filter_map(|(_, id, _)| self.topology.as_ref()?.subtopology(id)).flat_map(inputs);
-        2 * self.charge_bytes() + names.map(|name| 192 + name.len()).sum::<usize>()
+        let (mut bytes, mut last) = (2 * self.charge_bytes(), None);
+        for (member_id, member) in with_endpoint {
+            for (role, id, _) in member.current.assigned.0.keys() {
+                // A topic is named once for the tasks of one role and subtopology.
+                let is_first = last.replace((member_id, role, id)) != Some((member_id, role, id));
+                let names = self.topology.iter().filter_map(|it| it.subtopology(id)).flat_map(inputs);
+                bytes += names.map(|name| if is_first { 256 + name.len() } else { 8 }).sum::<usize>();
+            }
+        }
+        bytes
     }
 
     pub(crate) fn complete(
@@ -61,8 +68,18 @@ impl StreamsGroup {
                 member.current.assigned.lists(ids).map(Some);
         }
         if reply.sends_endpoints {
-            let endpoints = self.roster.members().filter_map(|(_, member)| self.endpoint(member, topics));
-            response.partitions_by_user_endpoint = Some(endpoints.collect());
+            // The threads of a process share its endpoint, and the client keeps one entry for each.
+            let mut endpoints: Vec<StreamsResponseEndpointToPartitions> = Vec::new();
+            for own in self.roster.members().filter_map(|(_, member)| self.endpoint(member, topics)) {
+                match endpoints.iter_mut().find(|it| it.user_endpoint == own.user_endpoint) {
+                    Some(shared) => {
+                        shared.active_partitions.extend(own.active_partitions);
+                        shared.standby_partitions.extend(own.standby_partitions);
+                    }
+                    None => endpoints.push(own),
+                }
+            }
+            response.partitions_by_user_endpoint = Some(endpoints);
         }
         Some(response)
     }
