@@ -14,7 +14,7 @@ import time
 
 from weirtest import measure
 
-GATE, GOAL = 1.0, 3.0
+GATE, GOAL = 2.0, 3.0
 RECORDS_PER_BATCH, VALUE_BYTES, HOUR_MS = 150, 100, 3_600_000
 # With the default ratio, a pass that starts before the last segment is synced would leave that one dirty.
 TOPIC = {"segment.bytes": 64 << 20, "segment.ms": HOUR_MS, "min.cleanable.dirty.ratio": 0}

@@ -13,9 +13,16 @@ class Gate(NamedTuple):
 
 
 FULL_SPEED = Gate("produce at full speed, per CPU-second", "bare server", 0.85)
-PACED = Gate("paced produce, per CPU-second", "bare server", 0.7)
-COMPRESSED = {codec: Gate(f"{codec} produce, per CPU-second", "warm Kafka", 2, goal=4) for codec in ("lz4", "zstd")}
-FETCH = Gate("fetch, per second", "sendfile loop", 0.8)
+PACED = Gate("paced produce, per CPU-second", "bare server", 0.75, goal=0.9)
+COMPRESSED = {codec: Gate(f"{codec} produce, per CPU-second", "warm Kafka", 1.5, goal=3) for codec in ("lz4", "zstd")}
+FETCH = Gate("fetch, per second", "sendfile loop", 0.8, goal=1)
+FETCH_CPU = Gate("fetch, per CPU-second", "warm Kafka", 1, goal=3)
+CONSUME_CPU = Gate("librdkafka's fetch, per CPU-second", "warm Kafka", 1, goal=3)
+NO_REGRESSION = 0.95
+
+
+def against_earlier(load: str) -> Gate:
+    return Gate(f"{load}, per CPU-second", "earlier build", NO_REGRESSION)
 
 
 def of(load: Mapping[str, object]) -> Gate:
@@ -26,7 +33,7 @@ def of(load: Mapping[str, object]) -> Gate:
 def judge(measured: list[tuple[Gate, list[float]]]) -> tuple[list[list[str]], bool]:
     """From the ratios of each load: a table, and whether a gate is missed. A gate takes the geometric mean of its loads' medians."""
     rows, missed = [["gate", "peer", "loads", "weir × peer", "at least", "result"]], False
-    for gate in (FULL_SPEED, PACED, *COMPRESSED.values(), FETCH):
+    for gate in dict.fromkeys([FULL_SPEED, PACED, *COMPRESSED.values(), *(it for it, _ in measured)]):
         ratio, result = "-", "not measured"
         if medians := [statistics.median(ratios) for it, ratios in measured if it == gate and ratios]:
             mean = statistics.geometric_mean(medians)

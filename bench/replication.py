@@ -21,7 +21,7 @@ import page_supply
 from weirtest import kit, wire
 from weirtest.cluster import JVM, KAFKA_4, WEIR, Cluster
 
-GATE, GOAL, P99_GOAL = 1.5, 3.0, 0.5
+GATE, GOAL, P99_GOAL = 2.4, 4.0, 0.5
 PARTITIONS = 9
 PACED = "paced, 8 producers, 40 k/s of 1 KiB"
 # Arguments of rdload.

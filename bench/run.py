@@ -8,7 +8,7 @@ receives, checks, appends and answers and does nothing else: what a broker could
     run.py --check                                    exit code 1 where a gate of gates.py is missed
     run.py --gates                                    --check in a few minutes: only the peer that each gate needs, five pieces
     run.py --contenders weir,kafka-4.4.0              who takes part, in turns of seconds, each on a fresh directory
-    run.py --against BINARY                           also another build of weir, as a peer
+    run.py --against REV                              also a build of that commit (or a binary); no load may be 5 % slower
     run.py --report FILE                              everything as JSON
 
 The load is librdkafka's (rdload.c) with its default linger. Absolute figures move from run to run; the ratios of
@@ -24,11 +24,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import gates
 from weirtest import measure
 import page_supply
+import revisions
 from weirtest import server_log
 from weirtest.measure import INTEROP, MIB, Peak, compiler_seconds, cpu_seconds, mib, program, rss_anon
 
@@ -101,6 +103,18 @@ class Contender:
             if quiet == WARM_PIECES or not compiler_seconds(self.broker.pid):
                 return count
         raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of {load}")
+
+    def warm_reads(self, piece: Callable[["Contender", str], None], topic: str) -> None:
+        """As `warm`, for `consume` or `fetch`. Their figures are discarded."""
+        figures, self.figures, quiet, pid = self.figures, {}, 0, self.broker.pid
+        for _ in range(MOST_WARMING_PIECES):
+            compiled, before = compiler_seconds(pid), cpu_seconds(pid)
+            piece(self, topic)
+            quiet = quiet + 1 if compiler_seconds(pid) - compiled <= WARM_PART * (cpu_seconds(pid) - before) else 0
+            if quiet == WARM_PIECES or not compiled:
+                self.figures = figures
+                return
+        raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of reads")
 
     def produce(self, load):
         """One piece of a load, into a topic of its own, so that each finds the page cache as the last one did."""
@@ -214,6 +228,8 @@ def consume(contenders, pieces):
     for c in contenders:
         c.fill(topic)
     for piece in (Contender.consume, Contender.fetch):
+        for c in contenders:
+            c.warm_reads(piece, topic)
         for number in range(pieces):
             for c in contenders if number % 2 == 0 else reversed(contenders):
                 piece(c, topic)
@@ -234,7 +250,7 @@ def one_round(kinds, directory, loads, options):
             absent = (BARE,) if "codec" in load else ("kafka",) if options.gates else ()
             produce([c for c in contenders if not c.kind.startswith(absent)], name, load, options.pieces)
         if not options.only or any(o in "consume fetch" for o in options.only):
-            consume([c for c in contenders if c.kind == "weir" or c.kind != BARE and not options.gates], options.pieces)
+            consume([c for c in contenders if c.kind != BARE], options.pieces)
     finally:
         for c in contenders:
             c.end()
@@ -259,7 +275,7 @@ def main():
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--gates", action="store_true")
-    parser.add_argument("--against", type=lambda path: Path(path).absolute(), metavar="BINARY")
+    parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     parser.add_argument("--report")
     options = parser.parse_args()
     options.check |= options.gates
@@ -327,7 +343,6 @@ def main():
             rows.append([c, f"{m['wall']:,.0f}", f"{m['bare_wall']:,.0f}", f"{m['wall_ratio']:.2f}", f"{m['cpu']:,.0f}", f"{m['bare_cpu']:,.0f}",
                          f"{m['cpu_ratio']:.2f}", f"{max(values(c, FETCH, 'growth')) / MIB:.1f}"])
         measure.print_table(rows)
-        print(f"weir × earlier, per CPU-second: {ratio(FETCH, 'cpu', ours, earlier)}")
     print("\nThe machine's floor, one thread")
     rows = [["work", "MiB/s", "MiB per CPU-second"]]
     for mode, what in (("receive", "receive in windows of 256 KiB"), ("crc", "+ CRC-32C"), ("append", "+ append to a file")):
@@ -338,7 +353,12 @@ def main():
     if options.report:
         Path(options.report).write_text(json.dumps({"rounds": rounds, "floors": floors}, indent=1) + "\n")
     measured = [(gates.of(load), quotients(n, "records_per_cpu_second", ours, peer if "codec" in load else bare)) for n, load in loads.items()]
-    rows, missed = gates.judge([*measured, (gates.FETCH, values(ours, FETCH, "wall_ratio") if ours else [])])
+    measured += [(gates.FETCH, values(ours, FETCH, "wall_ratio") if ours else []), (gates.FETCH_CPU, quotients(FETCH, "cpu", ours, peer)),
+                 (gates.CONSUME_CPU, quotients(CONSUME, "records_per_cpu_second", ours, peer))]
+    if earlier:
+        measured += [(gates.against_earlier(n), quotients(n, "cpu" if n == FETCH else "records_per_cpu_second", ours, earlier))
+                     for n in [*loads, CONSUME, FETCH]]
+    rows, missed = gates.judge(measured)
     print("\nGates")
     measure.print_table(rows)
     return 1 if options.check and missed else 0

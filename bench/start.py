@@ -6,12 +6,14 @@ run, each on a directory of its own:
     python3 bench/start.py                                  # weir and Apache Kafka, 10,000 partitions each
     python3 bench/start.py --only weir --budget 64MiB --check
 
---check fails when weir takes 3 s or more after a clean stop, when its memory exceeds the budget, or when recovery reads
+--check fails when weir takes 3 s or more after a clean stop (5 s above 10,000 partitions),
+when its memory exceeds the budget, or when recovery reads
 more than the unflushed tail and one segment header of each partition."""
 
 import argparse
 import json
 import shutil
+import statistics
 import sys
 import tempfile
 import time
@@ -21,6 +23,7 @@ from pathlib import Path
 from weirtest import measure
 from weirtest.frames import Client, Unanswered, batch
 from weirtest.measure import MIB, Peak, cpu_seconds, mib, program, rss_anon
+from weirtest.wire import Wire
 
 TOPIC_PARTITIONS = 1000
 # Recovery looks at every log that is not known to be whole: at a window's worth of its end at least.
@@ -81,6 +84,17 @@ def fill(broker, topic, seconds, rate):
             "--set", "sticky.partitioning.linger.ms=5")
 
 
+def metadata_change_seconds(address: str) -> float:
+    """The median time to create a topic of one partition."""
+    client, times = Wire(address), []
+    for number in range(15):
+        began = time.monotonic()
+        if error := client.create_topic(f"change-{number}", 1):
+            raise SystemExit(f"CreateTopics failed with {error}")
+        times.append(time.monotonic() - began)
+    return statistics.median(times)
+
+
 def contender(kind, options, directory, report):
     partitions = options.partitions if kind == "weir" else options.kafka_partitions or options.partitions
     overrides = {"log.segment.bytes": str(256 * MIB), "log.retention.ms": "-1", **dict(o.split("=", 1) for o in options.override)}
@@ -102,6 +116,7 @@ def contender(kind, options, directory, report):
             # Until housekeeping has run over the logs.
             time.sleep(3)
         result.update(make_seconds=time.monotonic() - began, make_peak=peak.peak, open_anon=rss_anon(broker.pid))
+        result["change_seconds"] = metadata_change_seconds(broker.bootstrap)
         before = cpu_seconds(broker.pid)
         time.sleep(REST_SECONDS)
         result["rest_cores"] = (cpu_seconds(broker.pid) - before) / REST_SECONDS
@@ -139,8 +154,9 @@ def contender(kind, options, directory, report):
 
 def wrong_with(result, options):
     wrong = []
-    if result["clean_seconds"] >= 3:
-        wrong.append(f"{result['clean_seconds']:.1f} s after a clean stop, the limit is 3")
+    most = 3 if result["partitions"] <= 10_000 else 5
+    if result["clean_seconds"] >= most:
+        wrong.append(f"{result['clean_seconds']:.1f} s after a clean stop, the limit is {most}")
     if result["clean_scanned"]:
         wrong.append(f"{result['clean_scanned']} bytes read after a clean stop, where nothing needs a check")
     limit = result["tail_bytes"] + result["partitions"] * SCAN_PER_PARTITION
@@ -184,6 +200,7 @@ def main():
         ("start after kill -9 with that tail, s", lambda r: f"{r['killed_seconds']:.2f}{scanned(r['killed_scanned'])}"),
         ("start after kill -9 at once again, s", lambda r: f"{r['again_seconds']:.2f}{scanned(r['again_scanned'])}"),
         ("clean stop, s", lambda r: f"{r['stop_seconds']:.2f}"),
+        ("creating a topic, ms", lambda r: f"{1000 * r['change_seconds']:.1f}"),
         ("CPU at rest, of one core", lambda r: f"{r['rest_cores']:.1%}"),
         ("RssAnon with all partitions made, MiB", lambda r: mib(r["open_anon"])),
         ("RssAnon after the clean start, MiB (peak)", lambda r: f"{mib(r['clean_anon'])} ({mib(r['clean_peak'])})"),

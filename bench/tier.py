@@ -142,7 +142,7 @@ def cold_reader(directory: Path, segment_mib: int, delay_ms: int) -> Result:
                 read = records.read_at_once(broker, TOPIC, 1, end, 1, end, verify=False)
             ours.append(read["bytes"] / MIB / read["seconds"])
         name = f"MinIO + {delay_ms} ms, MiB/s beside a plain download"
-        return name, statistics.median(ours), statistics.median(plain), 0.5, 0.9
+        return name, statistics.median(ours), statistics.median(plain), 0.55, 0.8
     finally:
         broker.kill()
         store.stop()

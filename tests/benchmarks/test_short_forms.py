@@ -44,3 +44,9 @@ def test_memory_of_the_java_and_python_consumers():
 @one_at_a_time
 def test_incident_replay(pytestconfig):
     run("replay.py", *[] if pytestconfig.option.full else ["--short"])
+
+
+@pytest.mark.jvm
+@pytest.mark.seconds(15)
+def test_every_group_of_the_end_to_end_load_gets_every_record():
+    run("end_to_end.py", "--only", "tailing", "--without-kafka", "--seconds", "0.5", "--rounds", "1")
