@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The full run: installs what the tests need, then runs `cargo xtask test` and every test that it leaves out. A step that fails does
 # not stop the others, but sets the exit code. --full runs the long forms with a random WEIR_SEED, then cargo-semver-checks and the fuzzer.
+# --lint also runs clippy and rustdoc, beside the set-up.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
@@ -8,12 +9,13 @@ exec </dev/null
 source tests/steps.sh
 source tests/environment.sh
 
-full=()
+full=() lint=
 while [ $# -gt 0 ]; do
   case $1 in
     --without) without=$2; shift ;;
+    --lint) lint=1 ;;
     --full) full=(--full) ;;
-    *) echo "usage: $0 [--full] [--without STEP|SUITE,...]" >&2; exit 2 ;;
+    *) echo "usage: $0 [--full] [--lint] [--without STEP|SUITE,...]" >&2; exit 2 ;;
   esac
   shift
 done
@@ -34,7 +36,14 @@ export WEIR_KAFKA_LIBS=$dir/kafka-4.4.0/libs
 export WEIR_KAFKA_3_9_LIBS=$dir/kafka-3.9.2/libs
 export WEIR_ORACLE_CLASSPATH=$WEIR_KAFKA_LIBS:$WEIR_KAFKA_3_9_LIBS
 
-build() { step 'build' 2400 cargo build --profile checked --workspace --all-targets; }
+build() {
+  if [ -n "$lint" ]; then
+    # With the tests' profile, whose build scripts (an allocator and a codec in C) then run once.
+    step 'lints' 2400 cargo clippy --profile checked --workspace --all-targets -- -D warnings
+    step 'docs' 1200 env RUSTDOCFLAGS='-D warnings' cargo doc --profile checked --workspace --no-deps
+  fi
+  step 'build' 2400 cargo build --profile checked --workspace --all-targets
+}
 set_up() {
   step 'set-up: foreign clients' 1800 tests/setup.sh
   step 'set-up: their test suites' 1800 tests/upstream/setup.sh

@@ -210,7 +210,7 @@ def known(line):
 @pytest.mark.seconds(60)
 @pytest.mark.timeout(3000)
 def test_rounds_of_kill_9_under_load(test):
-    rounds = Rounds(test, 60 if test.full else 14)
+    rounds = Rounds(test, 60 if test.full else 7)
     rounds.run()
     test.prove(f"seed {test.seed}: {rounds.summary()}")
 

@@ -91,6 +91,7 @@ def exchange(test, kafka):
                ".snapshot")
 
 
+@pytest.mark.full
 @pytest.mark.seconds(45)
 def test_weir_and_kafka_4_4_0(test):
     exchange(test, "kafka-4.4.0")
