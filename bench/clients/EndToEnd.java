@@ -25,6 +25,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  */
 public final class EndToEnd {
     private static final int RECORD_BYTES = 1024;
+    /** The shortest pause of kafka-producer-perf-test. */
+    private static final long PAUSE_NS = 2_000_000;
     private static final Semaphore polled = new Semaphore(0);
     private static final AtomicInteger next = new AtomicInteger();
     private static volatile long[] latencies;
@@ -53,7 +55,7 @@ public final class EndToEnd {
             next.set(0);
             long began = System.nanoTime();
             for (int sent = 0; sent < count; sent++) {
-                while (System.nanoTime() - began < sent * 1_000_000_000L / rate) LockSupport.parkNanos(1_000_000);
+                while (System.nanoTime() - began < sent * 1_000_000_000L / rate) LockSupport.parkNanos(PAUSE_NS);
                 byte[] value = ByteBuffer.allocate(RECORD_BYTES).putLong(System.nanoTime()).array();
                 producer.send(new ProducerRecord<>(names.get(sent % topics), value), (metadata, error) -> {
                     if (error != null) fail(error);

@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from weirtest import batches, brokers, jvm, logins, session as transactional
+from weirtest import batches, brokers, jvm, logins
+from weirtest import session as transactional
 from weirtest.kit import check, equal, wait_until
 from weirtest.messages import Connection
 from weirtest.sharing import ACCEPT, ENABLED, REJECT, RELEASE, RENEW, Session, StreamsMember, acquired, configure, start_at

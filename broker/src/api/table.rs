@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn a_fetch_that_waits_fits_in_what_the_plan_charges() {
         // Besides its future, of which a timer is part: what it is woken by, the look at its peer.
-        const OTHERWISE_BYTES: usize = 96 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
+        const OTHERWISE_BYTES: usize = 112 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
         let future = size_of_future(k01_fetch::handle);
         assert!((future + OTHERWISE_BYTES) as u64 <= crate::plan::WAITING_BYTES, "{future}");
     }

@@ -17,6 +17,8 @@ type Subscriber = (Arc<Changes>, usize);
 pub(crate) const POSITION_BYTES: usize = size_of::<usize>() + 2 * size_of::<Subscriber>() + 1;
 /// Some changes are not signalled, such as a log start offset that retention has moved.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// So many fetches wake one another in turn. Tokio then runs them on one worker; woken together, they would wake other threads.
+const CHAIN_LENGTH: usize = 3;
 
 /// What partitions write and a fetch waits for.
 #[derive(Debug)]
@@ -24,6 +26,17 @@ pub(crate) struct Changes {
     due: Box<[AtomicU64]>,
     is_signalled: AtomicBool,
     notify: Notify,
+    /// `Some` while a fetch waits, with the session that it wakes when its wait ends.
+    successor: Mutex<Option<Option<Arc<Changes>>>>,
+}
+
+struct Waiting<'a>(&'a Changes);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let successor = self.0.successor.lock().take().flatten();
+        successor.iter().for_each(|it| it.notify.notify_one());
+    }
 }
 
 impl Changes {
@@ -31,10 +44,14 @@ impl Changes {
         self.due[position / 64].fetch_or(1 << (position % 64), SeqCst);
     }
 
-    fn signal(&self) {
-        if !self.is_signalled.swap(true, SeqCst) {
-            self.notify.notify_one();
-        }
+    /// False unless a signalled fetch still waits here and has no successor.
+    fn pass_on_to(&self, next: &Arc<Changes>) -> bool {
+        self.successor
+            .lock()
+            .as_mut()
+            .filter(|it| it.is_none() && self.is_signalled.load(SeqCst))
+            .map(|it| *it = Some(Arc::clone(next)))
+            .is_some()
     }
 
     /// Waits until a partition has changed since the last plan began, or the subscription has ended.
@@ -43,6 +60,8 @@ impl Changes {
             // Appends during every plan must not keep the worker from its other tasks.
             crate::runtime::watchdog::yield_now().await;
         }
+        self.successor.lock().get_or_insert(None);
+        let _waiting = Waiting(self);
         while !self.is_signalled.load(SeqCst) {
             self.notify.notified().await;
         }
@@ -55,9 +74,17 @@ pub(super) struct Subscribers(Mutex<Vec<Subscriber>>);
 
 impl Subscribers {
     pub(super) fn signal(&self) {
-        for (changes, position) in self.0.lock().iter() {
+        let list = self.0.lock();
+        let (mut previous, mut woken): (Option<&Arc<Changes>>, usize) = (None, 0);
+        for (changes, position) in list.iter() {
             changes.mark(*position);
-            changes.signal();
+            if changes.is_signalled.swap(true, SeqCst) {
+                continue;
+            }
+            if woken.is_multiple_of(CHAIN_LENGTH) || !previous.is_some_and(|it| it.pass_on_to(changes)) {
+                changes.notify.notify_one();
+            }
+            (previous, woken) = (Some(changes), woken + 1);
         }
     }
 
@@ -92,7 +119,12 @@ pub(super) struct Subscription {
 impl Subscription {
     pub(super) fn new(count: usize) -> Self {
         let due = (0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
-        let changes = Arc::new(Changes { due, is_signalled: AtomicBool::new(false), notify: Notify::new() });
+        let changes = Arc::new(Changes {
+            due,
+            is_signalled: AtomicBool::new(false),
+            notify: Notify::new(),
+            successor: Mutex::default(),
+        });
         Subscription { changes, partitions: vec![None; count].into(), swept: None }
     }
 
@@ -144,7 +176,8 @@ impl Drop for Subscription {
         for (position, partition) in self.partitions.iter().enumerate().rev() {
             partition.iter().for_each(|it| it.remove(&self.changes, position));
         }
-        self.changes.signal();
+        self.changes.is_signalled.store(true, SeqCst);
+        self.changes.notify.notify_one();
     }
 }
 
@@ -179,6 +212,28 @@ mod tests {
         assert_eq!(due(&mut subscription, now + SWEEP_EVERY, 1).len(), COUNT);
         drop(subscription);
         assert!(partitions.iter().all(|it| it.0.lock().is_empty()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_fetch_is_woken_whichever_others_are_cancelled() {
+        for cancelled in 0..32 {
+            let (partition, mut sessions) = (Arc::default(), [1; 5].map(Subscription::new));
+            let fetches = sessions.each_mut().map(|session| {
+                session.follow(0, &partition);
+                let changes = Arc::clone(&session.changes);
+                tokio::spawn(async move { changes.wait().await })
+            });
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            partition.signal();
+            fetches
+                .iter()
+                .enumerate()
+                .filter(|(n, _)| (cancelled >> n) & 1 == 1)
+                .for_each(|(_, it)| it.abort());
+            for fetch in fetches {
+                assert!(tokio::time::timeout(Duration::from_secs(1), fetch).await.is_ok());
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]
