@@ -17,6 +17,6 @@ pub const PRODUCER_ID_BYTES: u64 = ProducerIdQuota::ENTRY_BYTES;
 /// One unit of a fetch session: a partition; `fetch_sessions` counts what else a session holds in such units.
 pub const SESSION_PARTITION_BYTES: u64 = 160;
 /// One fetch request that waits: its future, timer and watch. One with many partitions and no session counts for several.
-pub const WAITING_BYTES: u64 = 1792;
+pub const WAITING_BYTES: u64 = 1920;
 /// One open file of a log, its path included.
 pub const FILE_BYTES: u64 = 512;

@@ -9,7 +9,7 @@ use super::memory::{FREE_RESPONSE_BYTES, SEND_BYTES};
 use super::sinks::Bounded;
 use crate::api::error::ConnectionError;
 use crate::net::Holding;
-use crate::runtime::lease_with_timeout;
+use crate::runtime::lease_beside;
 
 /// Bytes of a response that is written while it comes about, under a lease that follows their capacity.
 pub(crate) struct Growing {
@@ -58,7 +58,7 @@ impl Growing {
                 0..=FREE_RESPONSE_BYTES => None,
                 bytes => {
                     let holder = Holder::new("reply", self.header.connection);
-                    Some(lease_with_timeout(replies, bytes as u64 + SEND_BYTES, holder).await?)
+                    Some(lease_beside(replies, *limit as u64, bytes as u64 + SEND_BYTES, holder).await?)
                 }
             };
             bytes.reserve_exact(grown - before);
