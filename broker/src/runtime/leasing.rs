@@ -36,8 +36,8 @@ pub(crate) fn lease_with_timeout(
     lease_beside(budget, 0, bytes, holder)
 }
 
-/// As [`lease_with_timeout`], for a request that holds `held_bytes` of the budget. A large holder gives up soon, because each
-/// timeout frees only one of those that block each other.
+/// As [`lease_with_timeout`], for a request that holds `held_bytes` of the budget. A large holder gives up soon while others
+/// wait, because each timeout frees only one of those that block each other.
 pub(crate) async fn lease_beside(
     budget: &Budget,
     held_bytes: u64,
@@ -48,10 +48,22 @@ pub(crate) async fn lease_beside(
         Err(error) if error.is_retriable() => {}
         done => return done,
     }
-    let limit = if held_bytes < LARGE_HOLDER_BYTES { TIMEOUT } else { LARGE_HOLDER_TIMEOUT };
     // Boxed, to keep the timers out of the future of every request.
-    let waited = Box::pin(timeout(limit, lease_or_retry(budget, bytes, holder))).await;
-    waited.unwrap_or_else(|_| budget.try_lease(bytes, holder))
+    Box::pin(async move {
+        let others_wait = async {
+            sleep(LARGE_HOLDER_TIMEOUT).await;
+            while budget.report(0).iter().all(|it| it.waiters <= 1) {
+                sleep(LARGE_HOLDER_TIMEOUT).await;
+            }
+        };
+        let waited = tokio::select! {
+            biased;
+            waited = timeout(TIMEOUT, lease_or_retry(budget, bytes, holder)) => waited.ok(),
+            () = others_wait, if held_bytes >= LARGE_HOLDER_BYTES => None,
+        };
+        waited.unwrap_or_else(|| budget.try_lease(bytes, holder))
+    })
+    .await
 }
 
 #[cfg(test)]
@@ -62,12 +74,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_holder_waits_briefly_and_a_small_one_long() {
+    async fn only_a_large_holder_beside_other_waiters_gives_up_early() {
         let (budget, holder) =
             (Pool::new(0, 0).budget("test", Lifetime::Transient, 1 << 20, 1 << 20), Holder::new("test", 0));
-        for (bytes, limit) in [(LARGE_HOLDER_BYTES, LARGE_HOLDER_TIMEOUT), (LARGE_HOLDER_BYTES - 1, TIMEOUT)]
+        let large = LARGE_HOLDER_BYTES;
+        for (bytes, others, limit) in
+            [(large, 1, LARGE_HOLDER_TIMEOUT), (large, 0, TIMEOUT), (large - 1, 1, TIMEOUT)]
         {
             let (_held, began) = (budget.try_lease(bytes, holder).unwrap(), Instant::now());
+            let mut other = std::pin::pin!(budget.lease(1 << 20, holder));
+            assert!(others == 0 || timeout(Duration::ZERO, &mut other).await.is_err());
             assert!(lease_beside(&budget, bytes, 1 << 20, holder).await.is_err());
             assert_eq!(began.elapsed(), limit);
         }

@@ -64,7 +64,7 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             Ok(last) => last,
             Err(Failure::Retriable(_)) if may_copy || elapsed < 2 * COPY_TIMEOUT => {
                 is_retry = true;
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_AFTER.min((2 * COPY_TIMEOUT).saturating_sub(elapsed))).await;
                 continue;
             }
             Err(Failure::Retriable(why) | Failure::Misconfigured(why)) => {

@@ -47,6 +47,8 @@ struct Fetch {
     deadline: Instant,
     /// A partition was still reading its state. As in Kafka, the first that has records then completes the request.
     awaits_state: bool,
+    /// The request has added partitions to its session.
+    has_grown: bool,
 }
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
@@ -71,8 +73,11 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         }
     };
     let count = fetch.share.session.partition_count();
-    if result_bytes > WAITING_BYTES && broker.budgets.waiting.used() > broker.budgets.waiting.limit() / 4 {
-        // The member's next request names no partitions, and waits with less memory.
+    if fetch.has_grown
+        && result_bytes > WAITING_BYTES
+        && broker.budgets.waiting.used() > broker.budgets.waiting.limit() / 4
+    {
+        // The member's next request need not name these partitions, and waits with less memory.
         fetch.deadline = Instant::now();
     }
     let waiting = lease_to_wait(&mut request, WAITING_BYTES + result_bytes + count * WATCH_BYTES);
@@ -159,6 +164,7 @@ impl Fetch {
             .forgotten_topics_data
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+        let count = share.session.partition_count();
         if share.epoch != FINAL_EPOCH {
             let updated =
                 broker.share_sessions.update(&share.session, named().map(|(id, _)| id), forgotten.collect());
@@ -181,6 +187,7 @@ impl Fetch {
             as u32;
         let deadline = Instant::now() + Duration::from_millis(asked.max_wait_ms.max(0) as u64);
         Ok(Fetch {
+            has_grown: share.session.partition_count() > count,
             share,
             acquisition,
             min_bytes: max_bytes.min(asked.min_bytes.max(0) as u32),
