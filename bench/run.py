@@ -95,26 +95,22 @@ class Contender:
                 raise RuntimeError(f"{self.kind} does not remove the files of {topic}")
             time.sleep(0.05)
 
-    def warm(self, load):
-        """Runs pieces of a load until nothing is compiled for it any more; returns how many that took."""
+    def warm(self, load, piece):
+        """Runs pieces of a load until nothing is compiled for it any more; returns how many that took.
+        `piece` runs one, and returns the compilers' part of its CPU time."""
         quiet = 0
         for count in range(1, MOST_WARMING_PIECES + 1):
-            quiet = quiet + 1 if self.produce(load)["compiling"] <= WARM_PART else 0
+            quiet = quiet + 1 if piece() <= WARM_PART else 0
             if quiet == WARM_PIECES or not compiler_seconds(self.broker.pid):
                 return count
         raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of {load}")
 
-    def warm_reads(self, piece: Callable[["Contender", str], None], topic: str) -> None:
-        """As `warm`, for `consume` or `fetch`. Their figures are discarded."""
-        figures, self.figures, quiet, pid = self.figures, {}, 0, self.broker.pid
-        for _ in range(MOST_WARMING_PIECES):
-            compiled, before = compiler_seconds(pid), cpu_seconds(pid)
-            piece(self, topic)
-            quiet = quiet + 1 if compiler_seconds(pid) - compiled <= WARM_PART * (cpu_seconds(pid) - before) else 0
-            if quiet == WARM_PIECES or not compiled:
-                self.figures = figures
-                return
-        raise RuntimeError(f"{self.kind} still compiles after {MOST_WARMING_PIECES} pieces of reads")
+    def compiling(self, piece: Callable[["Contender", str], object], topic: str) -> float:
+        """Runs `consume` or `fetch`, and returns the compilers' part of its CPU time."""
+        pid = self.broker.pid
+        compiled, before = compiler_seconds(pid), cpu_seconds(pid)
+        piece(self, topic)
+        return (compiler_seconds(pid) - compiled) / (cpu_seconds(pid) - before)
 
     def produce(self, load):
         """One piece of a load, into a topic of its own, so that each finds the page cache as the last one did."""
@@ -147,8 +143,8 @@ class Contender:
         with Peak(broker.pid) as peak:
             result = program("rdload", "consume", "--bootstrap", broker.bootstrap, "--topic", topic, "--partitions", PARTITIONS)
         cpu = cpu_seconds(broker.pid) - before
-        self.note(CONSUME, {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
-                            "peak": peak.peak})
+        return {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
+                "peak": peak.peak}
 
     def fetch(self, topic):
         """One piece: a reader that costs next to nothing, first from the broker, then from a bare sendfile loop over the same files."""
@@ -164,8 +160,8 @@ class Contender:
         finally:
             loop.kill()
             loop.wait()
-        self.note(FETCH, {"wall": own[0], "cpu": own[1], "bare_wall": bare[0], "bare_cpu": bare[1], "wall_ratio": own[0] / bare[0],
-                          "cpu_ratio": own[1] / bare[1], "growth": peak.peak - at_rest})
+        return {"wall": own[0], "cpu": own[1], "bare_wall": bare[0], "bare_cpu": bare[1], "wall_ratio": own[0] / bare[0],
+                "cpu_ratio": own[1] / bare[1], "growth": peak.peak - at_rest}
 
 
 class Bare(Contender):
@@ -212,7 +208,7 @@ def read(pid, how, address, seconds, *arguments):
 
 def produce(contenders, name, load, pieces):
     """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them."""
-    warming = [c.warm(load) for c in contenders]
+    warming = [c.warm(load, lambda: c.produce(load)["compiling"]) for c in contenders]
     for number in range(pieces):
         for c in contenders if number % 2 == 0 else reversed(contenders):
             c.note(name, c.produce(load))
@@ -227,12 +223,12 @@ def consume(contenders, pieces):
     topic = f"read-{time.time_ns()}"
     for c in contenders:
         c.fill(topic)
-    for piece in (Contender.consume, Contender.fetch):
+    for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch)):
         for c in contenders:
-            c.warm_reads(piece, topic)
+            c.warm(name, lambda: c.compiling(piece, topic))
         for number in range(pieces):
             for c in contenders if number % 2 == 0 else reversed(contenders):
-                piece(c, topic)
+                c.note(name, piece(c, topic))
     for c in contenders:
         c.drop_topic(topic)
         r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
