@@ -25,6 +25,7 @@ pub(crate) mod subscription;
 pub(crate) mod throttle;
 mod topics;
 mod transactions;
+mod wakeup;
 mod watch;
 mod watchers;
 

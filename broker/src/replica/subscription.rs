@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64, fence};
+use std::sync::atomic::{AtomicU64, fence};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+
+use super::wakeup::{Waiter, Wakeup, wake_all};
 
 type Subscriber = (Arc<Changes>, usize);
 
@@ -17,25 +18,17 @@ type Subscriber = (Arc<Changes>, usize);
 pub(crate) const POSITION_BYTES: usize = size_of::<usize>() + 2 * size_of::<Subscriber>() + 1;
 /// Some changes are not signalled, such as a log start offset that retention has moved.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// So many fetches wake one another in turn. Tokio then runs them on one worker; woken together, they would wake other threads.
-const CHAIN_LENGTH: usize = 3;
 
 /// What partitions write and a fetch waits for.
 #[derive(Debug)]
 pub(crate) struct Changes {
     due: Box<[AtomicU64]>,
-    is_signalled: AtomicBool,
-    notify: Notify,
-    /// `Some` while a fetch waits, with the session that it wakes when its wait ends.
-    successor: Mutex<Option<Option<Arc<Changes>>>>,
+    wakeup: Wakeup<Self>,
 }
 
-struct Waiting<'a>(&'a Changes);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let successor = self.0.successor.lock().take().flatten();
-        successor.iter().for_each(|it| it.notify.notify_one());
+impl Waiter for Changes {
+    fn wakeup(&self) -> &Wakeup<Self> {
+        &self.wakeup
     }
 }
 
@@ -44,27 +37,13 @@ impl Changes {
         self.due[position / 64].fetch_or(1 << (position % 64), SeqCst);
     }
 
-    /// False unless a signalled fetch still waits here and has no successor.
-    fn pass_on_to(&self, next: &Arc<Changes>) -> bool {
-        self.successor
-            .lock()
-            .as_mut()
-            .filter(|it| it.is_none() && self.is_signalled.load(SeqCst))
-            .map(|it| *it = Some(Arc::clone(next)))
-            .is_some()
-    }
-
     /// Waits until a partition has changed since the last plan began, or the subscription has ended.
     pub(crate) async fn wait(&self) {
-        if self.is_signalled.load(SeqCst) {
+        if self.wakeup.is_set() {
             // Appends during every plan must not keep the worker from its other tasks.
             crate::runtime::watchdog::yield_now().await;
         }
-        self.successor.lock().get_or_insert(None);
-        let _waiting = Waiting(self);
-        while !self.is_signalled.load(SeqCst) {
-            self.notify.notified().await;
-        }
+        self.wakeup.wait().await;
     }
 }
 
@@ -74,18 +53,10 @@ pub(super) struct Subscribers(Mutex<Vec<Subscriber>>);
 
 impl Subscribers {
     pub(super) fn signal(&self) {
-        let list = self.0.lock();
-        let (mut previous, mut woken): (Option<&Arc<Changes>>, usize) = (None, 0);
-        for (changes, position) in list.iter() {
+        wake_all(self.0.lock().iter().map(|(changes, position)| {
             changes.mark(*position);
-            if changes.is_signalled.swap(true, SeqCst) {
-                continue;
-            }
-            if woken.is_multiple_of(CHAIN_LENGTH) || !previous.is_some_and(|it| it.pass_on_to(changes)) {
-                changes.notify.notify_one();
-            }
-            (previous, woken) = (Some(changes), woken + 1);
-        }
+            Arc::clone(changes)
+        }));
     }
 
     fn add(&self, changes: &Arc<Changes>, position: usize) {
@@ -119,18 +90,13 @@ pub(super) struct Subscription {
 impl Subscription {
     pub(super) fn new(count: usize) -> Self {
         let due = (0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
-        let changes = Arc::new(Changes {
-            due,
-            is_signalled: AtomicBool::new(false),
-            notify: Notify::new(),
-            successor: Mutex::default(),
-        });
+        let changes = Arc::new(Changes { due, wakeup: Wakeup::new() });
         Subscription { changes, partitions: vec![None; count].into(), swept: None }
     }
 
     /// Begins a plan. All positions are due with `all`, after a change of metadata, and once a second.
     pub(super) fn begin(&mut self, all: bool, now: Instant, metadata_offset: i64) {
-        self.changes.is_signalled.store(false, SeqCst);
+        self.changes.wakeup.clear();
         if all || self.swept.is_none_or(|(at, offset)| offset != metadata_offset || now - at >= SWEEP_EVERY) {
             self.swept = Some((now, metadata_offset));
             self.changes.due.iter().for_each(|word| word.store(u64::MAX, SeqCst));
@@ -176,8 +142,7 @@ impl Drop for Subscription {
         for (position, partition) in self.partitions.iter().enumerate().rev() {
             partition.iter().for_each(|it| it.remove(&self.changes, position));
         }
-        self.changes.is_signalled.store(true, SeqCst);
-        self.changes.notify.notify_one();
+        self.changes.wakeup.set();
     }
 }
 

@@ -1,7 +1,8 @@
 //! The partitions of a follower's fetch session that have changed, so that a fetch need not look at the others.
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+
+use crate::replica::wakeup::{Waiter, Wakeup};
 
 /// What has changed in a partition, by urgency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +30,13 @@ struct Posts {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     posts: Mutex<Posts>,
-    notify: Notify,
+    wakeup: Wakeup<Self>,
+}
+
+impl Waiter for Inbox {
+    fn wakeup(&self) -> &Wakeup<Self> {
+        &self.wakeup
+    }
 }
 
 impl Inbox {
@@ -40,20 +47,17 @@ impl Inbox {
             most_urgent: News::None,
             awaited: None,
         };
-        Inbox { posts: Mutex::new(posts), notify: Notify::new() }
+        Inbox { posts: Mutex::new(posts), wakeup: Wakeup::new() }
     }
 
-    pub(crate) fn post(&self, slot: u32, news: News) {
+    /// Returns whether the caller must wake the fetch, which it never must for [`News::None`].
+    pub(crate) fn post(&self, slot: u32, news: News) -> bool {
         let mut posts = self.posts.lock();
         if !std::mem::replace(&mut posts.is_posted[slot as usize], true) {
             posts.slots.push(slot);
         }
         posts.most_urgent = posts.most_urgent.max(news);
-        let wakes = posts.awaited.take_if(|awaited| news >= *awaited).is_some();
-        drop(posts);
-        if wakes {
-            self.notify.notify_one();
-        }
+        posts.awaited.take_if(|awaited| news >= *awaited).is_some()
     }
 
     /// Empties it, oldest first.
@@ -74,7 +78,8 @@ impl Inbox {
                 return;
             }
             posts.awaited = Some(awaited);
+            self.wakeup.clear();
         }
-        self.notify.notified().await;
+        self.wakeup.wait().await;
     }
 }

@@ -19,6 +19,7 @@ use weir_replication::leader::{
 };
 
 pub(crate) use self::inbox::{Inbox, News};
+use super::wakeup::wake_all;
 use super::{Leadership, Partition};
 
 /// The ISR of a partition as this broker knows it.
@@ -54,11 +55,11 @@ struct State {
 
 impl State {
     fn notify_followers(&self, news: News) {
-        for subscription in &self.subscriptions {
-            if let Some(inbox) = subscription.inbox.upgrade() {
-                inbox.post(subscription.slot, news);
-            }
-        }
+        wake_all(
+            self.subscriptions
+                .iter()
+                .filter_map(|it| it.inbox.upgrade().filter(|inbox| inbox.post(it.slot, news))),
+        );
     }
 
     /// Their fetches get an error.
