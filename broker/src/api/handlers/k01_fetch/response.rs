@@ -37,9 +37,7 @@ pub(super) const RESULT_BYTES: usize =
 pub(super) const RESPONSE_BYTES: usize = 1280;
 /// Encoded size of an aborted transaction.
 const ENCODED_ABORTED_BYTES: usize = 17;
-/// A range up to this size is cheaper to copy than to send with system calls and a packet of its own.
-const SMALL_RANGE_BYTES: u64 = 16 * 1024;
-/// Small ranges are copied into a response up to this total, so that it leaves in one packet.
+/// Ranges are copied into a response up to this total, which is cheaper than system calls and a packet for each.
 const COPY_BYTES: u64 = 64 * 1024;
 
 /// How a plan is sent.
@@ -64,7 +62,7 @@ struct Encoder<'a> {
 
 /// Whether a range is copied; if so, it is taken from `copy_bytes`.
 fn takes_copy(copy_bytes: &mut u64, size_bytes: u64) -> bool {
-    let is_copied = size_bytes <= SMALL_RANGE_BYTES.min(*copy_bytes);
+    let is_copied = size_bytes <= *copy_bytes;
     if is_copied {
         *copy_bytes -= size_bytes;
     }
