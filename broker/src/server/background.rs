@@ -230,7 +230,7 @@ async fn flush_logs(broker: Arc<Broker>) {
     loop {
         timer.tick().await;
         let now = now_ms();
-        if broker.logs.responsive_logs().any(|log| log.is_flush_due(now)) {
+        if broker.logs.any_log(|log| log.is_flush_due(now) && !log.log_dir().is_hung()) {
             on_flusher_thread(&broker, |logs| _ = logs.flush_due(now_ms())).await;
         }
     }

@@ -1,6 +1,6 @@
 //! Opens and recovers the partitions' logs at startup.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use weir_metadata::image::{MetadataImage, Partition};
 use weir_metadata::properties::{BrokerConfig, TopicConfig};
 use weir_protocol::wire::Uuid;
-use weir_storage::{Claim, LogManager, LogTopics, StorageError, TopicPartition};
+use weir_storage::{Claim, LogConfig, LogManager, LogTopics, StorageError, TopicPartition};
 
 use super::error::ServerError;
 use super::offline_replicas::{may_be_elected, replica_limits};
@@ -26,6 +26,8 @@ struct Claims<'a> {
     config: &'a BrokerConfig,
     image: &'a MetadataImage,
     removed_topics: HashSet<Uuid>,
+    /// Resolved once for each topic.
+    configs: parking_lot::Mutex<HashMap<Uuid, Arc<LogConfig>>>,
     /// `None` on a standalone server, which has every partition.
     replicas: Option<&'a ReplicaMemory>,
 }
@@ -42,13 +44,12 @@ impl LogTopics for Claims<'_> {
         let is_local =
             |it: &Partition| self.replicas.is_none() || it.replicas.contains(&self.config.node_id());
         match self.image.topics().by_name(name.topic()) {
-            Some(topic) if topic.partition(name.partition()).is_some_and(is_local) => Claim::Open {
-                config: Arc::new(log_config(&TopicConfig::resolve(
-                    self.config,
-                    &self.image.configs().topic(name.topic()),
-                ))),
-                topic_id: Some(topic.id()),
-            },
+            Some(topic) if topic.partition(name.partition()).is_some_and(is_local) => {
+                let resolve = || TopicConfig::resolve(self.config, &self.image.configs().topic(name.topic()));
+                let mut configs = self.configs.lock();
+                let config = configs.entry(topic.id()).or_insert_with(|| Arc::new(log_config(&resolve())));
+                Claim::Open { config: Arc::clone(config), topic_id: Some(topic.id()) }
+            }
             _ => Claim::Stray,
         }
     }
@@ -112,7 +113,7 @@ pub(super) fn load_logs(
     removed_topics: HashSet<Uuid>,
     replicas: Option<&ReplicaMemory>,
 ) -> Result<(), ServerError> {
-    let claims = Claims { config, image, removed_topics, replicas };
+    let claims = Claims { config, image, removed_topics, configs: Default::default(), replicas };
     let logged = parking_lot::Mutex::new(Instant::now());
     let log_progress = |opened: usize, all: usize| {
         let mut logged = logged.lock();

@@ -378,7 +378,8 @@ impl Disk {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         let mut bytes = Vec::with_capacity(length as usize);
-        file.take(limit).read_to_end(&mut bytes)?;
+        // With a known length, no second read has to find the end.
+        file.take(if length > 0 { length } else { limit }).read_to_end(&mut bytes)?;
         Ok(Some(bytes))
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::threads::{on_threads, threads_for};
+use super::threads::on_threads;
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
 use crate::log::recovery::files::split_name;
@@ -70,17 +70,15 @@ impl LogManager {
         dir: &LogDir,
         counts_full: bool,
     ) -> Result<Vec<(TopicPartition, [AtomicUsize; 2])>, StorageError> {
-        let (mut all, next) = (Vec::new(), AtomicUsize::new(0));
+        let mut all = Vec::new();
         self.list(dir, |partition| all.push((partition, [0, 0].map(AtomicUsize::new))))?;
-        on_threads(threads_for(all.len(), self.recovery_threads), || {
-            while let Some((partition, [segments, full])) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                for_each_segment(dir, partition, |path| {
-                    let is_full =
-                        counts_full && dir.disk().length(path).is_ok_and(|size| size > FULL_SEGMENT_BYTES);
-                    segments.fetch_add(1, Ordering::Relaxed);
-                    full.fetch_add(is_full.into(), Ordering::Relaxed);
-                });
-            }
+        on_threads(&all, self.recovery_threads, |(partition, [segments, full])| {
+            for_each_segment(dir, partition, |path| {
+                let is_full =
+                    counts_full && dir.disk().length(path).is_ok_and(|size| size > FULL_SEGMENT_BYTES);
+                segments.fetch_add(1, Ordering::Relaxed);
+                full.fetch_add(is_full.into(), Ordering::Relaxed);
+            });
         });
         Ok(all)
     }

@@ -1,11 +1,10 @@
 //! The clean shutdown of all logs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::threads::{on_threads, threads_for};
+use super::threads::on_threads;
 use super::{LastCheckpoints, LogManager};
 use crate::dir::log_dir::LogDir;
 use crate::error::{IoContext, StorageError};
@@ -50,14 +49,11 @@ impl LogManager {
     ) -> Result<(), StorageError> {
         let to_sync = logs.iter().filter(|log| log.must_sync_to_close()).count();
         let one_by_one = to_sync <= SYNC_ONE_BY_ONE;
-        let next = AtomicUsize::new(0);
         let failure = Mutex::new(None);
-        on_threads(threads_for(logs.len(), self.recovery_threads), || {
-            while let Some(log) = logs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                if let Err(error) = log.close(now_ms, one_by_one) {
-                    tracing::warn!(partition = %log.topic_partition(), %error, "cannot close the log");
-                    failure.lock().get_or_insert(error);
-                }
+        on_threads(logs, self.recovery_threads, |log| {
+            if let Err(error) = log.close(now_ms, one_by_one) {
+                tracing::warn!(partition = %log.topic_partition(), %error, "cannot close the log");
+                failure.lock().get_or_insert(error);
             }
         });
         if !dir.is_online() {

@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::claim::{Claim, LogTopics, StartSummary};
-use super::threads::{on_threads, threads_for};
+use super::threads::on_threads;
 use super::{LogManager, Unopened};
 use crate::dir::checkpoint::{
     CLEANER_OFFSET_CHECKPOINT, OffsetMap, RECOVERY_POINT_CHECKPOINT, REPLICATION_OFFSET_CHECKPOINT,
@@ -70,27 +70,24 @@ impl LogManager {
         let done = AtomicUsize::new(0);
         let opened = Mutex::new(Vec::with_capacity(jobs.len()));
         let failed = Mutex::new(Vec::new());
-        let next = AtomicUsize::new(0);
-        on_threads(threads_for(jobs.len(), self.recovery_threads), || {
-            while let Some((dir, options)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let is_tiered = topics.is_tiered(&options.topic_partition);
-                let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
-                let high_watermark = known.copied().unwrap_or(0);
-                let is_deferred = topics.is_deferred(&options.topic_partition);
-                let unopened = || {
-                    let (dir, options) = (Arc::clone(dir), options.clone());
-                    Box::new(Unopened { dir, options, is_tiered, high_watermark, is_deferred })
-                };
-                if is_deferred {
-                    self.unopened.lock().insert(options.topic_partition.clone(), unopened());
-                } else {
-                    match self.open_log(dir, options, is_tiered, high_watermark) {
-                        Ok(log) => opened.lock().push(log),
-                        Err(error) => failed.lock().push((unopened(), error)),
-                    }
+        on_threads(&jobs, self.recovery_threads, |(dir, options)| {
+            let is_tiered = topics.is_tiered(&options.topic_partition);
+            let known = high_watermarks.get(dir.path()).and_then(|it| it.get(&options.topic_partition));
+            let high_watermark = known.copied().unwrap_or(0);
+            let is_deferred = topics.is_deferred(&options.topic_partition);
+            let unopened = || {
+                let (dir, options) = (Arc::clone(dir), options.clone());
+                Box::new(Unopened { dir, options, is_tiered, high_watermark, is_deferred })
+            };
+            if is_deferred {
+                self.unopened.lock().insert(options.topic_partition.clone(), unopened());
+            } else {
+                match self.open_log(dir, options, is_tiered, high_watermark) {
+                    Ok(log) => opened.lock().push(log),
+                    Err(error) => failed.lock().push((unopened(), error)),
                 }
-                progress(done.fetch_add(1, Ordering::Relaxed) + 1, jobs.len());
             }
+            progress(done.fetch_add(1, Ordering::Relaxed) + 1, jobs.len());
         });
         drop((jobs, high_watermarks));
         self.shared.segments.end_reservation();

@@ -1,16 +1,16 @@
 //! The threads that open and close logs.
 
-/// Each log takes several small reads or writes in a row, so with very many of them more threads than cores keep a disk busy.
-pub(super) fn threads_for(logs: usize, configured: usize) -> usize {
-    configured.max((logs / 4096).min(16)).min(logs)
-}
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Runs `work` on this thread and on as many others as make `threads` of them. Those that the system refuses are done
-/// without.
-pub(super) fn on_threads(threads: usize, work: impl Fn() + Sync) {
+/// Calls `work` for each of `logs`, on this thread and others. It does without those that the system refuses.
+pub(super) fn on_threads<T: Sync>(logs: &[T], configured: usize, work: impl Fn(&T) + Sync) {
+    // Each log takes several small reads or writes in a row, so with very many of them more threads than cores keep a disk busy.
+    let threads = configured.max((logs.len() / 4096).min(16)).min(logs.len());
+    let next = AtomicUsize::new(0);
+    let work = || std::iter::from_fn(|| logs.get(next.fetch_add(1, Ordering::Relaxed))).for_each(&work);
     std::thread::scope(|scope| {
         for _ in 1..threads {
-            if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, &work) {
+            if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, work) {
                 tracing::warn!(%error, "cannot spawn log worker; continuing with fewer threads");
                 break;
             }

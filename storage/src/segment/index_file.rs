@@ -5,6 +5,8 @@
 //! the last one ended, or else narrows down with reads of one entry and then takes one block.
 //! Entries are hints for the caller to check; nothing here trusts them.
 
+use std::ffi::OsString;
+use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +34,11 @@ pub(crate) struct Place<'a> {
 
 impl Place<'_> {
     pub(crate) fn path(&self, suffix: &str) -> PathBuf {
-        self.dir.join(format!("{:020}{suffix}", self.base_offset))
+        let mut path = OsString::with_capacity(self.dir.as_os_str().len() + 21 + suffix.len());
+        path.push(self.dir);
+        // Writing to a string cannot fail.
+        let _ = write!(path, "/{:020}{suffix}", self.base_offset);
+        path.into()
     }
 }
 
@@ -100,7 +106,8 @@ impl<const N: usize> IndexFile<N> {
         let handle = self.handle(place, Access::Read)?;
         let length = handle.file().metadata()?.len();
         let mut count = u32::try_from(length / N as u64).unwrap_or(u32::MAX);
-        if count > 0 && self.read_slot(place, &handle, count - 1)? == [0; N] {
+        let last = count.checked_sub(1).map(|slot| self.read_slot(place, &handle, slot)).transpose()?;
+        if last == Some([0; N]) {
             // Zeros are not entries (slot 0 of a time index may be all zero, but then it is the only one).
             let (mut low, mut high) = (0, count - 1);
             while low < high {
@@ -114,6 +121,7 @@ impl<const N: usize> IndexFile<N> {
             count = low;
         }
         state.in_file = count;
+        state.last = last.filter(|last| *last != [0; N]);
         state.needs_trim = u64::from(count) * N as u64 != length;
         state.loaded = true;
         Ok(())
