@@ -13,7 +13,7 @@ use crate::api::response::{Response, ResponseHeader};
 use crate::broker::Broker;
 use crate::replica::Watch;
 use crate::replica::append::Uncommitted;
-use crate::runtime::lease_with_timeout;
+use crate::runtime::lease_beside;
 use crate::telemetry::metrics::Took;
 
 /// Lease of a request with a short response: itself, its first batches, and the task that responds.
@@ -79,7 +79,8 @@ impl DelayedProduce {
     pub(in crate::api) async fn grow(&mut self, replies: &Budget) -> Result<(), ConnectionError> {
         let count = self.batches.len();
         let holder = Holder::new("reply", self.header.connection);
-        let lease = lease_with_timeout(replies, (2 * count * BATCH_BYTES) as u64, holder).await?;
+        let held_bytes = (count * BATCH_BYTES) as u64;
+        let lease = lease_beside(replies, held_bytes, 2 * held_bytes, holder).await?;
         self.batches.reserve_exact(count);
         self.list_lease = Some(lease);
         Ok(())
