@@ -123,7 +123,10 @@ impl<'a> CacheFile<'a> {
 
     pub(super) fn new(dir: &'a Path, range: &Range<u64>) -> Result<Self, Failure> {
         let file = Self::create_in(dir).map_err(|error| Self::failure(dir, &error))?;
-        Ok(CacheFile { file, dir, missing_bytes: range.end - range.start })
+        let missing_bytes = range.end - range.start;
+        // Optional: writes into allocated blocks take less CPU time.
+        let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, missing_bytes);
+        Ok(CacheFile { file, dir, missing_bytes })
     }
 
     pub(super) fn append(&mut self, bytes: &[u8], attempt: &Attempt) -> Result<(), Failure> {
