@@ -243,6 +243,24 @@ mod tests {
     }
 
     #[test]
+    fn small_and_large_files_are_read_whole_and_refused_if_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        for count in 0..30 {
+            let entries: Vec<_> = (0..count).map(|n| decode(&[n; ENTRY_BYTES])).collect();
+            let load = |bytes: &[u8]| {
+                std::fs::write(path(dir.path(), 7), bytes).unwrap();
+                let mut found = Vec::new();
+                read(&Disk::new(), dir.path(), 7, |entry| found.push(*entry)).map(|()| found)
+            };
+            let bytes = format(&entries);
+            assert_eq!(load(&bytes).unwrap(), entries);
+            for length in [0, 3, bytes.len() - 1] {
+                load(&bytes[..length]).unwrap_err();
+            }
+        }
+    }
+
+    #[test]
     fn a_huge_count_allocates_nothing_and_is_an_error() {
         let mut bytes = format(&[]);
         bytes[6..10].copy_from_slice(&i32::MAX.to_be_bytes());
