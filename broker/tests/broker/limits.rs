@@ -1,4 +1,4 @@
-//! Every limit of the server is reached: the client gets the error that it understands, the limit's counter tells of it,
+//! Every limit of the server is reached: the client gets the error that it understands, the limit's counter counts it,
 //! what was there goes on, and no memory stays behind.
 
 use std::io::{ErrorKind, Read, Write};
@@ -21,7 +21,7 @@ fn start(properties: &str) -> Running {
     ))
 }
 
-/// The limit's counter tells of it, the server goes on, and nothing is left but what `allowed` names.
+/// The limit's counter counts it, the server goes on, and nothing is left but what `allowed` names.
 fn reached(server: &Running, property: &str, allowed: &[&str]) {
     assert!(server.limit_reached(property) > 0, "{property} was not counted");
     let held = || {

@@ -157,7 +157,7 @@ impl ShareShard {
         (self.refusal, self.next_tick_ms) = (None, now_ms.saturating_add(self.snapshot_interval_ms));
     }
 
-    /// Handles a command. Its reply is in the effects of this call or of a later one.
+    /// Handles a command. Its response is in the effects of this call or of a later one.
     pub fn handle(
         &mut self,
         now_ms: i64,
@@ -358,7 +358,7 @@ impl ShareShard {
         let id = AppendId(self.next_append);
         self.next_append += 1;
         self.has_grown |= reply.is_some();
-        // With the runtime's queue entry, and the record as a batch and in the reply.
+        // With the runtime's queue entry, and the record as a batch and in the response.
         let bytes = 3 * charge::block(size_of::<Pending>() + record.size_bytes());
         self.account(0, bytes);
         self.pending.insert(id, Box::new(Pending { key: key.clone(), is_snapshot, reply, bytes }));

@@ -11,7 +11,7 @@ use super::details::{MAX_DETAILS, push_bounded};
 use super::failure::{self, PendingFailure, is_exception};
 use super::gc_log::GcLog;
 use super::lines::{Line, Problems, excerpt};
-use super::properties_text::Room;
+use super::properties_text::Capacity;
 use super::server_properties::ServerProperties;
 use super::thread_role::ThreadRole;
 use crate::language::text;
@@ -132,7 +132,7 @@ pub(crate) struct BrokerLogParser {
     /// The dates of a report by line; failures under different dates are different observations.
     pub(super) dates: BTreeMap<u64, u32>,
     config: Option<(ServerProperties, u64)>,
-    room: Room,
+    capacity: Capacity,
     full: bool,
 }
 
@@ -211,7 +211,7 @@ impl Parser for BrokerLogParser {
                 if value != "null"
                     && value != "(hidden)"
                     && value != "hidden"
-                    && self.room.take(name, value, line.number, problems)
+                    && self.capacity.take(name, value, line.number, problems)
                 {
                     let number = usize::try_from(line.number).unwrap_or(usize::MAX);
                     set.settings.insert(name, value, Origin::File(number));
@@ -276,7 +276,7 @@ impl Parser for BrokerLogParser {
         }
         if text.contains("KafkaConfig values:") {
             self.config = Some((ServerProperties::default(), line.number));
-            self.room = Room::default();
+            self.capacity = Capacity::default();
         } else if let Some((_, version)) = text.split_once("Kafka version: ") {
             let version = version.split([' ', '(']).next().unwrap_or_default();
             self.found.kafka_version = Some((excerpt(version), line.number));

@@ -109,7 +109,7 @@ impl Parser for NativeMemoryParser {
     fn line(&mut self, line: Line<'_>, problems: &mut Problems) {
         let text = line.text.trim();
         if text.starts_with("Native memory tracking is not enabled")
-            // The answer to a request for details when only the summary is tracked.
+            // The response to a request for details when only the summary is tracked.
             || text.starts_with("Detail tracking is not enabled")
         {
             self.found.disabled = Some(line.number);

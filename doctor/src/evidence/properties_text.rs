@@ -22,22 +22,22 @@ pub(crate) struct PropertiesText {
 /// Longest logical line, put together from continued ones.
 const MAX_LOGICAL_BYTES: usize = 1 << 20;
 
-/// Room for properties that are kept: so many, and so many bytes of names and values together.
+/// Capacity for properties that are kept: so many, and so many bytes of names and values together.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     entries: usize,
     bytes: usize,
     said: bool,
 }
 
-impl Default for Room {
+impl Default for Capacity {
     fn default() -> Self {
         Self { entries: 8192, bytes: 8 << 20, said: false }
     }
 }
 
-impl Room {
-    /// Takes room for a property, or says once that there is none left.
+impl Capacity {
+    /// Takes capacity for a property, or says once that there is none left.
     pub(crate) fn take(&mut self, name: &str, value: &str, line: u64, problems: &mut Problems) -> bool {
         let size = name.len() + value.len();
         if self.entries == 0 || self.bytes < size {
@@ -199,13 +199,13 @@ mod tests {
 
     #[test]
     fn properties_have_a_bounded_room() {
-        let mut room = Room::default();
+        let mut capacity = Capacity::default();
         let mut problems = Problems::default();
         let value = "x".repeat(1 << 20);
-        let kept = (0..100_000).filter(|line| room.take("name", &value, *line, &mut problems)).count();
+        let kept = (0..100_000).filter(|line| capacity.take("name", &value, *line, &mut problems)).count();
         assert_eq!(kept, 7);
-        let mut room = Room::default();
-        assert_eq!((0..100_000).filter(|line| room.take("n", "", *line, &mut problems)).count(), 8192);
+        let mut capacity = Capacity::default();
+        assert_eq!((0..100_000).filter(|line| capacity.take("n", "", *line, &mut problems)).count(), 8192);
         assert_eq!(problems.into_vec().len(), 2);
     }
 

@@ -8,7 +8,7 @@ use weir_metadata::properties::{
 
 use super::Parser;
 use super::lines::{Line, Problems, excerpt};
-use super::properties_text::{Entry, PropertiesText, Room};
+use super::properties_text::{Capacity, Entry, PropertiesText};
 use crate::language::text;
 use crate::secrets::{REDACTED, is_harmless};
 
@@ -205,13 +205,13 @@ pub(crate) fn is_broker_setting(name: &str) -> bool {
 pub(crate) struct ServerPropertiesParser {
     text: PropertiesText,
     found: ServerProperties,
-    room: Room,
+    capacity: Capacity,
 }
 
 impl ServerPropertiesParser {
     fn insert(&mut self, entry: Option<Entry>, problems: &mut Problems) {
         let Some(entry) = entry else { return };
-        if !self.room.take(&entry.name, &entry.value, entry.line, problems) {
+        if !self.capacity.take(&entry.name, &entry.value, entry.line, problems) {
             return;
         }
         let line = usize::try_from(entry.line).unwrap_or(usize::MAX);

@@ -7,7 +7,7 @@ use weir_metadata::properties::{Origin, PropertyType, Scope, lookup};
 use super::details::{Details, Located, push_bounded};
 use super::lines::{Problems, excerpt};
 use super::normalize::quantity;
-use super::properties_text::{Entry, Room};
+use super::properties_text::{Capacity, Entry};
 use super::server_properties::{ServerProperties, is_broker_setting};
 use super::system_properties::SystemProperties;
 use crate::language::text;
@@ -97,12 +97,12 @@ pub(super) struct Settings {
     pub(super) has_foreign: bool,
     /// Consecutive pairs; `fetch.max.bytes` belongs to whoever owns its neighbours.
     block: Vec<(Source, Entry)>,
-    room: Room,
+    capacity: Capacity,
 }
 
 impl Settings {
     pub(super) fn push(&mut self, source: Source, entry: Entry, problems: &mut Problems) {
-        if entry.value != "null" && self.room.take(&entry.name, &entry.value, entry.line, problems) {
+        if entry.value != "null" && self.capacity.take(&entry.name, &entry.value, entry.line, problems) {
             self.block.push((source, entry));
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Parser;
 use super::lines::{Line, Problems};
-use super::properties_text::{Entry, PropertiesText, Room};
+use super::properties_text::{Capacity, Entry, PropertiesText};
 
 /// Longer values, such as class paths, are cut.
 const MAX_VALUE_CHARACTERS: usize = 1024;
@@ -32,14 +32,14 @@ impl SystemProperties {
 #[derive(Debug, Default)]
 pub(crate) struct SystemPropertiesParser {
     text: PropertiesText,
-    room: Room,
+    capacity: Capacity,
     found: SystemProperties,
 }
 
 impl SystemPropertiesParser {
     fn insert(&mut self, entry: Option<Entry>, problems: &mut Problems) {
         let Some(entry) = entry else { return };
-        if self.room.take(&entry.name, &entry.value, entry.line, problems) {
+        if self.capacity.take(&entry.name, &entry.value, entry.line, problems) {
             self.found.insert(entry);
         }
     }

@@ -13,7 +13,7 @@ use super::naming::Naming;
 use super::natives::{Natives, Role};
 use super::read::{First, Sought, starts};
 use super::symbols::{Frame, Front};
-use super::text::{Answer, Texts};
+use super::text::{TextLookup, Texts};
 use super::{Allocation, Books, Condition, Heap, Held, Name, Thread, Unheld};
 
 /// What the passes found.
@@ -72,7 +72,7 @@ impl Found {
     /// Names of the threads. A redacted one, empty or all zeros, is none.
     fn names(&self) -> Vec<Option<String>> {
         let name = |id: u64| match self.texts.text(&self.first.classes, id) {
-            Answer::Known(text) => Some(text).filter(|text| text.chars().any(|c| c != '\u{fffd}')),
+            TextLookup::Known(text) => Some(text).filter(|text| text.chars().any(|c| c != '\u{fffd}')),
             _ => None,
         };
         self.natives.threads.iter().map(|thread| name(thread.name)).collect()

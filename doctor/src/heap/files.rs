@@ -6,7 +6,7 @@ use super::classes::{Classes, Kind};
 use super::holders::Graph;
 use super::natives::Natives;
 use super::search::By;
-use super::text::{Answer, Texts};
+use super::text::{TextLookup, Texts};
 
 /// Fields of a map's holder that are looked at for the name of the file.
 const MAX_CANDIDATES: usize = 24;
@@ -23,7 +23,7 @@ pub(super) fn wanted_texts(
     names
         .chain(candidates.map(|(id, _)| id))
         .filter_map(|id| match texts.text(classes, id) {
-            Answer::Ask(id) => Some(id),
+            TextLookup::Ask(id) => Some(id),
             _ => None,
         })
         .collect()
@@ -63,7 +63,7 @@ pub(super) fn file_name(
                 _ => continue,
             };
             if best.as_ref().is_none_or(|(other, _)| rank < *other)
-                && let Answer::Known(text) = texts.text(classes, id)
+                && let TextLookup::Known(text) = texts.text(classes, id)
             {
                 best = Some((rank, text));
             }

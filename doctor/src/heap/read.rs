@@ -28,7 +28,7 @@ pub(super) struct Sought {
     /// Index of the buffer.
     pub(super) buffer: u32,
     pub(super) books: Books,
-    /// Whether the answer is wanted whatever it takes, or only the nearest holders.
+    /// Whether the result is wanted whatever it takes, or only the nearest holders.
     pub(super) levels: u8,
     done: bool,
 }

@@ -10,7 +10,7 @@ use super::symbols::printable;
 
 /// What is known of a text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum TextLookup {
     Known(String),
     /// This object must be found first.
     Ask(u64),
@@ -26,8 +26,8 @@ pub(crate) struct Texts {
 }
 
 impl Texts {
-    fn ask(&self, id: u64) -> Answer {
-        if id == 0 || self.asked.contains(&id) { Answer::Missing } else { Answer::Ask(id) }
+    fn ask(&self, id: u64) -> TextLookup {
+        if id == 0 || self.asked.contains(&id) { TextLookup::Missing } else { TextLookup::Ask(id) }
     }
 
     /// What kind of object was found under this id.
@@ -41,23 +41,23 @@ impl Texts {
     }
 
     /// The text of the object with this id.
-    pub(crate) fn text(&self, classes: &Classes, id: u64) -> Answer {
+    pub(crate) fn text(&self, classes: &Classes, id: u64) -> TextLookup {
         self.text_within(classes, id, 3)
     }
 
-    fn text_within(&self, classes: &Classes, id: u64, depth: u32) -> Answer {
+    fn text_within(&self, classes: &Classes, id: u64, depth: u32) -> TextLookup {
         let Some(found) = self.found.get(&id) else { return self.ask(id) };
         let (class, fields) = match found {
-            Found::Array(kind, bytes) => return Answer::Known(decode(*kind, bytes, None)),
+            Found::Array(kind, bytes) => return TextLookup::Known(decode(*kind, bytes, None)),
             Found::Object(class, fields) => (*class, fields),
         };
         if depth == 0 {
-            return Answer::Missing;
+            return TextLookup::Missing;
         }
         let value = |declared_by: &str, name: &str| classes.value(class, fields, declared_by, name);
         match self.kind(classes, id) {
             Some(Kind::String) => {
-                let Some(array) = value("java/lang/String", "value") else { return Answer::Missing };
+                let Some(array) = value("java/lang/String", "value") else { return TextLookup::Missing };
                 let array = array.cast_unsigned();
                 let Some(Found::Array(kind, bytes)) = self.found.get(&array) else { return self.ask(array) };
                 let part = (value("java/lang/String", "offset"), value("java/lang/String", "count"));
@@ -70,20 +70,22 @@ impl Texts {
                     }
                     _ => bytes,
                 };
-                Answer::Known(decode(*kind, bytes, value("java/lang/String", "coder")))
+                TextLookup::Known(decode(*kind, bytes, value("java/lang/String", "coder")))
             }
             Some(Kind::File) => match value("java/io/File", "path") {
                 Some(path) => self.text_within(classes, path.cast_unsigned(), depth - 1),
-                None => Answer::Missing,
+                None => TextLookup::Missing,
             },
             Some(Kind::Path) => match value("sun/nio/fs/UnixPath", "path") {
                 Some(path) => match self.found.get(&path.cast_unsigned()) {
-                    Some(Found::Array(_, bytes)) => Answer::Known(printable(&String::from_utf8_lossy(bytes))),
+                    Some(Found::Array(_, bytes)) => {
+                        TextLookup::Known(printable(&String::from_utf8_lossy(bytes)))
+                    }
                     _ => self.ask(path.cast_unsigned()),
                 },
-                None => Answer::Missing,
+                None => TextLookup::Missing,
             },
-            _ => Answer::Missing,
+            _ => TextLookup::Missing,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Settings that a plan is made with: those of a file, and overrides that ask "what if". A what-if that changes nothing for
-//! want of a letter is refused: its answer would be believed.
+//! want of a letter is refused: its result would be believed.
 
 use weir_metadata::properties::{PropertyType, Scope, lookup, nearest};
 

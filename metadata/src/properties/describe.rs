@@ -141,7 +141,7 @@ pub fn describe_topic(
     topic_entries(broker, overrides, wanted, |row| row.broker_names.first().copied())
 }
 
-/// The configs of a topic as CreateTopics tells of them: there, what only an older name gives is a source, too.
+/// The configs of a topic as CreateTopics reports them: there, what only an older name gives is a source, too.
 pub fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<ConfigEntry> {
     topic_entries(broker, overrides, &Describe::default(), |row| {
         let gives = |name: &&&str| broker.value(name).is_some();

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn end_offsets_are_answered_as_kafka_does() {
+    fn end_offsets_are_those_of_kafka() {
         let known = epochs(&[(2, 20), (4, 40), (5, 50)]);
         assert_eq!(known.end_offset_for(5, 77), Some((5, 77)));
         assert_eq!(known.end_offset_for(4, 77), Some((4, 50)));

@@ -17,7 +17,7 @@ pub(super) async fn protocols(
 ) -> Result<Vec<JoinGroupRequestProtocol>> {
     let (topics, owned) = (subscribed.iter().cloned().collect(), shared.owned().iter().cloned().collect());
     let asked = hosting.host.subscriptions(topics, owned, shared.generation().unwrap_or(-1));
-    let protocols = hosting.assignors.iter().cloned().zip(answer(shared, asked).await?);
+    let protocols = hosting.assignors.iter().cloned().zip(response(shared, asked).await?);
     Ok(protocols
         .map(|(name, metadata)| JoinGroupRequestProtocol { name, metadata, ..Default::default() })
         .collect())
@@ -50,13 +50,13 @@ pub(super) async fn lead(
         hosting.host.assign(joined.protocol_name.clone().unwrap_or_default(), members.collect(), cluster);
     let entry =
         |(member_id, assignment)| SyncGroupRequestAssignment { member_id, assignment, ..Default::default() };
-    Ok(answer(shared, asked).await?.into_iter().map(entry).collect())
+    Ok(response(shared, asked).await?.into_iter().map(entry).collect())
 }
 
-/// The host answers inside a poll. The errors have the codes that make the member join again, and that end its membership.
-async fn answer<T>(shared: &Shared, asked: impl Future<Output = Option<T>>) -> Result<T> {
+/// The host responds inside a poll. The errors have the codes that make the member join again, and that end its membership.
+async fn response<T>(shared: &Shared, asked: impl Future<Output = Option<T>>) -> Result<T> {
     match timeout(shared.settings.max_poll_interval, asked).await {
-        Ok(Some(answer)) => Ok(answer),
+        Ok(Some(value)) => Ok(value),
         Ok(None) => Err(Error::broker("the assignor failed", ErrorCode::REBALANCE_IN_PROGRESS, None)),
         Err(_) => {
             Err(Error::broker("no poll within max.poll.interval.ms", ErrorCode::ILLEGAL_GENERATION, None))

@@ -39,7 +39,7 @@ fn partitions_are_added_at_the_end() {
 }
 
 #[test]
-fn elections_answer_what_one_node_can() {
+fn elections_do_what_one_node_can() {
     let mut world = World::new("");
     assert_eq!(world.create(topic("t", 2, 1)), ok());
     let elect = |world: &mut World, election_type: i8, partitions: Option<Vec<i32>>| {
@@ -78,7 +78,7 @@ fn elections_answer_what_one_node_can() {
 }
 
 #[test]
-fn reassignments_answer_what_one_node_can() {
+fn reassignments_do_what_one_node_can() {
     let mut world = World::new("");
     assert_eq!(world.create(topic("t", 1, 1)), ok());
     let alter = |world: &mut World, name: &str, replicas: Option<Vec<i32>>| {
