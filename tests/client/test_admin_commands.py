@@ -368,7 +368,7 @@ def test_admin_commands_reject_wrong_arguments(t):
     ]:
         command.rejects(text, *args)
 
-    seed = int(os.environ.get("WEIR_SEED", random.getrandbits(32)))
+    seed = t.seed
     rng, file, absent = random.Random(seed), t.scratch / "mutated", t.name("absent")
 
     def mutated(text):

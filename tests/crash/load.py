@@ -11,6 +11,7 @@ from array import array
 from types import SimpleNamespace
 
 from weirtest.frames import Client, Failure, Unanswered, batch
+from weirtest.load import Worker
 
 # Partitions of the topics that the producers fill: what a record of each is called and how the topic is configured.
 TOPICS = {
@@ -88,33 +89,6 @@ class Ledger:
             self.counts[what] += by
 
 
-class Worker(threading.Thread):
-    """A thread that can be told to pause: paused, it has nothing under way with the broker."""
-
-    def __init__(self, ledger, name):
-        super().__init__(name=name, daemon=True)
-        self.ledger, self.stopped, self.turn = ledger, threading.Event(), threading.Lock()
-
-    def run(self):
-        try:
-            while not self.stopped.is_set():
-                with self.turn:
-                    self.step()
-                self.between()
-            self.end()
-        except Failure as e:
-            self.ledger.fail(f"{self.name}: {e}")
-        except Exception as e:  # a fault of the test itself must not pass for a quiet broker
-            import traceback
-            self.ledger.fail(f"{self.name}: {traceback.format_exc()}")
-
-    def between(self):
-        time.sleep(0.001)
-
-    def end(self):
-        pass
-
-
 COMMON = {"log_level": 0, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 100, "socket.timeout.ms": 20000,
           "topic.metadata.refresh.interval.ms": 2000, "allow.auto.create.topics": False}
 
@@ -122,7 +96,7 @@ COMMON = {"log_level": 0, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms"
 class Producing(Worker):
     def __init__(self, ledger, bootstrap, number, seed):
         self.guarantee, settings = PRODUCERS[number]
-        super().__init__(ledger, f"producer {number} ({self.guarantee})")
+        self.ledger, self.name = ledger, f"producer {number} ({self.guarantee})"
         from confluent_kafka import Producer
         self.number, self.random = number, random.Random(f"{seed} {number}")
         self.sent = [0] * len(PARTITIONS)
@@ -176,8 +150,9 @@ class Producing(Worker):
                 self.sent[at] += 1
         self.client.poll(0)
 
-    def between(self):
-        time.sleep(0 if self.rushing else 18 / RECORDS_PER_SECOND)
+    @property
+    def pause(self) -> float:
+        return 0 if self.rushing else 18 / RECORDS_PER_SECOND
 
     def flush(self, timeout):
         """Waits until everything is answered; returns what is not."""
@@ -187,8 +162,10 @@ class Producing(Worker):
 class Member(Worker):
     """A member of the group: reads, and commits explicitly now and then."""
 
+    pause = 0.001
+
     def __init__(self, ledger, bootstrap, number, seed):
-        super().__init__(ledger, f"member {number}")
+        self.ledger, self.name = ledger, f"member {number}"
         from confluent_kafka import Consumer
         self.random, self.positions = random.Random(f"{seed} member {number}"), {}
         self.client = Consumer({**COMMON, "bootstrap.servers": bootstrap, "group.id": GROUP, "enable.auto.commit": False,
@@ -223,9 +200,6 @@ class Member(Worker):
                 ledger.commits[key] = max(ledger.commits.get(key, 0), one.offset)
                 ledger.counts["commits"] += 1
 
-    def end(self):
-        self.client.close()
-
 
 TOPIC, BROKER = 2, 4
 # Answers of a broker that is on its way up or down: the request may have been carried out or not.
@@ -242,17 +216,15 @@ class Administering(Worker):
     """Creates, changes and deletes topics, trims partitions, commits for a group without members, takes producer ids."""
 
     def __init__(self, ledger, bootstrap, seed):
-        super().__init__(ledger, "administrator")
+        self.ledger, self.name = ledger, "administrator"
         self.random, self.client = random.Random(f"{seed} admin"), Client(bootstrap)
         self.simple = 0
         for n in range(8):
             ledger.names[f"comes-and-goes-{n}"] = [None]
 
-    def between(self):
-        time.sleep(self.random.uniform(0.0, 0.02))
-
-    def end(self):
-        self.client.close()
+    @property
+    def pause(self) -> float:
+        return self.random.uniform(0.0, 0.02)
 
     def step(self):
         name = self.random.choice(list(self.ledger.names))
@@ -447,8 +419,6 @@ class Load:
             if left:
                 self.ledger.fail(f"{producer.name}: {left} records are still unanswered after {patience} s")
         for worker in self.all():
-            worker.stopped.set()
-        for worker in self.all():
-            worker.join(patience)
-            if worker.is_alive():
-                self.ledger.fail(f"{worker.name} does not end within {patience} s")
+            worker.stop()
+        for worker in (*self.members, self.admin):
+            worker.client.close()

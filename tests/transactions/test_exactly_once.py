@@ -23,6 +23,7 @@ BACKLOG, RECORD_BYTES = 600, 20
     pytest.param(25, id="100_rounds_part_4", marks=[pytest.mark.full, pytest.mark.seconds(120)]),
 ])
 def test_transactional_message_copier(test, rounds):
+    rng = random.Random(test.seed)
     server = Weir(test, overrides=PROPERTIES)
     source, sink = topic_of(test, server), topic_of(test, server)
     process, total, seen = None, 0, 0
@@ -49,7 +50,7 @@ def test_transactional_message_copier(test, rounds):
     for number in range(rounds):
         total += len(fill(server, source, BACKLOG - (total - seen), RECORD_BYTES, first=total))
         wait_until(lambda goal=seen + 20: copied() >= goal, "progress of the copier", 300, pause=0.005)
-        time.sleep(random.random() / 20)
+        time.sleep(rng.random() / 20)
         server.kill()
         if number % 10 == 1:
             process.kill()

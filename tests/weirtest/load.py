@@ -70,8 +70,9 @@ class Worker:
             while not self.stopping.wait(self.pause):
                 with self.turn:
                     self.step()
-        except (AssertionError, KafkaException, SystemError, OSError, LookupError, TypeError, ValueError):
+        except Exception:
             self.failure = traceback.format_exc()
+            raise
 
     def __str__(self):
         frame = sys._current_frames().get(self.thread.ident)

@@ -81,6 +81,7 @@ def read_continuously(server, topic, stop):
 
 @pytest.mark.seconds(15)
 def test_more_keys_than_the_map_holds_beside_reads_writes_and_kill_9(test):
+    rng = random.Random(test.seed)
     count = int(os.environ.get("WEIR_COMPACTION_KEYS", "200000"))
     small_map = {"log.cleaner.dedupe.buffer.size": count * 3} if count < 5_000_000 else {}
     hold = test.scratch / "hold"
@@ -102,7 +103,7 @@ def test_more_keys_than_the_map_holds_beside_reads_writes_and_kill_9(test):
             end = seal(client, "t")
             while kills < 5 and keyed.cleaned_offset(server.data, "t") < end:
                 if any(name.endswith(".log.cleaned") for name in os.listdir(server.partition("t"))):
-                    time.sleep(random.random() * 0.02)
+                    time.sleep(rng.random() * 0.02)
                     client, kills = server.crash(), kills + 1
                     hold.unlink(missing_ok=True)
                     # Each key was written with this value once.
