@@ -61,7 +61,7 @@ def measure_load(load: Load, names: list[str], options: argparse.Namespace) -> d
         turns = {}
         for name in names:
             turns[name] = stack.enter_context(running(name, load, options.against))
-            turns[name](options.warm_up if name == KAFKA else options.seconds)
+            turns[name](options.warm_up if name == KAFKA else options.warm_up / 9)
         for number in range(options.rounds):
             for name in names[::-1] if number % 2 else names:
                 with page_supply.supplied(page_supply.AHEAD_BYTES + int(options.seconds * load.records_per_second) * 2048):
@@ -76,9 +76,9 @@ def main() -> int:
     parser.add_argument("--only", choices=LOADS)
     parser.add_argument("--against", type=revisions.binary, metavar="REV", help=revisions.HELP)
     parser.add_argument("--without-kafka", action="store_true")
-    parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS", help="for Kafka")
-    parser.add_argument("--seconds", type=float, default=5, help="of each turn")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--warm-up", type=float, default=90, metavar="SECONDS", help="for Kafka; the clients of other brokers get a ninth")
+    parser.add_argument("--seconds", type=float, default=2, help="of each turn")
+    parser.add_argument("--rounds", type=int, default=9)
     measure.in_venv()
     options = parser.parse_args()
     least = {**({} if options.without_kafka else {KAFKA: GATE}), **({EARLIER: gates.NO_REGRESSION} if options.against else {})}

@@ -38,6 +38,8 @@ PARTITIONS = 8
 # Seconds of a load in which one contender has its turn.
 PIECE = 1
 PACED_PIECE = 3  # writes little, and making its connections must not count for much
+# Reads need no preparation, and many short turns cancel more of the machine's drift.
+FETCH_PIECE, READ_TURNS = 0.3, 3
 # A server is warm after so many pieces in a row in which compilers took no more than this part of its CPU time.
 WARM_PIECES, WARM_PART = 3, 0.05
 MOST_WARMING_PIECES = 80
@@ -133,7 +135,7 @@ class Contender:
 
     def fill(self, topic):
         self.make_topic(topic)
-        program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", 4, "--producers", 4)
+        program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", 1.5, "--producers", 4)
         subprocess.run(["sync"], check=True)
 
     def consume(self, topic):
@@ -146,17 +148,17 @@ class Contender:
         return {"records_per_second": result["records_per_second"], "records_per_cpu_second": result["records"] / max(cpu, 0.01),
                 "peak": peak.peak}
 
-    def fetch(self, topic):
+    def fetch(self, topic, seconds: float = PIECE):
         """One piece: a reader that costs next to nothing, first from the broker, then from a bare sendfile loop over the same files."""
         broker = self.broker
         files = sorted(str(f) for f in broker.data.glob(f"{topic}-*/*.log"))
         at_rest = rss_anon(broker.pid)
         with Peak(broker.pid) as peak:
-            own = read(broker.pid, "kafka", broker.bootstrap, PIECE, "--topic", topic, "--partitions", PARTITIONS)
+            own = read(broker.pid, "kafka", broker.bootstrap, seconds, "--topic", topic, "--partitions", PARTITIONS)
         loop = subprocess.Popen([str(INTEROP / "bin" / "floor"), "serve", *files], stdout=subprocess.PIPE, text=True,
                                 stdin=subprocess.DEVNULL, preexec_fn=measure.brokers.die_with_parent)
         try:
-            bare = read(loop.pid, "stream", f"127.0.0.1:{loop.stdout.readline().strip()}", PIECE)
+            bare = read(loop.pid, "stream", f"127.0.0.1:{loop.stdout.readline().strip()}", seconds)
         finally:
             loop.kill()
             loop.wait()
@@ -226,9 +228,9 @@ def consume(contenders, pieces):
     for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch)):
         for c in contenders:
             c.warm(name, lambda: c.compiling(piece, topic))
-        for number in range(pieces):
+        for number in range(READ_TURNS * pieces):
             for c in contenders if number % 2 == 0 else reversed(contenders):
-                c.note(name, piece(c, topic))
+                c.note(name, c.fetch(topic, FETCH_PIECE) if name == FETCH else c.consume(topic))
     for c in contenders:
         c.drop_topic(topic)
         r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
@@ -282,7 +284,10 @@ def main():
         if not any(only in name for name in [*loads, "consume fetch"]):
             parser.error(f"--only {only} matches no load")
     earlier = EARLIER if options.against else None
-    contenders = options.contenders.split(",") + ([earlier] if earlier else [])
+    contenders = options.contenders.split(",")
+    if earlier:
+        # Next to weir, because its gate is the narrowest.
+        contenders.insert(contenders.index("weir") if "weir" in contenders else 0, earlier)
     peer = next((c for c in contenders if c.startswith("kafka")), None)
     ours = "weir" if "weir" in contenders else None
     bare = BARE if BARE in contenders else None
