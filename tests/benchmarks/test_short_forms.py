@@ -49,4 +49,8 @@ def test_incident_replay(pytestconfig):
 @pytest.mark.jvm
 @pytest.mark.seconds(15)
 def test_every_group_of_the_end_to_end_load_gets_every_record():
-    run("end_to_end.py", "--only", "tailing", "--without-kafka", "--seconds", "0.5", "--rounds", "1")
+    run("end_to_end.py", "--only", "tailing", "--without-kafka", "--warm-up", "4", "--seconds", "0.5", "--rounds", "1")
+
+
+def test_the_chart_shows_the_documented_ratios():
+    run("ratio_chart.py", "--check")
