@@ -149,13 +149,9 @@ pub(crate) fn read(
     };
     let mut start = [0; 1024];
     let count = disk.read_at(&file, &path, &mut start, 0).context("read", &path)?;
-    let (header, entries) = start[..count].split_at(count.min(HEADER_BYTES));
-    let mut crc = Crc32c::new();
     // Most snapshots are so small that this was all.
     if count < start.len() {
-        crc.update(&start[count.min(CRC_START)..count]);
-        verify(header, crc.value(), count as u64, &path)?;
-        entries.as_chunks().0.iter().for_each(|entry| visit(&decode(entry)));
+        parse(&start[..count], &path)?.iter().for_each(visit);
         return Ok(());
     }
     let mut window = vec![0; WINDOW_ENTRIES * ENTRY_BYTES];
@@ -167,8 +163,9 @@ pub(crate) fn read(
             return Ok::<_, StorageError>(position);
         }
     };
+    let mut crc = Crc32c::new();
     let size_bytes = read_from(CRC_START as u64, &mut |bytes| crc.update(bytes))?;
-    verify(header, crc.value(), size_bytes, &path)?;
+    verify(&start, crc.value(), size_bytes, &path)?;
     read_from(HEADER_BYTES as u64, &mut |bytes| {
         bytes.as_chunks().0.iter().for_each(|entry| visit(&decode(entry)))
     })?;
