@@ -421,4 +421,7 @@ class Load:
         for worker in self.all():
             worker.stop()
         for worker in (*self.members, self.admin):
-            worker.client.close()
+            closed = threading.Event()
+            threading.Thread(target=lambda it=worker, done=closed: (it.client.close(), done.set()), daemon=True).start()
+            if not closed.wait(patience):
+                self.ledger.fail(f"{worker.name} does not close within {patience} s")

@@ -70,6 +70,8 @@ class Rounds:
                   f"read back; {time.monotonic() - began:.1f} s", flush=True)
             if self.ledger.failures:
                 raise Failure(self.ledger.failures[0])
+            for worker in self.load.all():
+                worker.lives()
         self.finish()
 
     def check_under_load(self):
