@@ -6,7 +6,7 @@ import urllib.request
 
 import pytest
 
-from weirtest import wire
+from weirtest import frames, wire
 from weirtest.kit import equal, wait_until
 from weirtest.slow_disk import Volume
 from weirtest.weir import Mount, Weir, preloaded
@@ -24,7 +24,7 @@ int sched_getaffinity(int pid, size_t size, void *set) { memset(set, 0, size); m
 
 
 @contextlib.contextmanager
-def two_directories(test, read_ms=0, prefix=()):
+def two_directories(test, read_ms=0, prefix=(), overrides=None):
     """A server whose topic `slow` and offsets are on the volume, and whose topic `fast` and metadata are not."""
     # In memory, so that the writes of other tests make no directory seem hung.
     home = test.scratch / "memory"
@@ -33,7 +33,7 @@ def two_directories(test, read_ms=0, prefix=()):
         server = Weir(test, prefix=prefix, overrides={
             "log.dirs": f"{slow},{home / 'fast'}", "metadata.log.dir": home / "metadata", "log.dir.hang.timeout.ms": 8000,
             "offsets.topic.num.partitions": 1, "message.max.bytes": 4 * MIB, "scrub.bytes.per.second": 0,
-            "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 200})
+            "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 200, **(overrides or {})})
         cleanup.callback(server.kill)
         client = server.wire()
         equal([client.create_topic("slow"), client.create_topic("fast")], [0, 0], "CreateTopics")
@@ -109,6 +109,24 @@ def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
         equal(client.produce("slow", 0, SMALL), (0, 1 + sum(it["error"] == 0 for it in results)), "the next append")
         wait_until(lambda: client.commit("g", "slow", 0, 3) == 0, "a commit")
         test.prove("after the thaw, the log has exactly the acknowledged batches")
+
+
+def test_small_batches_that_wait_for_the_disk_do_not_queue_behind_stalled_producers(test):
+    patient = {"receive.stall.timeout.ms": 3_600_000, "log.dir.hang.timeout.ms": 3_600_000}
+    fields = {"transactional_id": None, "acks": -1, "timeout_ms": 60_000}
+    large = frames.request("Produce", 1, topics=[{"name": "fast", "partitions": [{"index": 0, "records": wire.batch([bytes(MIB)])}]}], **fields)
+    with two_directories(test, overrides=patient) as (server, volume):
+        stalled = [server.wire() for _ in range(CLIENTS)]
+        for client in stalled:
+            client.connect()
+            client.socket.sendall(len(large).to_bytes(4) + large[:500])
+        wait_until(lambda: server.metric("kafka_server_socket_server_metrics_memorypooldepletedtimetotal") > 0, "batches wait for memory")
+        with volume.frozen():
+            # More than may pass a large batch in the queue for memory.
+            producers = [sent(server, "Produce", {"records": SMALL}, **fields) for _ in range(2 * CLIENTS)]
+            wait_until(lambda: server.metric("weir_storage_waiting_calls") >= CLIENTS, "the small batches wait for the disk")
+        equal({result(it, "Produce")["error"] for it in producers}, {0}, "the small batches")
+        test.prove("120 small batches are appended after the thaw, while stalled producers hold all memory for batches")
 
 
 @pytest.mark.seconds(10)

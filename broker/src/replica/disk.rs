@@ -33,8 +33,10 @@ impl Disks {
             let on_threads =
                 |count| queue(vec![limit(count), Arc::clone(&threads), Arc::clone(&all_threads)]);
             let shared_workers = (inline.total > inline.per_dir).then(|| Arc::clone(&all_workers));
+            let workers: Vec<_> = [limit(inline.per_dir)].into_iter().chain(shared_workers).collect();
             Arc::new(DiskQueues {
-                writes: queue([limit(inline.per_dir)].into_iter().chain(shared_workers).collect()),
+                bulk_writes: queue([limit(inline.per_dir)].into_iter().chain(workers.clone()).collect()),
+                writes: queue(workers),
                 reads: on_threads(blocking.per_dir * 3 / 4),
                 syncs: on_threads(blocking.per_dir * 3 / 4),
                 spool_writes: on_threads(1),
@@ -66,6 +68,8 @@ impl Disks {
 #[derive(Debug)]
 pub(crate) struct DiskQueues {
     writes: Queue,
+    /// Produced batches that need leased memory. Only a few of them at a time queue with the other writes.
+    bulk_writes: Queue,
     /// Lookups and sends that miss the page cache.
     pub(crate) reads: Queue,
     pub(crate) syncs: Queue,
@@ -96,7 +100,7 @@ impl DiskQueues {
             writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication, ..
         } = self;
         let all = [writes, reads, syncs, spool_writes, spooled_batches, timestamp_lookups, replication];
-        all.iter().map(|queue| queue.waiting.load(Ordering::Relaxed)).sum()
+        all.into_iter().chain([&self.bulk_writes]).map(|queue| queue.waiting.load(Ordering::Relaxed)).sum()
     }
 
     /// Runs, on this worker, a write into the page cache or anything else that takes a log's writer lock.
@@ -109,6 +113,16 @@ impl DiskQueues {
         write()
     }
 
+    /// As [`DiskQueues::write`], but other writes pass a backlog of these.
+    pub(super) async fn write_bulk<T, E: From<StorageError>>(
+        &self,
+        write: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let _permit = self.bulk_writes.admit().await?;
+        self.release_woken_task();
+        write()
+    }
+
     /// As [`DiskQueues::write`], unless it would have to wait.
     pub(super) fn try_write<R>(&self, write: impl FnOnce() -> R) -> Option<R> {
         let _permit = self.writes.try_admit()?;
@@ -117,12 +131,12 @@ impl DiskQueues {
     }
 
     pub(super) fn has_waiting_writes(&self) -> bool {
-        self.writes.waiting.load(Ordering::Relaxed) > 0
+        [&self.writes, &self.bulk_writes].iter().any(|queue| queue.waiting.load(Ordering::Relaxed) > 0)
     }
 
     /// Waits until the writes that are queued now have been admitted.
     pub(super) async fn wait_for_writes(&self) -> Result<(), StorageError> {
-        self.writes.admit().await.map(drop)
+        self.bulk_writes.admit().await.map(drop)
     }
 
     /// Waits for a lock that is held across a disk call, until the directory is hung.
@@ -252,5 +266,28 @@ mod tests {
         assert!(waiting.await.unwrap_err().is_disk_failure());
         drop(stuck);
         assert_eq!((a.waiting(), a.try_write(|| ())), (0, Some(())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_passes_a_backlog_of_bulk_writes() {
+        let root = tempfile::tempdir().unwrap();
+        let dirs = [Arc::new(LogDir::lock(&Disk::new(), root.path()).unwrap())];
+        let limit = CallLimit { per_dir: 1, total: 1 };
+        let disk = Disks::new(&dirs, limit, limit).of(&dirs[0]);
+        let stuck = disk.writes.try_admit().unwrap();
+        let (written, order) = std::sync::mpsc::channel();
+        let mut tasks = tokio::task::JoinSet::new();
+        for number in 0..5 {
+            let (disk, written) = (Arc::clone(&disk), written.clone());
+            let write = move || Ok::<_, StorageError>(written.send(number));
+            tasks.spawn(async move {
+                if number < 4 { disk.write_bulk(write).await } else { disk.write(write).await }
+            });
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(disk.waiting(), 5);
+        drop(stuck);
+        tasks.join_all().await;
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 4, 1, 2, 3]);
     }
 }

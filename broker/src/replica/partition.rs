@@ -199,11 +199,11 @@ impl Partition {
     }
 
     /// Waits for a running copy of a spool. The next copy waits for the returned guard.
-    pub(crate) async fn wait_for_copy(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StorageError> {
-        if self.copying.try_read().is_ok() {
-            return Ok(None);
+    pub(crate) async fn wait_for_copy(&self) -> Result<RwLockReadGuard<'_, ()>, StorageError> {
+        if let Ok(guard) = self.copying.try_read() {
+            return Ok(guard);
         }
-        self.disk.unless_hung(self.copying.read()).await.map(Some)
+        self.disk.unless_hung(self.copying.read()).await
     }
 
     pub(super) async fn begin_copy(&self) -> RwLockWriteGuard<'_, ()> {

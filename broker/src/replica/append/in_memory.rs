@@ -1,10 +1,11 @@
 //! Appends a batch whose body is in memory.
 
 use std::io::IoSlice;
+use std::sync::Arc;
 
 use tokio::sync::SemaphorePermit;
 use weir_budget::{ChunkChain, Holder, Lease};
-use weir_net::{Frame, FrameError};
+use weir_net::{ConnectionState, Frame, FrameError};
 use weir_protocol::records::{
     BatchError, BatchHeader, BatchSummary, BatchValidator, Body, Codec, HEADER_SIZE_BYTES, Scratch,
     compressor_memory_bytes, max_working_memory_bytes,
@@ -50,21 +51,41 @@ fn grow_to(lease: &mut Lease, bytes: u64) -> bool {
 }
 
 impl<'a> PendingBatch<'a> {
-    /// Appends a batch that is in the read window, unless it would have to wait or to lease memory.
-    pub(super) fn try_in_place(&self, body: &[u8]) -> Option<Result<Appended, JobError>> {
+    /// Appends a batch that is in the read window, unless it needs `receive` memory, which stalled peers may hold.
+    pub(super) async fn try_in_place(
+        &self,
+        body: &[u8],
+        state: &Arc<ConnectionState>,
+    ) -> Option<Result<Appended, JobError>> {
         if self.target_compression().is_some() || self.partition.is_copying() {
             return None;
         }
-        let prepared = self.validator().map_err(Stopped::from).and_then(|mut validator| {
-            validator.update(body);
-            self.prepare(&validator, &[IoSlice::new(body)], None, None)
-        });
-        match prepared {
-            // Without a lease, nothing is recompressed.
-            Ok((header, _)) => self.partition.disk.try_write(|| self.append(&header, &[IoSlice::new(body)])),
-            Err(Stopped::Failed(error)) => Some(Err(error)),
-            Err(Stopped::NeedsTurn | Stopped::NeedsMemory) => None,
-        }
+        // The block keeps its variables out of the future of every request.
+        let waiting = {
+            let prepared = self.validator().map_err(Stopped::from).and_then(|mut validator| {
+                validator.update(body);
+                self.prepare(&validator, &[IoSlice::new(body)], None, None)
+            });
+            let header = match prepared {
+                // Without a lease, nothing is recompressed.
+                Ok((header, _)) => header,
+                Err(Stopped::Failed(error)) => return Some(Err(error)),
+                Err(Stopped::NeedsTurn | Stopped::NeedsMemory) => return None,
+            };
+            if let Some(result) =
+                self.partition.disk.try_write(|| self.append(&header, &[IoSlice::new(body)]))
+            {
+                return Some(result);
+            }
+            let holder = Holder::new("produce batch", state.id);
+            let lease = self.appender.streams.try_lease(FUTURE_BYTES, holder).ok()?;
+            Box::pin(async move {
+                let _held = (lease, state.waits_for_memory());
+                let _no_copy = self.partition.wait_for_copy().await?;
+                self.partition.disk.write(|| self.append(&header, &[IoSlice::new(body)])).await
+            })
+        };
+        Some(waiting.await)
     }
 
     /// The lease for receiving the batch. It includes an estimate for the codecs, so that it seldom has to grow.
@@ -134,7 +155,7 @@ impl<'a> PendingBatch<'a> {
 
     async fn append_in_turn(&self, header: &BatchHeader, body: &ChunkChain) -> Result<Appended, JobError> {
         let _no_copy = self.partition.wait_for_copy().await?;
-        self.partition.disk.write(|| self.append(header, &body.slices(0))).await
+        self.partition.disk.write_bulk(|| self.append(header, &body.slices(0))).await
     }
 
     /// Validates and recompresses without waiting. Returns the header to append, and the body if it has changed.

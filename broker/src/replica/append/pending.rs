@@ -84,8 +84,10 @@ impl<'a> PendingBatch<'a> {
 
     async fn read_and_append(&self, frame: &mut Frame<'_>) -> Result<Result<Appended, JobError>, FrameError> {
         let size = self.header.size_bytes();
-        if let Some(result) =
-            frame.arrived(size).and_then(|bytes| self.try_in_place(&bytes[HEADER_SIZE_BYTES..]))
+        if frame.arrived(size).is_some()
+            && let receiver = frame.receiver()
+            && let Some(result) =
+                self.try_in_place(&receiver.available()[HEADER_SIZE_BYTES..size], &receiver.state).await
         {
             frame.take_arrived(size);
             return Ok(result);

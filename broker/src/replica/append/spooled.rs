@@ -97,7 +97,7 @@ impl PendingBatch<'_> {
             let mut spool = self.partition.spool()?;
             spool.write(&body.slices(0)).map(|()| spool)
         };
-        let spool = self.partition.disk.write(write).await?;
+        let spool = self.partition.disk.write_bulk(write).await?;
         drop(body);
         self.append_spooled(validator, spool, holder).await
     }
