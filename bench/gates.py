@@ -18,6 +18,7 @@ COMPRESSED = {codec: Gate(f"{codec} produce, per CPU-second", "warm Kafka", 1.5,
 FETCH = Gate("fetch, per second", "sendfile loop", 0.8, goal=1)
 FETCH_CPU = Gate("fetch, per CPU-second", "warm Kafka", 1, goal=3)
 CONSUME_CPU = Gate("librdkafka's fetch, per CPU-second", "warm Kafka", 1, goal=3)
+CONSUME_RATE = Gate("librdkafka's fetch, per second", "warm Kafka", 1)
 NO_REGRESSION = 0.95
 
 

@@ -199,7 +199,9 @@ static void *consume(void *arg) {
     rd_kafka_message_t *batch[1000];
     uint64_t deadline = now_us() + (uint64_t)(seconds * 1e6);
     while (left > 0 && now_us() < deadline) {
-        ssize_t n = rd_kafka_consume_batch_queue(queue, 500, batch, 1000);
+        // The time ends with the last record, so neither a full batch nor the end of the log may be waited for in it.
+        ssize_t n = rd_kafka_consume_batch_queue(queue, 5, batch, 1000);
+        uint64_t before = w->delivered;
         for (ssize_t i = 0; i < n; i++) {
             rd_kafka_message_t *m = batch[i];
             if (m->err == RD_KAFKA_RESP_ERR__PARTITION_EOF) {
@@ -213,7 +215,7 @@ static void *consume(void *arg) {
             }
             rd_kafka_message_destroy(m);
         }
-        w->last_us = now_us();
+        if (w->delivered > before) w->last_us = now_us();
     }
     if (left > 0) atomic_store(&broken, 1);
     rd_kafka_queue_destroy(queue);

@@ -355,7 +355,8 @@ def main():
         Path(options.report).write_text(json.dumps({"rounds": rounds, "floors": floors}, indent=1) + "\n")
     measured = [(gates.of(load), quotients(n, "records_per_cpu_second", ours, peer if "codec" in load else bare)) for n, load in loads.items()]
     measured += [(gates.FETCH, values(ours, FETCH, "wall_ratio") if ours else []), (gates.FETCH_CPU, quotients(FETCH, "cpu", ours, peer)),
-                 (gates.CONSUME_CPU, quotients(CONSUME, "records_per_cpu_second", ours, peer))]
+                 (gates.CONSUME_CPU, quotients(CONSUME, "records_per_cpu_second", ours, peer)),
+                 (gates.CONSUME_RATE, quotients(CONSUME, "records_per_second", ours, peer))]
     if earlier:
         measured += [(gates.against_earlier(n), quotients(n, "cpu" if n == FETCH else "records_per_cpu_second", ours, earlier))
                      for n in [*loads, CONSUME, FETCH]]
