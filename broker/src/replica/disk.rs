@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use weir_storage::{LogDir, StorageError};
 
 use super::page_cache::PageCache;
+use super::read_ahead::ReadAhead;
 use crate::plan::CallLimit;
 use crate::runtime::task::block_in_place;
 use crate::runtime::watchdog::yield_now;
@@ -44,6 +45,7 @@ impl Disks {
                 timestamp_lookups: on_threads(2),
                 replication: on_threads(2),
                 page_cache: PageCache::default(),
+                read_ahead: ReadAhead::default(),
             })
         };
         Self(dirs.iter().map(queues).collect())
@@ -81,6 +83,7 @@ pub(crate) struct DiskQueues {
     /// A follower's truncations, syncs and copies of spools.
     pub(super) replication: Queue,
     pub(crate) page_cache: PageCache,
+    pub(crate) read_ahead: ReadAhead,
 }
 
 impl DiskQueues {

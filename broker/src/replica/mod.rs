@@ -15,6 +15,7 @@ mod page_cache;
 mod partition;
 pub(crate) mod quota;
 pub(crate) mod read;
+mod read_ahead;
 mod record_source;
 pub(crate) mod remote;
 mod remote_log;

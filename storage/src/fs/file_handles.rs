@@ -26,6 +26,8 @@ pub struct FileHandle {
     writable: bool,
     /// Where the last search of an index ended, in that index's own unit.
     pub(crate) search_hint: AtomicU16,
+    /// The file's length at the last `load`. Earlier pages may carry a read-ahead mark.
+    pub(super) marked_below: AtomicU64,
     open: Arc<AtomicUsize>,
 }
 
@@ -35,6 +37,7 @@ impl FileHandle {
         Self {
             file,
             search_hint: AtomicU16::new(0),
+            marked_below: AtomicU64::new(0),
             path,
             writable: false,
             open: Arc::new(AtomicUsize::new(1)),
@@ -212,6 +215,7 @@ impl FileHandles {
         Ok(FileHandle {
             file,
             search_hint: AtomicU16::new(0),
+            marked_below: AtomicU64::new(0),
             path,
             writable: access == Access::Write,
             open: Arc::clone(&self.open),

@@ -1,14 +1,21 @@
 //! Asks the page cache what it holds, and advises it for readers of a backlog.
+//!
+//! The kernel's read-ahead marks a cached page, and the thread that reads that page submits the next requests. It may then wait
+//! for the device. So after [`FileHandle::load`], bytes count as cached only if all that such a mark can reach is cached too.
 
 use std::fs::File;
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::file_handles::FileHandle;
+use super::no_wait;
 
 /// A default fetch of one partition, and the lookup of the next.
 const READ_AHEAD_BYTES: u64 = (1 << 20) + ADVICE_STEP_BYTES;
@@ -18,6 +25,16 @@ const ADVICE_STEP_BYTES: u64 = 128 << 10;
 const KEPT_BYTES: u64 = 1 << 20;
 /// How far back it evicts. Pages that are still in a socket buffer stay until a later miss.
 const EVICTED_BYTES: u64 = 16 << 20;
+/// How far a mark may reach: twice the largest read-ahead of a device that `load` accepts.
+const REACH_BYTES: u64 = 2 << 20;
+
+/// The read-ahead of a block device, or of the disk of a partition.
+fn read_ahead_bytes(device: u64) -> Option<u64> {
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let read =
+        |queue| std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/{queue}/read_ahead_kb"));
+    read("queue").or_else(|_| read("../queue")).ok()?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
 
 /// Whether all pages of a range are cached or being read. `None` before Linux 6.5, or if the call is not permitted.
 #[expect(unsafe_code, reason = "rustix has no cachestat")]
@@ -58,10 +75,43 @@ impl FileHandle {
     pub fn is_cached(&self, position: u64, length: u64) -> bool {
         let read = |at| read_now(self.file(), &mut [0], at);
         let last = position + length.saturating_sub(1);
-        match has_pages(self.file(), position, length.max(1)) {
+        match has_pages(self.file(), position, self.reach(position, length.max(1))) {
             Some(has_pages) => has_pages && matches!(read(last), Ok(1) | Err(Errno::OPNOTSUPP)),
             None => read(position) == Ok(1) && read(last) == Ok(1),
         }
+    }
+
+    /// How many bytes from `position` a read of `length` may request from the disk.
+    fn reach(&self, position: u64, length: u64) -> u64 {
+        let marked_bytes = self.marked_below.load(Ordering::Relaxed).saturating_sub(position);
+        marked_bytes.clamp(length, length.saturating_add(REACH_BYTES))
+    }
+
+    /// Gives up a lookup that must not wait, if this read could continue the kernel's read-ahead.
+    pub(crate) fn check_reach(&self, position: u64, length: usize) -> io::Result<()> {
+        let reach = self.reach(position, length as u64);
+        if reach > length as u64 && no_wait::is_on() && has_pages(self.file(), position, reach) == Some(false)
+        {
+            return Err(no_wait::miss());
+        }
+        Ok(())
+    }
+
+    /// Waits until `length` bytes from `position` are cached, with the kernel's read-ahead and without copying them.
+    /// False after an error, before Linux 6.5, and unless the file is on a block device that reads ahead by 128 KiB to 1 MiB.
+    pub fn load(&self, mut position: u64, length: u64) -> bool {
+        static NULL: LazyLock<io::Result<File>> =
+            LazyLock::new(|| File::options().write(true).open("/dev/null"));
+        let (Ok(null), Ok(metadata)) = (&*NULL, self.file().metadata()) else { return false };
+        let is_supported = self.marked_below.load(Ordering::Relaxed) > 0
+            || (has_pages(self.file(), position, 1).is_some()
+                && read_ahead_bytes(metadata.dev())
+                    .is_some_and(|it| (ADVICE_STEP_BYTES..=REACH_BYTES / 2).contains(&it)));
+        if !is_supported {
+            return false;
+        }
+        self.marked_below.store(metadata.len(), Ordering::Relaxed);
+        rustix::fs::sendfile(null, self.file(), Some(&mut position), length as usize) == Ok(length as usize)
     }
 
     /// Starts reading about 1 MiB from `position`, in requests that the device can serve side by side. It may block.
@@ -80,6 +130,38 @@ impl FileHandle {
         // On a file system that does not say what is cached, every read counts as a miss.
         if start < end && read_now(self.file(), &mut [0], position) != Err(Errno::OPNOTSUPP) {
             let _ = fadvise(self.file(), start, NonZeroU64::new(end - start), Advice::DontNeed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+
+    #[test]
+    fn bytes_within_reach_of_uncached_ones_are_not_read_without_waiting() {
+        const MIB: u64 = 1 << 20;
+        let handle = FileHandle::adopt(tempfile::tempfile().unwrap(), "sparse".into());
+        for position in [0, 8 * MIB] {
+            handle.file().write_all_at(&vec![1; 4 << 20], position).unwrap();
+        }
+        if has_pages(handle.file(), 0, 1) != Some(true) {
+            return weir_testkit::skip("read-ahead marks", "the temporary directory lacks cachestat");
+        }
+        assert!(handle.is_cached(3 * MIB, MIB));
+        handle.marked_below.store(11 * MIB, Ordering::Relaxed);
+        for (position, is_cached) in
+            [(MIB, true), (MIB + 1, false), (3 * MIB, false), (10 * MIB, true), (11 * MIB, true)]
+        {
+            assert_eq!(handle.is_cached(position, MIB), is_cached, "{position}");
+            assert_eq!(
+                no_wait::attempt(|| handle.check_reach(position, 1 << 20)).is_some(),
+                is_cached,
+                "{position}"
+            );
+            assert!(handle.check_reach(position, 1 << 20).is_ok());
         }
     }
 }

@@ -100,6 +100,7 @@ impl<'a> Scanner<'a> {
             let most = if full_window { self.window.len() } else { SPARSE_READ_BYTES.min(self.window.len()) };
             let length = most.min(available);
             let window = self.window.get_mut(..length).unwrap_or_default();
+            self.handle.check_reach(position, window.len())?;
             self.window_length =
                 self.disk.read_at(self.handle.file(), self.handle.path(), window, position)?;
             self.window_start = position;
@@ -213,6 +214,7 @@ impl<'a> Scanner<'a> {
         let length = batch.header.body_size_bytes().min(out.len());
         let out = out.get_mut(..length).unwrap_or_default();
         let from = batch.position + HEADER_SIZE_BYTES as u64;
+        self.handle.check_reach(from, out.len())?;
         let count = self.disk.read_at(self.handle.file(), self.handle.path(), out, from)?;
         Ok(out.get(..count).unwrap_or_default())
     }

@@ -48,7 +48,7 @@ async fn send_window(
             let _peer_is_not_stalled = receiver.state.waits_for_memory();
             let _permit = records.disk().reads.admit().await.map_err(io::Error::other)?;
             block_in_place(|| {
-                range.file.read_ahead(position);
+                is_cached = records.disk().read_ahead.load(&range.file, position, end - position);
                 // Readers share the files of the remote cache.
                 if !records.is_remote() && records.disk().page_cache.is_full() {
                     range.file.evict_before(position);
