@@ -1,6 +1,6 @@
 // A reader that costs as little as a reader can, so that a broker's fetch path is what is measured.
 //
-//   fetch kafka --address H:P --topic T --partitions N --seconds S [--max-bytes B] [--partition-bytes B]
+//   fetch kafka --address H:P --topic T --partitions N --seconds S [--max-bytes B] [--partition-bytes B] [--passes N]
 //       reads all partitions from their start to their end, again and again, one request at a time
 //   fetch stream --address H:P --seconds S
 //       reads whatever a server sends (the bare sendfile loop of floor.c)
@@ -38,6 +38,7 @@ int main(int argc, char **argv) {
     const char *address = NULL, *topic = NULL;
     int partitions = 1, max_bytes = 50 << 20, partition_bytes = 1 << 20;
     double seconds = 5;
+    uint64_t max_passes = UINT64_MAX;
     for (int i = 2; i + 1 < argc; i += 2) {
         const char *o = argv[i], *v = argv[i + 1];
         if (!strcmp(o, "--address")) address = v;
@@ -46,6 +47,7 @@ int main(int argc, char **argv) {
         else if (!strcmp(o, "--seconds")) seconds = atof(v);
         else if (!strcmp(o, "--max-bytes")) max_bytes = atoi(v);
         else if (!strcmp(o, "--partition-bytes")) partition_bytes = atoi(v);
+        else if (!strcmp(o, "--passes")) max_passes = strtoull(v, NULL, 10);
         else die("unknown option %s", o);
     }
     if (!address) die("--address is missing");
@@ -62,7 +64,7 @@ int main(int argc, char **argv) {
         if (!topic) die("--topic is missing");
         int64_t *next = calloc((size_t)partitions, sizeof *next);
         bytes b = {0};
-        while (now() < end) {
+        while (now() < end && passes < max_passes) {
             begin_frame(&b, 1, 4, (int)requests++);
             // No wait: the empty answer that ends a pass comes at once.
             put32(&b, -1), put32(&b, 0), put32(&b, 0), put32(&b, max_bytes), put8(&b, 0);

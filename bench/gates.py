@@ -17,6 +17,8 @@ PACED = Gate("paced produce, per CPU-second", "bare server", 0.75, goal=0.9)
 COMPRESSED = {codec: Gate(f"{codec} produce, per CPU-second", "warm Kafka", 1.5, goal=3) for codec in ("lz4", "zstd")}
 FETCH = Gate("fetch, per second", "sendfile loop", 0.8, goal=1)
 FETCH_CPU = Gate("fetch, per CPU-second", "warm Kafka", 1, goal=3)
+UNCACHED_CPU = Gate("uncached fetch, per CPU-second", "warm Kafka", 1, goal=3)
+UNCACHED_RATE = Gate("uncached fetch, per second", "warm Kafka", 1)
 CONSUME_CPU = Gate("librdkafka's fetch, per CPU-second", "warm Kafka", 1, goal=3)
 CONSUME_RATE = Gate("librdkafka's fetch, per second", "warm Kafka", 1)
 NO_REGRESSION = 0.95

@@ -17,6 +17,7 @@ then they take up to half of its CPU time, which would double every ratio."""
 
 import argparse
 import json
+import os
 import shutil
 import signal
 import statistics
@@ -55,6 +56,7 @@ LOADS = {
 }
 QUICK = ("paced", "lz4", "zstd", "1 producer, 1 KiB, acks=1", "16 producers, 1 KiB, acks=1", "16 producers, 100 B, acks=1")
 BARE, EARLIER = "bare", "earlier"
+UNCACHED = "fetch, 1 KiB, uncached (raw reader)"
 CONSUME = "consume, 1 KiB, cached (librdkafka)"
 FETCH = "fetch, 1 KiB, cached (raw reader)"
 
@@ -138,8 +140,25 @@ class Contender:
         program("rdload", "produce", "--bootstrap", self.broker.bootstrap, "--topic", topic, "--seconds", 1.5, "--producers", 4)
         subprocess.run(["sync"], check=True)
 
+    def set_cached(self, topic: str, is_cached: bool) -> None:
+        """Loads or evicts a topic's segments. The machine may have evicted them during the turns of others."""
+        for path in self.broker.data.glob(f"{topic}-*/*.log"):
+            with open(path, "rb") as file, open(os.devnull, "wb") as null:
+                if is_cached:
+                    os.sendfile(null.fileno(), file.fileno(), 0, path.stat().st_size)
+                else:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def fetch_uncached(self, topic: str) -> dict[str, float]:
+        """One piece: the raw reader reads the topic from the disk, once at most."""
+        self.set_cached(topic, False)
+        with page_supply.supplied(2 * WRITTEN):
+            wall, cpu = read(self.broker.pid, "kafka", self.broker.bootstrap, PIECE, "--topic", topic, "--partitions", PARTITIONS, "--passes", 1)
+        return {"wall": wall, "cpu": cpu}
+
     def consume(self, topic):
         """One piece: librdkafka reads the cached topic."""
+        self.set_cached(topic, True)
         broker = self.broker
         before = cpu_seconds(broker.pid)
         with Peak(broker.pid) as peak:
@@ -150,6 +169,7 @@ class Contender:
 
     def fetch(self, topic, seconds: float = PIECE):
         """One piece: a reader that costs next to nothing, first from the broker, then from a bare sendfile loop over the same files."""
+        self.set_cached(topic, True)
         broker = self.broker
         files = sorted(str(f) for f in broker.data.glob(f"{topic}-*/*.log"))
         at_rest = rss_anon(broker.pid)
@@ -221,7 +241,7 @@ def produce(contenders, name, load, pieces):
 
 
 def consume(contenders, pieces):
-    """Both kinds of reads, in turns like the loads."""
+    """Each kind of read, in turns like the loads."""
     topic = f"read-{time.time_ns()}"
     for c in contenders:
         c.fill(topic)
@@ -231,8 +251,13 @@ def consume(contenders, pieces):
         for number in range(READ_TURNS * pieces):
             for c in contenders if number % 2 == 0 else reversed(contenders):
                 c.note(name, c.fetch(topic, FETCH_PIECE) if name == FETCH else c.consume(topic))
+    for number in range(pieces):
+        for c in contenders if number % 2 == 0 else reversed(contenders):
+            c.note(UNCACHED, c.fetch_uncached(topic))
     for c in contenders:
         c.drop_topic(topic)
+        r = {k: statistics.median(v) for k, v in c.figures[UNCACHED].items()}
+        print(f"  {UNCACHED}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second")
         r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
         print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
               f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
@@ -355,11 +380,12 @@ def main():
         Path(options.report).write_text(json.dumps({"rounds": rounds, "floors": floors}, indent=1) + "\n")
     measured = [(gates.of(load), quotients(n, "records_per_cpu_second", ours, peer if "codec" in load else bare)) for n, load in loads.items()]
     measured += [(gates.FETCH, values(ours, FETCH, "wall_ratio") if ours else []), (gates.FETCH_CPU, quotients(FETCH, "cpu", ours, peer)),
+                 (gates.UNCACHED_CPU, quotients(UNCACHED, "cpu", ours, peer)), (gates.UNCACHED_RATE, quotients(UNCACHED, "wall", ours, peer)),
                  (gates.CONSUME_CPU, quotients(CONSUME, "records_per_cpu_second", ours, peer)),
                  (gates.CONSUME_RATE, quotients(CONSUME, "records_per_second", ours, peer))]
     if earlier:
-        measured += [(gates.against_earlier(n), quotients(n, "cpu" if n == FETCH else "records_per_cpu_second", ours, earlier))
-                     for n in [*loads, CONSUME, FETCH]]
+        measured += [(gates.against_earlier(n), quotients(n, "cpu" if n in (FETCH, UNCACHED) else "records_per_cpu_second", ours, earlier))
+                     for n in [*loads, CONSUME, FETCH, UNCACHED]]
     rows, missed = gates.judge(measured)
     print("\nGates")
     measure.print_table(rows)
