@@ -16,6 +16,8 @@ pytestmark = [pytest.mark.root, pytest.mark.external]
 MIB = 1 << 20
 # More than the server has threads.
 CLIENTS = 60
+# Clients retry after this error without dropping their coordinator.
+COORDINATOR_LOAD_IN_PROGRESS = 14
 SMALL, MEDIUM, SPOOLED = (wire.batch([bytes(size)]) for size in (100, 200_000, 3 * MIB))
 REPORTS_64_CPUS = r"""
 #include <string.h>
@@ -95,7 +97,7 @@ def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
             equal((len(client.fetch("slow", 0, 0)[4]), client.offset_for("slow", 0, -1)), (len(SMALL), (0, 1)), "reads of the frozen log")
             test.prove("heartbeats, cached reads and the other directory work beside 120 blocked requests")
 
-            equal({result(it, "OffsetCommit")["error"] for it in commits}, {wire.NOT_COORDINATOR_YET}, "the commits")
+            equal({result(it, "OffsetCommit")["error"] for it in commits}, {COORDINATOR_LOAD_IN_PROGRESS}, "the commits")
             wait_until(lambda: str(volume.path) in problems(server).get("hung_log_dir", ""), "/health names the directory")
             equal(server.metric("weir_storage_hung"), 1, "hung directories")
             equal(client.produce("slow", 0, MEDIUM)[0], wire.STORAGE, "Produce to a hung directory")

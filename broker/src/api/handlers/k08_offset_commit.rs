@@ -80,10 +80,23 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 all.for_each(|partition| partition.error_code = code);
             }
         }
+        keep_connected_if_stalled(&broker, &asked.group_id, &mut accepted);
     }
     let response =
         OffsetCommitResponse { topics: merge(refused, accepted), ..OffsetCommitResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, version)).await?))
+}
+
+/// After COORDINATOR_NOT_AVAILABLE a client drops its coordinator, and commits that keep failing can make it miss every
+/// heartbeat. After COORDINATOR_LOAD_IN_PROGRESS it retries on the same connection.
+fn keep_connected_if_stalled(broker: &Broker, group_id: &str, topics: &mut [OffsetCommitResponseTopic]) {
+    let codes = topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(|it| &mut it.error_code);
+    let mut codes = codes.filter(|code| **code == ErrorCode::COORDINATOR_NOT_AVAILABLE).peekable();
+    if codes.peek().is_some()
+        && broker.groups.home(group_id).is_ok_and(|slot| broker.groups.is_stalled(&slot))
+    {
+        codes.for_each(|code| *code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+    }
 }
 
 /// The error for a wrong generation or member epoch, by the protocol of the member.

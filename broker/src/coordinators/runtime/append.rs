@@ -95,6 +95,11 @@ impl<C: Coordinator> Runtime<C> {
         Arc::strong_count(&self.writers) > 1
     }
 
+    /// Whether the shard refuses appends because its disk does not respond.
+    pub(crate) fn is_stalled(&self, slot: &Slot<C>) -> bool {
+        slot.lock().unwritten.is_stalled(self.now_ms())
+    }
+
     /// Queues an append. If it is refused instead, returns what follows from that.
     pub(super) fn enqueue(
         &self,
