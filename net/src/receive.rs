@@ -2,7 +2,7 @@
 //!
 //! An idle connection owns no buffer. Arriving bytes are read into a window if the `window` budget has one now, or else into
 //! the connection's own small buffer, which the plan counts per connection. Before the connection waits for its peer again, the
-//! rest of a window is moved into the small buffer and the window is released, so only running code holds windows and nothing
+//! rest of a window is moved into the small buffer and the window is released, so no peer can hold a window, and nothing
 //! waits for one. What does not fit into the small buffer belongs to a batch or a control frame and is read directly into its
 //! leased memory; a connection whose batches are larger than a window takes none. A short read has drained the socket, which is
 //! not read again until it is reported readable.

@@ -15,7 +15,7 @@ use super::{chart, page};
 /// Recorded with `bench/attack.py --start kafka-4.4.0 --only large-batch`; see docs/performance.md.
 const KAFKA: [&str; 4] = [
     "Apache Kafka 4.4.0, 1 GiB heap, 80 batches of 79 MiB",
-    "peak 1.4 GiB",
+    "peak 1.5 GiB",
     "0 of 80 acknowledged",
     "recorded, not part of this run",
 ];
