@@ -113,6 +113,16 @@ def test_a_frozen_file_system_stalls_only_its_writes(test, cpus):
         test.prove("after the thaw, the log has exactly the acknowledged batches")
 
 
+@pytest.mark.seconds(7)
+def test_a_commit_that_a_hung_directory_refuses_keeps_the_client_connected(test):
+    test.expect_errors("the disk does not respond")
+    with two_directories(test) as (server, volume), volume.frozen():
+        producers = [sent(server, "Produce", {"records": SMALL}, transactional_id=None, acks=-1, timeout_ms=60_000) for _ in range(CLIENTS)]
+        wait_until(lambda: server.metric("weir_storage_hung") == 1, "the directory is hung")
+        equal(server.wire().commit("g", "slow", 0, 2), COORDINATOR_LOAD_IN_PROGRESS, "the commit")
+        test.prove(f"a commit after {len(producers)} blocked appends is retried on its connection")
+
+
 def test_small_batches_that_wait_for_the_disk_do_not_queue_behind_stalled_producers(test):
     patient = {"receive.stall.timeout.ms": 3_600_000, "log.dir.hang.timeout.ms": 3_600_000}
     fields = {"transactional_id": None, "acks": -1, "timeout_ms": 60_000}

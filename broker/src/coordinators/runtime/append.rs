@@ -97,7 +97,7 @@ impl<C: Coordinator> Runtime<C> {
 
     /// Whether the shard refuses appends because its disk does not respond.
     pub(crate) fn is_stalled(&self, slot: &Slot<C>) -> bool {
-        slot.lock().unwritten.is_stalled(self.now_ms())
+        slot.partition.disk.dir().is_hung() || slot.lock().unwritten.is_stalled(self.now_ms())
     }
 
     /// Queues an append. If it is refused instead, returns what follows from that.
