@@ -25,7 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import gates
@@ -79,6 +79,9 @@ class Contender:
         figures = self.figures.setdefault(load, {})
         for name, value in values.items():
             figures.setdefault(name, []).append(value)
+
+    def medians(self, load: str) -> dict[str, float]:
+        return {name: statistics.median(values) for name, values in self.figures[load].items()}
 
     def end(self):
         self.broker.stop()
@@ -228,14 +231,19 @@ def read(pid, how, address, seconds, *arguments):
     return result["bytes"] / MIB / result["seconds"], result["bytes"] / MIB / max(cpu, 0.01)
 
 
+def turns(contenders: list[Contender], count: int) -> Iterator[Contender]:
+    """Each contender `count` times, in alternating order."""
+    for number in range(count):
+        yield from contenders if number % 2 == 0 else reversed(contenders)
+
+
 def produce(contenders, name, load, pieces):
     """A load in pieces, in which the contenders take turns, so that what else the machine does meets all of them."""
     warming = [c.warm(load, lambda: c.produce(load)["compiling"]) for c in contenders]
-    for number in range(pieces):
-        for c in contenders if number % 2 == 0 else reversed(contenders):
-            c.note(name, c.produce(load))
+    for c in turns(contenders, pieces):
+        c.note(name, c.produce(load))
     for c, count in zip(contenders, warming):
-        r = {k: statistics.median(v) for k, v in c.figures[name].items()}
+        r = c.medians(name)
         print(f"  {name}: {c.kind}: {r['records_per_cpu_second']:,.0f} records per broker-CPU-second, {r['records_per_second']:,.0f}/s, "
               f"p99 {r['p99_ms']:.1f} ms, {mib(r['peak'])} MiB; warm after piece {count}, {r['compiling']:.0%} compiling", flush=True)
 
@@ -248,17 +256,15 @@ def consume(contenders, pieces):
     for name, piece in ((CONSUME, Contender.consume), (FETCH, Contender.fetch)):
         for c in contenders:
             c.warm(name, lambda: c.compiling(piece, topic))
-        for number in range(READ_TURNS * pieces):
-            for c in contenders if number % 2 == 0 else reversed(contenders):
-                c.note(name, c.fetch(topic, FETCH_PIECE) if name == FETCH else c.consume(topic))
-    for number in range(pieces):
-        for c in contenders if number % 2 == 0 else reversed(contenders):
-            c.note(UNCACHED, c.fetch_uncached(topic))
+        for c in turns(contenders, READ_TURNS * pieces):
+            c.note(name, c.fetch(topic, FETCH_PIECE) if name == FETCH else c.consume(topic))
+    for c in turns(contenders, pieces):
+        c.note(UNCACHED, c.fetch_uncached(topic))
     for c in contenders:
         c.drop_topic(topic)
-        r = {k: statistics.median(v) for k, v in c.figures[UNCACHED].items()}
+        r = c.medians(UNCACHED)
         print(f"  {UNCACHED}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second")
-        r = {k: statistics.median(v) for k, v in c.figures[FETCH].items()}
+        r = c.medians(FETCH)
         print(f"  {FETCH}: {c.kind}: {r['wall']:,.0f} MiB/s, {r['cpu']:,.0f} MiB per broker-CPU-second; "
               f"bare sendfile {r['bare_wall']:,.0f} and {r['bare_cpu']:,.0f}", flush=True)
 
