@@ -1,7 +1,6 @@
 """What the data of release 915328a in data/ holds beyond that of stored.py, and how a client observes it."""
 
 import json
-import shutil
 
 from compat import stored
 from weirtest import access, batches, brokers, tiered
@@ -95,11 +94,7 @@ def observe(test, server):
 
 def cluster_on(test, recorded=None):
     """A Kafka 4.4.0 controller and two weir brokers, on copies of the directories in `recorded`. The brokers are not started."""
-    def restore(cluster):
-        for node in cluster.nodes.values() if recorded else ():
-            shutil.rmtree(node.data)
-            shutil.copytree(recorded / str(node.id), node.data)
-    return Cluster(test, [WEIR, WEIR], properties=stored.PROPERTIES, budget_mib=64, start=False, prepare=restore)
+    return Cluster(test, [WEIR, WEIR], properties=stored.PROPERTIES, budget_mib=64, start=False, prepare=lambda cluster: stored.restore(cluster, recorded))
 
 
 def write_member(cluster):

@@ -6,13 +6,15 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-from compat import format2, stored
+from compat import format2, format3, stored
 from weirtest.brokers import BINARY
 
 EVIDENCE = Path(__file__).resolve().parent / "evidence"
 RECORDED = EVIDENCE.with_name("interface.txt")
 # What the second release added.
 ADDED = EVIDENCE.with_name(f"interface-{format2.RELEASE}.txt")
+# What the third release added.
+THIRD = EVIDENCE.with_name(f"interface-{format3.RELEASE}.txt")
 # Programs select the elements of these lists by name.
 NAMED = re.compile(r"\.(terms|budgets)\[\]\.name$|\.checks\[\]\.id$")
 # These depend on what the server is doing at that moment.
@@ -107,3 +109,18 @@ def added_facts(test):
 
 def member_facts(node):
     yield from (f"member {fact}" for fact in routes(node))
+
+
+def third_facts(server):
+    """Facts of share groups, streams groups and plug-ins, on a server with the data of the third release."""
+    for command in ("group --list", "group --describe --group workers", "group --describe --group workers --members",
+                    "group --describe --group app --state", "group --describe --group app --members"):
+        yield from (f"third {fact}" for fact in output(command, "-b", server.bootstrap))
+    yield from (f"third {fact}" for fact in routes(server))
+    yield from (f"third {fact}" for fact in output("plan", server.dir / "server.properties"))
+
+
+def combined_facts(cluster):
+    yield from (f"combined {fact}" for fact in routes(cluster[1]))
+    for command in ("cluster wait-healthy --brokers 2 --timeout 120000", "cluster describe"):
+        yield from (f"combined {fact}" for fact in output(command, "-b", cluster.bootstrap))

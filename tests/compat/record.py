@@ -1,6 +1,7 @@
 """`PYTHONPATH=tests python3 -m compat.record RELEASE` writes that release's files in data/ and its list of interface facts.
 
-WEIR_BIN must be the binary of that commit, 4ab80aa or 915328a, never the one under test."""
+WEIR_BIN must be the binary of that commit, 4ab80aa, 915328a or ed2e3980, never the one under test. For ed2e3980, the native
+libraries beside it and the sources in bindings/ must be that commit's too."""
 
 import json
 import sys
@@ -11,8 +12,8 @@ from weirtest import measure
 
 measure.in_venv()
 
-from compat import format2, interface, stored
-from weirtest import kit
+from compat import bindings, format2, format3, interface, stored
+from weirtest import jvm, kit
 
 
 def save(name, directories, expected):
@@ -61,5 +62,34 @@ def record_second(test):
     save_facts(interface.ADDED, facts - set(interface.RECORDED.read_text().splitlines()))
 
 
+def record_third(test):
+    facts = {*interface.facts(test), *interface.added_facts(test), *bindings.facts(test)}
+    for how in ("clean", "killed"):
+        server = format3.serve(test, test.scratch / f"new-{how}")
+        known, _session = format3.write(server)
+        expected = {**known, "state": format3.observe(server, known)}
+        end(server, how)
+        save(f"{format3.RELEASE}-{how}", {".": server.home}, expected)
+    # The facts are those of a server that was started on the data, as in the test.
+    server.start()
+    format3.observe(server, known)
+    facts |= set(interface.third_facts(server))
+    server.kill()
+    with format3.combined_on(test) as cluster:
+        format3.write_combined(cluster)
+        expected, children = format2.observe_member(cluster), [pid for node in cluster.nodes.values() for pid in node.children()]
+        for node in cluster.nodes.values():
+            node.kill()
+        jvm.wait_gone(children)
+        save(f"{format3.RELEASE}-combined", {str(node.id): node.data for node in cluster.nodes.values()}, expected)
+        cluster.start()
+        format2.observe_member(cluster)
+        facts |= set(interface.combined_facts(cluster))
+    earlier = set((interface.RECORDED.read_text() + interface.ADDED.read_text()).splitlines())
+    # What a plain server or a member shows too is pinned once, for that server.
+    shared = {f"{kind} {fact.removeprefix('member ')}" for fact in facts | earlier for kind in ("third", "combined")}
+    save_facts(interface.THIRD, facts - earlier - shared)
+
+
 with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
-    {"4ab80aa": record_first, format2.RELEASE: record_second}[sys.argv[1]](kit.Test(None, scratch, {}))
+    {"4ab80aa": record_first, format2.RELEASE: record_second, format3.RELEASE: record_third}[sys.argv[1]](kit.Test(None, scratch, {}))

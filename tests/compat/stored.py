@@ -1,6 +1,7 @@
 """What the data directories in data/ hold, and how a client observes it."""
 
 import hashlib
+import shutil
 import tarfile
 from functools import partial
 from pathlib import Path
@@ -86,6 +87,13 @@ def unpack(test, name):
     with tarfile.open(DATA / f"{name}.tar.gz") as archive:
         archive.extractall(test.scratch / name)
     return test.scratch / name
+
+
+def restore(cluster, recorded):
+    """Replaces the nodes' directories with copies of those in `recorded`, if there is one."""
+    for node in cluster.nodes.values() if recorded else ():
+        shutil.rmtree(node.data)
+        shutil.copytree(recorded / str(node.id), node.data)
 
 
 def serve(test, data):

@@ -4,9 +4,12 @@ import json
 
 import pytest
 
-from compat import format2, interface, stored
+from compat import bindings, format2, format3, interface, stored
 from weirtest.kit import check, equal, wait_until
 from weirtest.session import Session, is_settled
+
+# The beginnings of the facts that need more than a plain standalone server.
+MEMBER, THIRD, COMBINED, JAVA, PYTHON = KINDS = ("member ", "third ", "combined ", "java", "python")
 
 
 def expected_of(name):
@@ -18,9 +21,10 @@ def check_facts(recorded, facts):
     check(not missing, "no longer true:\n" + "\n".join(missing))
 
 
-def recorded_facts(of_member):
-    lines = (interface.RECORDED.read_text() + interface.ADDED.read_text()).splitlines()
-    return [line for line in lines if line.startswith("member ") == of_member]
+def recorded_facts(*kinds):
+    """The facts of these kinds; without one, those of a plain standalone server."""
+    lines = "".join(file.read_text() for file in (interface.RECORDED, interface.ADDED, interface.THIRD)).splitlines()
+    return [line for line in lines if (line.startswith(kinds) if kinds else not line.startswith(KINDS))]
 
 
 @pytest.mark.parametrize("name", ["clean", "killed", f"{format2.RELEASE}-clean", f"{format2.RELEASE}-killed"])
@@ -59,11 +63,48 @@ def test_released_cluster_opens(test):
         cluster.compare_replicas("replicated")
         cluster.move_leader("replicated", 0, 1)
         format2.observe_member(cluster)
-        check_facts(recorded_facts(True), interface.member_facts(cluster[1]))
+        check_facts(recorded_facts(MEMBER), interface.member_facts(cluster[1]))
         test.prove("two members start on their directories; the ISR grows again, although the release stored a wrong partition epoch")
 
 
+@pytest.mark.seconds(8)
+@pytest.mark.jvm
+@pytest.mark.parametrize("how", ["clean", "killed"])
+def test_released_groups_tokens_moves_and_plugin_segments_open(test, how):
+    name = f"{format3.RELEASE}-{how}"
+    expected, server = expected_of(name), format3.serve(test, stored.unpack(test, name))
+    for stop in (server.kill, server.stop, None):
+        state = format3.observe(server, expected)
+        for what in state | expected["state"]:
+            equal(state.get(what), expected["state"].get(what), what)
+        if stop:
+            stop()
+            server.start()
+    check_facts(recorded_facts(THIRD), interface.third_facts(server))
+    format3.resume(server, expected)
+    equal(server.stop(), 0, "exit code")
+    test.prove("share and streams groups, a token, a move in progress and a plug-in's segments are as the release left them, and continue")
+
+
+@pytest.mark.seconds(25)
+@pytest.mark.jvm
+def test_released_combined_nodes_open(test):
+    name = f"{format3.RELEASE}-combined"
+    with format3.combined_on(test, stored.unpack(test, name)) as cluster:
+        equal(format2.observe_member(cluster), expected_of(name), "the stored state")
+        check_facts(recorded_facts(COMBINED), interface.combined_facts(cluster))
+        cluster.compare_replicas("replicated")
+        test.prove("two combined nodes that were killed start on their directories, with their quorum, records and offsets")
+
+
+@pytest.mark.jvm
+def test_nothing_is_removed_from_the_bindings(test):
+    recorded = recorded_facts(JAVA, PYTHON)
+    check_facts(recorded, bindings.facts(test))
+    test.prove(f"{len(recorded)} facts about the classes, methods, arguments, flags and names of the Java and Python consumers hold")
+
+
 def test_nothing_is_removed(test):
-    recorded = recorded_facts(False)
+    recorded = recorded_facts()
     check_facts(recorded, [*interface.facts(test), *interface.added_facts(test)])
     test.prove(f"{len(recorded)} facts about flags, exit codes, JSON fields, properties, routes and metrics hold")
