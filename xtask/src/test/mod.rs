@@ -143,7 +143,17 @@ fn nextest() -> Result<PathBuf, String> {
             root.display()
         );
         let mut install = cargo::cargo();
-        install.args(["install", "--locked", "cargo-nextest", "--version", NEXTEST_VERSION, "--root"]);
+        // It only starts other processes, so optimizing it would take longer than it could ever save.
+        install.env("CARGO_PROFILE_DEV_DEBUG", "false");
+        install.args([
+            "install",
+            "--locked",
+            "--debug",
+            "cargo-nextest",
+            "--version",
+            NEXTEST_VERSION,
+            "--root",
+        ]);
         cargo::run(install.arg(&root))?;
     }
     Ok(program)
