@@ -15,6 +15,7 @@ pytestmark = pytest.mark.jvm
 
 NOT_LEADER, TIMED_OUT, NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND = 6, 7, 19, 20
 MAX_RESPONSES = 64
+REDIRECTION_DELAY_SECONDS = 0.49
 # A paused broker stays unfenced and in the ISR.
 PATIENT = {"controller_properties": {"broker.session.timeout.ms": 3_600_000},
            "properties": {"replica.lag.time.max.ms": 3_600_000, "replica.fetch.wait.max.ms": 100, "replication.quota.window.num": 3600}}
@@ -164,8 +165,12 @@ def epochs_change_under_a_waiting_request(test, cluster):
     cluster.reassign(kept, 0, [1])
     equal(first.results(), [(0, 0)], "the response after the paused replica was removed")
     cluster.reassign(moved, 0, [2, 1])
+    began = time.monotonic()
     equal(cluster.elect(moved), [], "the election")
-    equal(second.results()[0][0], NOT_LEADER, "the deposed leader's response")
+    wait_until(lambda: cluster[1].metadata([moved])["topics"][0]["partitions"][0]["leader"] == 2, "the deposed leader's metadata", pause=0.01)
+    for client in (Pipelined(cluster[1].bootstrap).send_produce(moved, acks=1), second):
+        equal(client.results()[0][0], NOT_LEADER, "the deposed leader's response")
+        check(time.monotonic() - began >= REDIRECTION_DELAY_SECONDS, "a producer was sent at once to a leader that is not ready")
     cluster[2].resume()
     cluster.wait_leader(moved, among=[2])
     equal(cluster[2].wire().produce(moved, 0, wire.batch([b"new"]))[0], 0, "Produce to the new leader")

@@ -118,14 +118,25 @@ impl DelayedProduce {
 
     /// Writes the results that are known into the response. True once all are.
     pub(super) fn settle(&mut self) -> bool {
-        self.batches.retain(|batch| match batch.uncommitted.outcome() {
-            Some(code) => {
-                self.response.set_error(batch.error_position, code);
-                false
-            }
-            None => true,
-        });
+        self.write_results();
         self.batches.is_empty()
+    }
+
+    /// Returns the time after which the first delayed redirection to a new leader is due.
+    fn write_results(&mut self) -> Option<Duration> {
+        let mut soonest = None::<Duration>;
+        self.batches.retain(|Batch { uncommitted, error_position }| {
+            let Some(code) = uncommitted.outcome() else { return true };
+            if code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && let Some(delay) = uncommitted.partition.redirection_delay()
+            {
+                soonest = Some(soonest.map_or(delay, |it| it.min(delay)));
+                return true;
+            }
+            self.response.set_error(*error_position, code);
+            false
+        });
+        soonest
     }
 
     /// Waits for every batch's result, or the request's timeout, and completes the response.
@@ -147,8 +158,11 @@ impl DelayedProduce {
         let mut watch = Watch::default();
         self.batches.iter().for_each(|batch| watch.add(Arc::clone(&batch.uncommitted.partition)));
         let deadline = self.began + self.timeout;
-        while !self.settle() {
-            let now = Instant::now();
+        loop {
+            let (redirection_delay, now) = (self.write_results(), Instant::now());
+            if self.batches.is_empty() {
+                break;
+            }
             if now >= deadline {
                 broker.telemetry.metrics.replication.expired_produces.inc_by(self.batches.len() as u64);
                 break;
@@ -161,11 +175,13 @@ impl DelayedProduce {
                 broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
                 break;
             }
-            let until = if self.occupies_replies { deadline.min(now + CHECK_MEMORY_EVERY) } else { deadline };
+            let checks = [redirection_delay, self.occupies_replies.then_some(CHECK_MEMORY_EVERY)];
+            let until = checks.into_iter().flatten().map(|delay| now + delay).fold(deadline, Instant::min);
             let _ = tokio::time::timeout_at(until.into(), watch.changed()).await;
         }
         for batch in self.batches.drain(..) {
-            self.response.set_error(batch.error_position, ErrorCode::REQUEST_TIMED_OUT);
+            let code = batch.uncommitted.outcome().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
+            self.response.set_error(batch.error_position, code);
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::replica::Topic;
-use crate::replica::append::{PartitionResponse, PendingBatch};
+use crate::replica::append::{PartitionResponse, PendingBatch, Uncommitted};
 use crate::runtime::watchdog::yield_now;
 use crate::telemetry::metrics::Traffic;
 
@@ -122,10 +122,12 @@ pub(in crate::api) async fn stream(
             {
                 refusals.review(topic.id, index, &mut response);
             }
-            if let Some(uncommitted) = response.uncommitted.take() {
+            if let Some(uncommitted) = response.uncommitted.take().or_else(|| target.redirected(&response)) {
                 match (uncommitted.outcome(), &mut delayed, &responses.bytes) {
-                    // The error code follows the partition's index.
-                    (None, Some(delayed), Some(bytes)) => delayed.push(uncommitted, bytes.position() + 4),
+                    (None | Some(ErrorCode::NOT_LEADER_OR_FOLLOWER), Some(delayed), Some(bytes)) => {
+                        // The error code follows the partition's index.
+                        delayed.push(uncommitted, bytes.position() + 4);
+                    }
                     (outcome, ..) => response.error_code = outcome.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
                 }
             }
@@ -177,6 +179,14 @@ struct Target<'a> {
 impl Target<'_> {
     fn traffic(&self) -> Option<&Traffic> {
         self.topic.as_ref().ok().map(|topic| &*topic.traffic)
+    }
+
+    /// The refused batch, if its producer has to wait until the partition's new leader is ready.
+    fn redirected(&self, response: &PartitionResponse) -> Option<Uncommitted> {
+        let topic =
+            self.topic.as_ref().ok().filter(|_| response.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let partition = topic.served(self.index).ok()?;
+        partition.redirection_delay().map(|_| Uncommitted::refused(partition))
     }
 }
 

@@ -17,6 +17,11 @@ pub(crate) struct Uncommitted {
 }
 
 impl Uncommitted {
+    /// A batch that a former leader has refused. Its outcome is always NOT_LEADER_OR_FOLLOWER.
+    pub(crate) fn refused(partition: Arc<Partition>) -> Self {
+        Self { partition, last_offset: i64::MAX, leader_epoch: -1, min_insync_replicas: 0 }
+    }
+
     /// The producer's result, or `None` until the partition changes.
     pub(crate) fn outcome(&self) -> Option<ErrorCode> {
         let partition = &self.partition;

@@ -23,6 +23,8 @@ use crate::runtime::now_ms;
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 /// The longest wait of a fetch while a partition is being reset.
 const RESETTING_WAIT: Duration = Duration::from_millis(50);
+/// The longest wait of a fetch while producers wait for its result (`leader/succession`).
+const SUCCESSION_WAIT: Duration = Duration::from_millis(10);
 /// After this many early responses without records, the fetcher pauses instead of spinning.
 const MAX_FRUITLESS_FETCHES: u8 = 8;
 /// Errors that newer metadata resolves are logged when they have occurred this often in a row.
@@ -50,6 +52,8 @@ struct Fetcher<'a> {
     /// The last error that a partition has had [`LOGGED_FAILURES`] times in a row.
     partition_error: Option<String>,
     failing_since: Option<Instant>,
+    /// Until then, producers may be waiting for the news that this leader serves a partition.
+    succession_ends: Option<Instant>,
 }
 
 pub(super) async fn run(
@@ -68,6 +72,7 @@ pub(super) async fn run(
         session: Session::default(),
         partition_error: None,
         failing_since: None,
+        succession_ends: None,
     };
     tokio::join!(fetcher.run(&mailbox, &problem), resets.run(&context));
 }
@@ -104,6 +109,9 @@ impl Fetcher<'_> {
             }
             if self.resets.is_busy() {
                 wait = wait.min(RESETTING_WAIT);
+            }
+            if self.succession_ends.is_some_and(|ends| now < ends) {
+                wait = wait.min(SUCCESSION_WAIT);
             }
             let Some(changes) = changes else {
                 let _ = timeout(wait, mailbox.arrived.notified()).await;
@@ -152,6 +160,8 @@ impl Fetcher<'_> {
     fn take_messages(&mut self, mailbox: &Mailbox<Option<Assignment>>) {
         for (key, assignment) in mailbox.take() {
             self.resets.cancel(key);
+            let delay = assignment.as_ref().and_then(|it| it.partition.redirection_delay());
+            self.succession_ends = self.succession_ends.max(delay.map(|delay| Instant::now() + delay));
             self.session.assign(key, assignment);
             self.resume(key);
         }
@@ -251,6 +261,9 @@ impl Fetcher<'_> {
         let Some(replica) = self.session.get(key) else { return };
         if is_served {
             replica.served = requests;
+        }
+        if replica.lag.is_none() && !matches!(outcome, Outcome::Failed(_)) {
+            replica.assignment.partition.confirm_leader(replica.assignment.leader_epoch);
         }
         let state = match outcome {
             Outcome::Followed(lag) => {

@@ -5,6 +5,7 @@
 
 pub(crate) mod fetch;
 mod inbox;
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use weir_replication::leader::{
 };
 
 pub(crate) use self::inbox::{Inbox, News};
+use self::succession::Succession;
 use super::wakeup::wake_all;
 use super::{Leadership, Partition};
 
@@ -47,6 +49,8 @@ struct State {
     /// At most one for each follower.
     subscriptions: Vec<Subscription>,
     min_insync_replicas: i32,
+    /// Set from the loss of the leadership until the new leader has responded.
+    succession: Option<Succession>,
     /// This and the following are the metadata's. A leader may know a later ISR.
     replica_count: u16,
     isr_size: u16,
@@ -144,6 +148,7 @@ impl Partition {
         if is_new {
             self.leadership.set(leadership);
             state.dismiss_followers();
+            state.succession = (state.leader.is_some() && !leadership.is_leader).then(Succession::begin);
             state.leader = leadership.is_leader.then(|| {
                 let (log_end, high_watermark) = (self.log_end_offset().get(), self.high_watermark().get());
                 Leader::new(node_id, new, min_insync_replicas, log_end, high_watermark, clock_ms())
@@ -176,7 +181,7 @@ impl Partition {
         self.leadership.set(Leadership { is_leader: false, epoch });
         let leader = self.state().and_then(|mut state| {
             state.dismiss_followers();
-            state.is_in_isr = false;
+            (state.is_in_isr, state.succession) = (false, None);
             state.leader.take()
         });
         drop(no_append);
