@@ -329,6 +329,9 @@ impl FetchPlan {
         {
             return PartitionFetch { preferred_replica, ..PartitionFetch::of(wanted, partition) };
         }
+        if params.read_committed {
+            partition.wake_when_stable();
+        }
         let isolation = if params.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         self.read(sources, wanted, partition, params, isolation)
     }

@@ -5,6 +5,8 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_coordinator::transaction::{Marker, Producer};
@@ -15,6 +17,9 @@ use weir_storage::{AppendInfo, AppendOrigin, StorageError};
 
 use super::Partition;
 use crate::runtime::task::block_in_place;
+
+/// How often a last stable offset that waits for the log's writer is checked.
+const CHECK_STABLE_OFFSET_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 struct Permit {
@@ -145,6 +150,24 @@ impl Partition {
         VerificationGuard::protect(guard, &header, || {
             self.append(&header, &[IoSlice::new(body)], (AppendOrigin::Coordinator, leader_epoch), now_ms)
         })
+    }
+
+    /// Wakes the watchers once the last stable offset has followed the high watermark, if a busy writer has delayed that.
+    /// A fetch of committed records calls this before it reads. Each task belongs to a blocked thread, which bounds their number.
+    pub(super) fn wake_when_stable(self: &Arc<Self>) {
+        if !self.log().is_last_stable_offset_late()
+            || self.watchers.awaits_stable_offset.swap(true, Ordering::AcqRel)
+        {
+            return;
+        }
+        let partition = Arc::clone(self);
+        tokio::spawn(async move {
+            while partition.log().is_last_stable_offset_late() {
+                tokio::time::sleep(CHECK_STABLE_OFFSET_EVERY).await;
+            }
+            partition.watchers.awaits_stable_offset.store(false, Ordering::Release);
+            partition.watchers.wake();
+        });
     }
 
     /// Ends a producer's transaction in this partition.

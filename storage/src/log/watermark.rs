@@ -35,13 +35,26 @@ impl Log {
         moved
     }
 
+    /// Whether the last stable offset may still have to follow the high watermark, because the writer was busy when that moved.
+    /// It then moves without an append, so a reader that waits for it must ask again. Ask before [`Self::last_stable_offset`].
+    #[doc(hidden)]
+    pub fn is_last_stable_offset_late(&self) -> bool {
+        self.refresh_first_unstable();
+        self.is_first_unstable_stale.load(Ordering::Acquire)
+    }
+
     /// Completes an advance of the high watermark that could not wait for the writer.
     pub(super) fn refresh_first_unstable(&self) {
         if self.is_first_unstable_stale.load(Ordering::Acquire)
             && let Some(mut writer) = self.writer.try_lock()
-            && self.is_first_unstable_stale.swap(false, Ordering::AcqRel)
         {
-            self.publish_first_unstable(&mut writer, self.high_watermark().get());
+            // A reader that finds the flag cleared must also find the new offset.
+            let high_watermark = self.high_watermark().get();
+            self.publish_first_unstable(&mut writer, high_watermark);
+            self.is_first_unstable_stale.swap(false, Ordering::AcqRel);
+            if self.high_watermark().get() != high_watermark {
+                self.is_first_unstable_stale.store(true, Ordering::Release);
+            }
         }
     }
 

@@ -1,15 +1,18 @@
 //! Broker 1 leads one topic, and the test fetches as its follower 2.
 
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use weir_budget::{Budget, Holder};
+use weir_coordinator::transaction::{Marker, Producer};
 use weir_metadata::properties::{BrokerConfig, PropertySet, TopicConfig};
 use weir_protocol::records::{BatchBuilder, Codec};
 use weir_protocol::wire::Uuid;
 use weir_replication::leader::Follower;
-use weir_storage::disk::Disk;
+use weir_storage::disk::{Attempt, Disk, FaultHook, Op, Verdict};
 use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
 
 use super::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
@@ -18,7 +21,7 @@ use crate::plan::{PARTITION_BYTES, REPLICA_BYTES};
 use crate::replica::fetch_sessions::{Context, FetchSessions, SessionRequest, TopicKey, Wanted};
 use crate::replica::read::{FetchParams, FetchPlan, Sources};
 use crate::replica::throttle::ReplicationThrottles;
-use crate::replica::{Topic, Topics};
+use crate::replica::{Topic, Topics, Watch};
 use crate::telemetry::Telemetry;
 
 const TOPIC_ID: Uuid = Uuid([1; 16]);
@@ -194,6 +197,67 @@ async fn a_deposed_leader_dismisses_its_followers_and_commits_nothing() {
     assert_eq!(fixture.fetch([(3, 1)]).0.first_error(), Some(ErrorCode::FENCED_LEADER_EPOCH.0));
     assert_eq!(partition.high_watermark().get(), 0);
     assert_eq!([0, 1].map(|epoch| partition.with_follower_role(epoch, |_| ())), [None, Some(())]);
+}
+
+#[tokio::test]
+async fn producers_are_released_when_the_successor_has_served_a_fetch() {
+    let fixture = Fixture::new(1 << 20);
+    let (partition, mut watch) = (fixture.partition(0), Watch::default());
+    assert_eq!(partition.redirection_delay(), None);
+    elect(&partition, false, 1);
+    let is_pending = || partition.state().unwrap().succession.is_some();
+    watch.add(Arc::clone(&partition));
+    partition.confirm_leader(0);
+    assert!(is_pending(), "a response of an earlier leader does not count");
+    partition.confirm_leader(1);
+    assert!(!is_pending());
+    tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap();
+    elect(&partition, false, 2);
+    assert!(!is_pending(), "only a former leader has producers to redirect");
+}
+
+/// Once it is armed, stops the next write until the test has met it twice at the barrier.
+struct StalledWrite(AtomicBool, Barrier);
+
+impl FaultHook for StalledWrite {
+    fn before(&self, attempt: &Attempt<'_>) -> Verdict {
+        if attempt.op == Op::Write && self.0.swap(false, Ordering::AcqRel) {
+            self.1.wait();
+            self.1.wait();
+        }
+        Verdict::Proceed
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_last_stable_offset_that_moves_late_wakes_the_fetches() {
+    let (root, stall) = (tempfile::tempdir().unwrap(), Arc::new(StalledWrite(false.into(), Barrier::new(2))));
+    let disk = Disk::with_hook(Arc::clone(&stall) as Arc<dyn FaultHook>);
+    let logs = LogManager::lock(&disk, &[root.path().into()], &LogManagerConfig::default()).unwrap();
+    let log = logs.get_or_create(&TopicPartition::new("t", 0), None, None, Arc::default(), 0).unwrap();
+    let partition = Arc::new(Partition::test_replica(log));
+    elect(&partition, true, 0);
+    let append = |partition: &Partition, mut batch: BatchBuilder| {
+        batch.append(0, None, Some(b"value"), &[]).unwrap();
+        partition.append_built(batch.build(), None, -1, 0).unwrap();
+    };
+    append(&partition, BatchBuilder::new(Codec::None).producer(7, 0, 0).transactional());
+    let marker = Marker { producer: Producer { id: 7, epoch: 0 }, commit: true, bumps_epoch: false };
+    partition.append_marker(marker, 0, -1, 0).unwrap();
+
+    stall.0.store(true, Ordering::Release);
+    let stalled = Arc::clone(&partition);
+    let writer = std::thread::spawn(move || append(&stalled, BatchBuilder::new(Codec::None)));
+    stall.1.wait();
+    partition.log().advance_high_watermark(2);
+    let mut watch = Watch::default();
+    watch.add(Arc::clone(&partition));
+    partition.wake_when_stable();
+    assert_eq!(partition.last_stable_offset().get(), 0);
+    stall.1.wait();
+    writer.join().unwrap();
+    tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap();
+    assert_eq!(partition.last_stable_offset().get(), 2);
 }
 
 #[test]

@@ -76,6 +76,7 @@ impl ShareLeader {
             wanted = self.change(settings, |records, _| records.wanted(max_records, settings))?.flatten();
         }
         let end = if settings.read_committed {
+            partition.wake_when_stable();
             partition.last_stable_offset().get()
         } else {
             partition.high_watermark().get()
