@@ -1,14 +1,11 @@
 """A running cluster is upgraded through every metadata.version that weir supports."""
 
-import json
-
 import pytest
 
 from weirtest import wire
 from weirtest.cluster import WEIR, Cluster
 from weirtest.kit import equal, wait_until
-from weirtest.logins import weir
-from weirtest.weir import read_all
+from weirtest.weir import features, read_all
 
 pytestmark = pytest.mark.jvm
 
@@ -17,10 +14,6 @@ LEVELS = range(21, 34)
 FEATURES = {22: "group.version=1", 23: "eligible.leader.replicas.version=1", 24: "transaction.version=2"}
 # A restart then loads a snapshot that was written at the current level.
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": 300}
-
-
-def features(node, *arguments):
-    return {it["name"]: it["level"] for it in json.loads(weir("features", "-b", node.bootstrap, "--format", "json", *arguments))}
 
 
 @pytest.mark.full

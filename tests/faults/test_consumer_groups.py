@@ -1,7 +1,5 @@
 """Consumer groups (KIP-848) across kill -9, a swap with Apache Kafka, and changes of the feature level."""
 
-import json
-import subprocess
 import threading
 
 import pytest
@@ -9,7 +7,7 @@ import pytest
 from faults.test_swap import Hands
 from weirtest import brokers, wire
 from weirtest.kit import check, equal, wait_until
-from weirtest.weir import Weir, admin, topic_of
+from weirtest.weir import Weir, admin, features, topic_of
 
 LONG_SESSIONS = {"group.consumer.max.session.timeout.ms": "600000", "group.consumer.session.timeout.ms": "600000"}
 CONSUMER = {"group.protocol": "consumer"}
@@ -50,13 +48,6 @@ class Member(threading.Thread):
 def balanced(members):
     wait_until(lambda: all(m.owned for m in members) and sorted(p for m in members for p in set(m.owned)) == list(range(6)),
                lambda: f"disjoint and complete assignments: {[(m.owned, m.lost, m.errors) for m in members]}")
-
-
-def features(server, *arguments):
-    done = subprocess.run([server.command[0], "features", "-b", server.bootstrap, "--format", "json", *arguments],
-                          stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    check(done.returncode == 0, done.stderr)
-    return {feature["name"]: feature["level"] for feature in json.loads(done.stdout)}
 
 
 @pytest.mark.seconds(45)
@@ -117,7 +108,7 @@ def test_an_existing_directory_keeps_its_feature_levels(test):
 @pytest.mark.seconds(30)
 @pytest.mark.jvm
 def test_back_to_kafka_3_9_2(test):
-    hands = Hands(test, "weir", properties=LONG_SESSIONS)
+    hands = Hands(test, "weir", properties={**LONG_SESSIONS, "log.dirs.format.release": "4.0"})
     server = hands.broker
     topic = topic_of(test, server, partitions=6)
     member = Member(server, topic, CONSUMER)

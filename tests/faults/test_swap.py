@@ -1,15 +1,12 @@
 """Folders that change hands: weir, Apache Kafka 4.4.0 and 3.9.2, with idempotent producers and transactions."""
 
-import re
-import subprocess
-
 import pytest
 
 from weirtest import brokers
 from weirtest import jvm
 from weirtest import wire
-from weirtest.kit import Failed, check, equal, wait_until
-from weirtest.weir import Weir, admin, files_of, fill, read_all, topic_of
+from weirtest.kit import check, equal, wait_until
+from weirtest.weir import Weir, admin, features, fill, read_all, topic_of
 
 pytestmark = pytest.mark.jvm
 
@@ -222,30 +219,13 @@ def test_formatted_by_kafka_storage_sh(test):
     options = {"ports": ports, "dynamic_quorum": True}
     # So that each start leaves a snapshot, which must hold the voters.
     snapshots = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
-    tool = lambda kind, broker, *arguments: subprocess.run(
-        [*brokers.java_command(kind), "org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", broker.bootstrap,
-         *arguments], capture_output=True, text=True, stdin=subprocess.DEVNULL)
 
     def kafka(number):
         return brokers.Broker("kafka-4.4.0", test.scratch / f"{number}-kafka", {"log.dirs": str(data)}, heap="256m",
                               java_options=jvm.quick("4.4.0"), format_options=["--standalone"], **options)
     server = kafka(1)
-    topics = [topic_of(test, server, "kafka")]
+    topics, levels = [topic_of(test, server, "kafka")], features(server, "--describe")
     records = fill(server, topics[0], 100)
-    check(server.stop() in (0, 143), "clean stop of Kafka")
-    before = files_of(data)
-    try:
-        Weir(test, "refused", data=data, overrides=snapshots, **options)
-        raise Failed("features that are not served were accepted")
-    except SystemExit as e:
-        said = str(e)
-    told = re.search(r"downgrade( --feature [a-z.]+=0)+", said)
-    check(told and "eligible.leader.replicas.version at level" in said and "share.version" not in said, said)
-    equal({k: v for k, v in files_of(data).items() if k != ".lock"}, {k: v for k, v in before.items() if k != ".lock"}, "files")
-    test.prove("with Kafka 4.4 features that weir does not support, startup is refused and no file changes")
-    server.start()
-    done = tool("4.4.0", server, *told.group().split())
-    check(done.returncode == 0, done.stdout + done.stderr)
     check(server.stop() in (0, 143), "clean stop of Kafka")
     for turn in range(2):
         server = Weir(test, f"weir-{turn}", data=data, overrides=snapshots, **options)
@@ -260,10 +240,11 @@ def test_formatted_by_kafka_storage_sh(test):
         check(found >= set(topics), f"topics that are lost: {set(topics) - found}")
         topics.append(topic_of(test, server, "kafka"))
         check(server.stop() in (0, 143), "clean stop of Kafka")
-    test.prove("after downgrading them as the message describes, weir and Kafka alternate on weir's snapshots and keep "
-               "every topic and record")
+    test.prove("at Kafka 4.4's default feature levels, weir and Kafka alternate on weir's snapshots and keep every topic and record")
     data = test.scratch / "ours"
     server = Weir(test, "ours", data=data, **options)
+    # kraft.version is a control record of the quorum, which a standalone server does not report.
+    equal(features(server, "--describe"), {name: level for name, level in levels.items() if name != "kraft.version"}, "the levels of a new directory")
     topic = topic_of(test, server)
     records = fill(server, topic, 100)
     equal(server.stop(), 0, "exit code")

@@ -148,8 +148,11 @@ def test_the_minimum_budget_is_what_startup_needs(test):
 @pytest.mark.jvm
 def test_takeover_of_kafka_4_4_0_with_its_default_features(test):
     kafka = brokers.Broker("kafka-4.4.0", test.scratch / "kafka", heap="256m", java_options=jvm.quick("4.4.0"))
-    contains(blockers(test, kafka.dir / "server.properties"), "features: ", "--feature eligible.leader.replicas.version=0")
-    test.prove("blocked, with the command that turns the features off")
+    records = populate(kafka)
+    equal(report(test, kafka.dir / "server.properties")["blockers"], [], "the blockers")
+    kafka.kill()
+    equal(read_all(Weir(test, data=kafka.data), "orders"), records, "the records")
+    test.prove("the plan has no blocker, and weir starts on the directory after kill -9")
 
 
 @pytest.mark.full

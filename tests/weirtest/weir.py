@@ -1,6 +1,7 @@
 """A weir server to do harm to: its files, its log, its metrics, and what clients were promised by it."""
 
 import hashlib
+import json
 import re
 import resource
 import shutil
@@ -89,6 +90,14 @@ class Weir(brokers.Broker):
 
     def lives(self):
         check(self.process.poll() is None, f"the server ended with {self.process.returncode}:\n{self.tail()}")
+
+
+def features(server, *arguments):
+    """Runs `weir features` and returns the levels that it prints."""
+    done = subprocess.run([brokers.BINARY, "features", "-b", server.bootstrap, "--format", "json", *arguments],
+                          stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    check(done.returncode == 0, done.stderr)
+    return {feature["name"]: feature["level"] for feature in json.loads(done.stdout)}
 
 
 def files_of(directory):

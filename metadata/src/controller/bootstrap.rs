@@ -5,7 +5,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::UnknownTags;
 
-use super::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
+use super::{GROUP_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use crate::image::MetadataReplay;
 use crate::metadata_version;
 use crate::properties::{BrokerConfig, keys};
@@ -24,17 +24,20 @@ pub fn bootstrap_records(level: i16, features: &[(&str, i16)]) -> Vec<VersionedR
         .collect()
 }
 
-/// The bootstrap records of a directory that this server formats: the features that `log.dirs.format.release` has, at their
-/// highest levels. None of them needs a higher `metadata.version`, so each can be lowered to 0 again.
+/// The bootstrap records of a directory that this server formats. By default, it gets the levels of a new Kafka 4.4 directory.
+/// For an older `log.dirs.format.release`, it gets the `metadata.version` of Kafka 3.9 and only features that can be lowered to 0 again.
 pub fn new_cluster_records(config: &BrokerConfig) -> Vec<VersionedRecord> {
-    let enabled: &[&str] = match config.get(keys::LOG_DIRS_FORMAT_RELEASE).as_str() {
-        "3.9" => &[],
-        "4.0" => &[GROUP_VERSION, TRANSACTION_VERSION],
-        _ => &[GROUP_VERSION, TRANSACTION_VERSION, SHARE_VERSION, STREAMS_VERSION],
-    };
-    let others = SUPPORTED_FEATURES.iter().filter(|it| enabled.contains(&it.name));
+    let (level, is_enabled): (i16, fn(&str) -> bool) =
+        match config.get(keys::LOG_DIRS_FORMAT_RELEASE).as_str() {
+            "3.9" => (metadata_version::DEFAULT_LEVEL, |_| false),
+            "4.0" => {
+                (metadata_version::DEFAULT_LEVEL, |name| [GROUP_VERSION, TRANSACTION_VERSION].contains(&name))
+            }
+            _ => (metadata_version::MAXIMUM_LEVEL, |name| name != metadata_version::FEATURE_NAME),
+        };
+    let others = SUPPORTED_FEATURES.iter().filter(|it| is_enabled(it.name));
     let levels: Vec<(&str, i16)> = others.map(|feature| (feature.name, feature.max_level)).collect();
-    bootstrap_records(metadata_version::DEFAULT_LEVEL, &levels)
+    bootstrap_records(level, &levels)
 }
 
 /// The records that a controller appends first, in one batch. An empty log gets the bootstrap records in a transaction

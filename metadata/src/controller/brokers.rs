@@ -127,15 +127,7 @@ impl Controller<'_> {
                 }
                 let lead = partition.leader == NO_LEADER && may_lead(partition, broker_id);
                 if lead || (raise_leader_epochs && partition.leader == broker_id) {
-                    let in_sync = partition.isr.contains(&broker_id);
-                    records.push(self.at_level(PartitionChangeRecord {
-                        partition_id: partition.partition_id,
-                        topic_id: topic.id(),
-                        leader: broker_id,
-                        // An eligible replica that leads becomes the ISR.
-                        isr: (!in_sync).then(|| vec![broker_id]),
-                        ..Default::default()
-                    }));
+                    records.push(self.at_level(election(topic.id(), partition, broker_id)));
                 }
             }
         }
@@ -292,9 +284,27 @@ impl Controller<'_> {
     }
 }
 
+/// Kafka removes a broker from the eligible replicas when it registers after a crash. If no replica is left, the last known leader is elected.
 fn may_lead(partition: &Partition, broker_id: i32) -> bool {
-    partition.replicas.contains(&broker_id)
-        && (partition.isr.contains(&broker_id) || partition.eligible_leader_replicas.contains(&broker_id))
+    let Partition { replicas, isr, eligible_leader_replicas: eligible, last_known_elr, .. } = partition;
+    let is_last_leader = isr.is_empty() && eligible.is_empty() && **last_known_elr == [broker_id];
+    replicas.contains(&broker_id)
+        && (isr.contains(&broker_id) || eligible.contains(&broker_id) || is_last_leader)
+}
+
+/// The change that makes `leader` the leader. A replica from outside the ISR becomes the whole ISR, which leaves no other replica eligible.
+pub(super) fn election(topic_id: Uuid, partition: &Partition, leader: i32) -> PartitionChangeRecord {
+    let replaces_isr = !partition.isr.contains(&leader);
+    let cleared = |replicas: &[i32]| (replaces_isr && !replicas.is_empty()).then(Vec::new);
+    PartitionChangeRecord {
+        partition_id: partition.partition_id,
+        topic_id,
+        leader,
+        isr: replaces_isr.then(|| vec![leader]),
+        eligible_leader_replicas: cleared(&partition.eligible_leader_replicas),
+        last_known_elr: cleared(&partition.last_known_elr),
+        ..Default::default()
+    }
 }
 
 fn end_point(listener: &Listener) -> BrokerEndpoint {

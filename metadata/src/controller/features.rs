@@ -32,6 +32,10 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const SHARE_VERSION: &str = "share.version";
 /// The feature whose level 1 enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
+/// The feature whose level 1 enables eligible leader replicas (KIP-966). It has no effect on a partition with one replica.
+const ELR_VERSION: &str = "eligible.leader.replicas.version";
+/// `metadata.version` 4.0-IV1, the first whose partition records can hold eligible leader replicas.
+const FIRST_LEVEL_WITH_ELR: i16 = 23;
 
 /// The features of this server. One is listed here only when what it stands for is served.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
@@ -44,6 +48,7 @@ pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     SupportedFeature { name: TRANSACTION_VERSION, min_level: 0, max_level: 2 },
     SupportedFeature { name: SHARE_VERSION, min_level: 0, max_level: 2 },
     SupportedFeature { name: STREAMS_VERSION, min_level: 0, max_level: 1 },
+    SupportedFeature { name: ELR_VERSION, min_level: 0, max_level: 1 },
 ];
 
 fn supported(name: &str) -> Option<&'static SupportedFeature> {
@@ -110,6 +115,10 @@ impl Controller<'_> {
             .map(|update| update.feature.as_str())
             .filter(|name| !seen.insert(*name))
             .collect();
+        let requested =
+            request.feature_updates.iter().find(|it| it.feature == metadata_version::FEATURE_NAME);
+        let metadata_level =
+            requested.map_or(self.image.features().metadata_version(), |it| it.max_version_level);
         for update in &request.feature_updates {
             let result = if repeated.contains(update.feature.as_str()) {
                 Err(ApiError::invalid_request(format!(
@@ -117,7 +126,7 @@ impl Controller<'_> {
                     update.feature
                 )))
             } else {
-                self.update_feature(update, &mut batch)
+                self.update_feature(update, metadata_level, &mut batch)
             };
             if let Err(error) = result {
                 failed = Some(error);
@@ -146,7 +155,13 @@ impl Controller<'_> {
         })
     }
 
-    fn update_feature(&self, update: &FeatureUpdateKey, batch: &mut Batch<'_>) -> Result<(), ApiError> {
+    /// `metadata_level` is the `metadata.version` after the request.
+    fn update_feature(
+        &self,
+        update: &FeatureUpdateKey,
+        metadata_level: i16,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), ApiError> {
         let (name, level) = (update.feature.as_str(), update.max_version_level);
         let refuse = |reason: String| {
             Err(ApiError::new(
@@ -185,6 +200,11 @@ impl Controller<'_> {
         }
         if level > current && upgrade_type != 1 {
             return refuse("Can't downgrade to a newer version.".to_owned());
+        }
+        if name == ELR_VERSION && level > 0 && metadata_level < FIRST_LEVEL_WITH_ELR {
+            return refuse(format!(
+                "ELRV_{level} could not be set to {level} because it depends on metadata.version level {FIRST_LEVEL_WITH_ELR}"
+            ));
         }
         if name == metadata_version::FEATURE_NAME && downgrade_loses_metadata(current, level) {
             let reason = if upgrade_type == 3 {

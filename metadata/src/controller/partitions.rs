@@ -6,6 +6,7 @@ use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 
 use super::batch::Batch;
+use super::brokers::election;
 use super::topic_name::shown;
 use super::{ApiError, Controller, ControllerResult};
 use crate::image::{NO_LEADER, Partition, TopicImage};
@@ -182,14 +183,9 @@ impl Controller<'_> {
             partition.replicas.iter().filter(active).find(in_sync)
         };
         let change = |leader: i32, unclean: bool| {
-            let in_isr = partition.isr.contains(&leader);
             MetadataRecord::PartitionChange(PartitionChangeRecord {
-                partition_id,
-                topic_id: topic.id(),
-                leader,
-                isr: (!in_isr).then(|| vec![leader]),
                 leader_recovery_state: if unclean { 1 } else { -1 },
-                ..Default::default()
+                ..election(topic.id(), partition, leader)
             })
         };
         let (code, message) = match (clean, election_type) {

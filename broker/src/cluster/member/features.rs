@@ -3,15 +3,13 @@
 use weir_metadata::controller::{SUPPORTED_FEATURES, SupportedFeature};
 use weir_metadata::metadata_version::{self, FEATURE_NAME, MAXIMUM_LEVEL, MINIMUM_LEVEL};
 
-/// The controllers implement these; a broker only has to cooperate.
-const OF_CONTROLLERS: [SupportedFeature; 2] = [
-    SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 },
-    SupportedFeature { name: "eligible.leader.replicas.version", min_level: 0, max_level: 1 },
-];
+/// The controllers implement this feature; a broker only has to cooperate.
+const KRAFT_VERSION: SupportedFeature =
+    SupportedFeature { name: "kraft.version", min_level: 0, max_level: 1 };
 
 /// What the registration advertises. While this broker is registered, the controllers refuse to enable anything else.
 pub(crate) fn supported_features() -> impl Iterator<Item = &'static SupportedFeature> {
-    SUPPORTED_FEATURES.iter().chain(&OF_CONTROLLERS)
+    SUPPORTED_FEATURES.iter().chain([&KRAFT_VERSION])
 }
 
 /// Checks finalized feature levels. The error has the commands that change them, addressed to `controller`.

@@ -105,7 +105,7 @@ fn log_directories_have_the_sizes_of_their_partitions_and_disks() {
 
 #[test]
 fn feature_upgrades_are_reported_to_every_client() {
-    let running = Running::start("");
+    let running = Running::start("log.dirs.format.release=4.0");
     let mut client = running.client();
     let update = |level, upgrade_type| UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {

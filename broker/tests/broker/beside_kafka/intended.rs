@@ -705,7 +705,7 @@ pub(crate) static INTENDED: &[Intended] = &[
     intended(
         (ApiKey::ApiVersions, ""),
         "supported_features",
-        ("7 elements", "5 elements"),
+        ("7 elements", "6 elements"),
         "a feature is listed when it is served",
     ),
     intended(

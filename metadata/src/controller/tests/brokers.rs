@@ -127,6 +127,29 @@ fn partitions_that_kafka_left_without_a_leader_get_one() {
 }
 
 #[test]
+fn an_eligible_replica_or_the_last_known_leader_becomes_the_isr() {
+    for (eligible, last_known) in [(vec![1], vec![1]), (vec![], vec![1])] {
+        let mut world = World::new("");
+        world.append(&bootstrap_records(33, &[("eligible.leader.replicas.version", 1)]));
+        assert_eq!((unsupported_features(world.image()), world.create(topic("t", 1, 1))), (None, ok()));
+        let topic_id = world.image().topics().by_name("t").unwrap().id();
+        let stopped = PartitionChangeRecord {
+            topic_id,
+            leader: NO_LEADER,
+            isr: Some(Vec::new()),
+            eligible_leader_replicas: Some(eligible),
+            last_known_elr: Some(last_known),
+            ..Default::default()
+        };
+        world.append(&[MetadataRecord::from(stopped).at_level(33)]);
+        world.start(2, true);
+        let partition = world.image().topics().partition(topic_id, 0).unwrap();
+        assert_eq!((partition.leader, &*partition.isr), (1, &[1][..]));
+        assert!(partition.eligible_leader_replicas.is_empty() && partition.last_known_elr.is_empty());
+    }
+}
+
+#[test]
 fn producer_ids_come_in_blocks_that_never_repeat() {
     let mut world = World::new("");
     for first in [0, 1000, 2000] {
@@ -174,7 +197,9 @@ fn features_move_only_inside_what_is_served() {
     refused(update("group.version", 2, 1), "only supports versions 0-1");
     assert_eq!(update("group.version", 1, 1), ok());
     assert_eq!(update("group.version", 0, 2), ok());
+    refused(update("eligible.leader.replicas.version", 1, 1), "depends on metadata.version level 23");
     assert_eq!(update("metadata.version", 25, 1), ok());
+    assert_eq!(update("eligible.leader.replicas.version", 1, 1), ok());
     refused(update("metadata.version", 24, 1), "without setting the upgrade type");
     assert_eq!(update("metadata.version", 23, 2), ok());
     refused(update("metadata.version", 21, 2), "might delete metadata information");
