@@ -1,4 +1,4 @@
-# See docs/install.md.
+# See docs/guide/deploy.md.
 ARG KAFKA_IMAGE=apache/kafka:4.4.0
 
 FROM rust:1.95-bookworm AS build

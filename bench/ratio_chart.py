@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws the table of ratios in docs/performance.md as docs/performance.svg. With --check, fails if the chart is out of date."""
+"""Draws the table of ratios in bench/README.md as bench/ratios.svg. With --check, fails if the chart is out of date."""
 
 import argparse
 import html
@@ -7,7 +7,7 @@ import math
 import sys
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "performance.md"
+PAGE = Path(__file__).resolve().with_name("README.md")
 WIDTH, LEFT, RIGHT, TOP, ROW = 860, 450, 800, 52, 18
 TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)
 # Readable on light and dark pages.
@@ -44,7 +44,7 @@ def draw(page: str) -> str:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true")
-    chart, path = draw(PAGE.read_text("utf-8")), PAGE.with_suffix(".svg")
+    chart, path = draw(PAGE.read_text("utf-8")), PAGE.with_name("ratios.svg")
     if not parser.parse_args().check:
         path.write_text(chart, "utf-8")
     elif path.read_text("utf-8") != chart:

@@ -7,7 +7,7 @@
 4. Kafka's own producers and consumers repeat a part of the load, at their default timeouts.
 5. Kafka takes the cluster back, and reads what either has tiered.
 
-Prints a table, writes docs/replay.svg, and exits with 1 if a step does not hold. docs/replay.md describes the method.
+Prints a table, writes docs/images/replay.svg, and exits with 1 if a step does not hold. bench/replay.md describes the method.
 Needs tests/setup.sh and tests/tier/setup.sh, 10 GiB of memory and 24 GB in TMPDIR. WEIR_BIN names the binary."""
 
 import argparse
@@ -44,7 +44,7 @@ from weirtest.node import Node
 from weirtest.tiered import await_offloaded, produce_all
 
 WEIR_BIN = Path(os.environ.get("WEIR_BIN", ROOT / "target" / "release" / "weir"))
-CHART = ROOT / "docs" / "replay.svg"
+CHART = ROOT / "docs" / "images" / "replay.svg"
 # The incident's failure: the error, with a network thread among its frames.
 FAILURE = re.compile(r"OutOfMemoryError: (Cannot reserve (\d+) bytes of direct buffer memory.*)\n(?:\tat .*\n)*?\tat kafka\.network\.Processor\.poll")
 THREAD_GROUPS = ("remote-log readers", f"network {CLIENT_LISTENER}", "request handlers", "replica fetchers")

@@ -42,7 +42,10 @@ gzip -9n "$share"/man/man1/*.1
 "$weir" generate completions fish >"$share/fish/vendor_completions.d/weir.fish"
 install -Dm644 "$root/packaging/server.properties" "$tree/etc/weir/server.properties"
 install -Dm644 -t "$share/doc/weir" "$root"/{README.md,CHANGELOG.md,LICENSE}
-install -Dm644 -t "$share/doc/weir/docs" "$root"/docs/*.{md,svg}
+install -Dm644 -t "$share/doc/weir/docs" "$root/docs/README.md"
+for part in guide reference images; do
+  install -Dm644 -t "$share/doc/weir/docs/$part" "$root/docs/$part"/*
+done
 install -Dm644 -t "$share/weir/monitoring" "$root"/packaging/monitoring/*
 
 if $with_deb; then

@@ -1,5 +1,5 @@
 //! Keeps the guide true: its code is compiled, and its option tables are compared with the configurations.
-#![doc = include_str!("../../docs/client.md")]
+#![doc = include_str!("../../docs/reference/client.md")]
 
 use std::fmt::Debug;
 
@@ -7,7 +7,7 @@ use regex::Regex;
 
 use crate::{ClientConfig, ConsumerConfig, ProducerConfig, Result};
 
-const GUIDE: &str = include_str!("../../docs/client.md");
+const GUIDE: &str = include_str!("../../docs/reference/client.md");
 
 #[test]
 fn the_first_program_is_the_quickstart_example() {
@@ -40,5 +40,5 @@ fn check_table<C: Default + Debug>(
     let declared: Vec<_> =
         declaration.captures_iter(source).map(|row| format!("{} {}", &row[1], &row[2])).collect();
     assert!(!declared.is_empty());
-    assert_eq!(listed, declared, "the {section} options of docs/client.md");
+    assert_eq!(listed, declared, "the {section} options of docs/reference/client.md");
 }

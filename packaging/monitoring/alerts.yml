@@ -1,4 +1,4 @@
-# Prometheus alert rules for weir; see docs/monitoring.md.
+# Prometheus alert rules for weir; see docs/reference/monitoring.md.
 groups:
   - name: weir-memory
     rules:

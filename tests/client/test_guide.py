@@ -47,7 +47,7 @@ def cell(default):
 
 @pytest.mark.jvm
 def test_option_tables(t):
-    guide, rows = (brokers.ROOT / "docs" / "client.md").read_text(), 0
+    guide, rows = (brokers.ROOT / "docs" / "reference" / "client.md").read_text(), 0
     for section in JAVA_CONFIGS:
         java = java_defaults(t, section)
         table = guide.split(f"### {section} options\n")[1].split("\n#")[0]

@@ -22,7 +22,7 @@ def expect_no_anomaly(test: Context, case: Case) -> None:
 @pytest.mark.seconds(30)
 @pytest.mark.parametrize("seed, version", [(7, KAFKA_4), (85, KAFKA_3)])
 def test_a_fixed_seed(test: Context, seed: int, version: str) -> None:
-    """Without group members, which test_chaos.py has: one has stalled for an unknown reason (docs/randomized-testing.md)."""
+    """Without group members, which test_chaos.py has: one has stalled for an unknown reason (tests/randomized-testing.md)."""
     expect_no_anomaly(test, Case(seed, WEIR, version, rounds=1, has_members=False))
 
 

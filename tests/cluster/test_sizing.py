@@ -1,4 +1,4 @@
-"""Measures what a peer, a replica and another broker's partition cost, for the sizing table of docs/cluster-runbook.md."""
+"""Measures what a peer, a replica and another broker's partition cost, for the sizing table of docs/guide/size-memory.md."""
 
 import json
 import urllib.request

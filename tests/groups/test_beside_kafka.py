@@ -19,7 +19,7 @@ PROPERTIES = {
     "group.share.record.lock.duration.ms": 60_000, "group.streams.initial.rebalance.delay.ms": 0, "group.streams.num.standby.replicas": 1,
     **{f"group.{kind}.{name}": value for kind in ("share", "streams")
        for name, value in (("assignment.interval.ms", 0), ("assignor.offload.enable", "false"))}}
-# docs/limits.md explains each. All but the topology description (93) are advertised by a cluster member.
+# docs/reference/limits.md explains each. All but the topology description (93) are advertised by a cluster member.
 MISSING_APIS = {80, 81, 93, 94}
 
 

@@ -110,15 +110,15 @@ def test_tiered_storage_serves_confluents_series(test):
 
 
 def test_the_manual_counts_the_list(test):
-    text = (brokers.ROOT / "docs" / "monitoring.md").read_text()
+    text = (brokers.ROOT / "docs" / "reference" / "monitoring.md").read_text()
     for key, title in DASHBOARDS.items():
         verdicts = [verdict for name, _, dashboards, verdict in listed() if key in dashboards and name.startswith(("kafka_", "process_"))]
         counts = [sum(is_served(it, "tiered", *kinds) for it in verdicts) for kinds in (("standalone", "member"), ("standalone",), ("member",))]
         row = " | ".join(map(str, [len(verdicts), *counts]))
-        check(re.search(rf"^\| {title} .*\| {row} \|$", text, re.MULTILINE), f"docs/monitoring.md must count {row} for {title}")
+        check(re.search(rf"^\| {title} .*\| {row} \|$", text, re.MULTILINE), f"docs/reference/monitoring.md must count {row} for {title}")
     absent = [name for name, _, _, verdict in listed() if name.startswith("kafka_") and not verdict.startswith("served")]
     equal([name for name in absent if name not in text], [], "absent series that the manual does not explain")
-    test.prove("docs/monitoring.md has the list's counts, and names each absent series")
+    test.prove("docs/reference/monitoring.md has the list's counts, and names each absent series")
 
 
 @pytest.mark.full

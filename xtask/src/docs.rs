@@ -1,4 +1,4 @@
-//! Pages of the documentation that are made from tables: `docs/properties.md`.
+//! Generates `docs/reference/properties.md` from the property table.
 //!
 //! The crate that owns the table writes the page; it is run, not linked, so that this program builds while the code
 //! that it generates does not.
@@ -16,8 +16,8 @@ pub fn write() -> Result<(), String> {
         .output()
         .map_err(|error| format!("cannot run the example `properties`: {error}"))?;
     if !made.status.success() {
-        return Err(format!("cannot generate docs/properties.md: {}", made.status));
+        return Err(format!("cannot generate docs/reference/properties.md: {}", made.status));
     }
-    let path = generate::root().join("docs/properties.md");
+    let path = generate::root().join("docs/reference/properties.md");
     std::fs::write(&path, made.stdout).map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -12,7 +12,7 @@ usage: cargo xtask COMMAND
       --rest           only the tests that --all adds
   generate [--check]   generate protocol/src/messages from protocol/schema, or check that it is up to date
   corpus               generate the fuzz corpus of the messages
-  docs                 generate docs/properties.md";
+  docs                 generate docs/reference/properties.md";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -44,7 +44,7 @@ pub(super) fn check_voters(config: &BrokerConfig) -> Result<(), String> {
     {
         return Err(format!(
             "the metadata log in {dir} has this node as its only voter, but controller.quorum.voters names several, and a \
-             static quorum cannot grow; see docs/cluster-runbook.md, \"Move a standalone server into a cluster\""
+             static quorum cannot grow; see docs/reference/cluster-runbook.md, \"Move a standalone server into a cluster\""
         ));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The comparison as JSON. The schema is documented in `docs/doctor.md`; fields are added, never renamed.
+//! The comparison as JSON. The schema is documented in `docs/reference/doctor.md`; fields are added, never renamed.
 
 use serde_json::{Value, json};
 

@@ -47,7 +47,7 @@ impl Diagnosis {
         report::html_with_summary(evidence, dumps, &self.findings, &summary, language)
     }
 
-    /// The summary as JSON; `docs/doctor.md` lists the fields.
+    /// The summary as JSON; `docs/reference/doctor.md` lists the fields.
     pub fn summary_json(&self, language: Language) -> Value {
         let mut fields = Map::new();
         fields.insert("inconclusive".into(), self.is_inconclusive.into());

@@ -15,7 +15,7 @@ struct Shown<'p> {
     breaking: &'p [usize],
 }
 
-/// The plan as JSON; the schema is documented in `docs/doctor.md`.
+/// The plan as JSON; the schema is documented in `docs/reference/doctor.md`.
 pub fn json(plan: &JvmPlan, problems: &[Problem], language: Language) -> Value {
     let breaking = plan.breaking();
     let terms = plan.terms.iter().enumerate().map(|(index, term)| {

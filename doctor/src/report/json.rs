@@ -1,4 +1,4 @@
-//! The account as JSON. The schema is documented in `docs/doctor.md`; fields are added, never renamed.
+//! The account as JSON. The schema is documented in `docs/reference/doctor.md`; fields are added, never renamed.
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
@@ -234,7 +234,7 @@ mod tests {
     use crate::report::html::tests::{heap, texts};
     use crate::verify::{Options, verify};
 
-    const DOCS: &str = include_str!("../../../docs/doctor.md");
+    const DOCS: &str = include_str!("../../../docs/reference/doctor.md");
 
     /// A part of the documentation, by its title.
     fn section(title: &str) -> &'static str {

@@ -186,7 +186,7 @@ impl Verification {
         }
     }
 
-    /// As JSON; the schema is documented in `docs/doctor.md`.
+    /// As JSON; the schema is documented in `docs/reference/doctor.md`.
     pub fn to_json(&self, language: Language) -> Value {
         let checks: Vec<_> = self
             .checks

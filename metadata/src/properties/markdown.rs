@@ -1,4 +1,4 @@
-//! The property table as a page of Markdown: `docs/properties.md`, written by `cargo xtask docs`.
+//! The property table as a page of Markdown: `docs/reference/properties.md`, written by `cargo xtask docs`.
 //!
 //! Supported properties come first, each with its description. The others follow, each with the reason.
 
@@ -57,7 +57,7 @@ pub fn to_markdown() -> String {
 
 fn kafka_3_9(page: &mut String) {
     page.push_str(
-        "\n## Kafka 3.9\n\nThe tables above are Kafka 4's. A [node that follows Kafka 3.9](install.md#defaults-and-validation) \
+        "\n## Kafka 3.9\n\nThe tables above are Kafka 4's. A [node that follows Kafka 3.9](takeover.md#defaults-and-validation) \
          describes the properties\nmarked (3.9) instead of those marked (4.x), refuses topic configs marked (4.x), and \
          differs as listed here.\n\n| Property | Differs in | On such a node |\n|---|---|---|\n",
     );
@@ -111,6 +111,8 @@ fn cells(row: &Property) -> String {
         _ => "",
     };
     let default = match row.default {
+        // Writing the default into the file skips the check for a missing disk, so the page must not suggest it.
+        _ if row.name == "log.dirs.auto.format" => "unset".to_owned(),
         None => String::new(),
         Some("") => "`\"\"`".to_owned(),
         Some(text) => format!("`{text}`"),

@@ -13,7 +13,7 @@ use crate::MetadataError;
 const VOTERS: &str = keys::CONTROLLER_QUORUM_VOTERS.name;
 const BOOTSTRAP: &str = keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name;
 const ONE_OF_SEVERAL: &str = "a standalone server cannot be one of several controllers; for a combined node, set \
-    process.roles=broker,controller and kafka.controller.enable=true (docs/combined-nodes.md)";
+    process.roles=broker,controller and kafka.controller.enable=true (docs/reference/combined-nodes.md)";
 pub(super) const JOIN_AS_BROKER: &str =
     "to join as a broker, set process.roles=broker and remove the controller listener from listeners";
 

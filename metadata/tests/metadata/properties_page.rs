@@ -1,4 +1,4 @@
-//! `docs/properties.md` is what the table says.
+//! `docs/reference/properties.md` is what the table says.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use weir_metadata::properties::{properties, to_markdown};
 
 #[test]
 fn the_page_of_the_properties_is_fresh() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/properties.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/properties.md");
     let found = std::fs::read_to_string(&path).unwrap();
     let difference =
         found.lines().zip(to_markdown().lines().map(str::to_owned)).find(|(old, new)| old != new);

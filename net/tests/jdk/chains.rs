@@ -14,7 +14,7 @@ use weir_net::{ConnectionState, Receiver, Transport, WINDOW_BYTES};
 
 use crate::oracle::{self, ask};
 
-/// What the JDK accepts and weir refuses: the case, words of weir's error, and words of its entry in docs/tls.md.
+/// What the JDK accepts and weir refuses: the case, words of weir's error, and words of its entry in docs/reference/tls.md.
 const STRICTER: &[(&str, &str, &str)] = &[
     ("issued by a trusted version 1 certificate from an authority", "is not an authority", "not self-signed"),
     (
@@ -53,7 +53,7 @@ const STRICTER_STORES: &[(&str, &str, &str)] = &[
     ("store-SHA1-RC4-128.pem", "openssl pkcs8", "RC4"),
     ("store-MD5-DES.pem", "openssl pkcs8", "PBE-MD5-DES"),
 ];
-const DOCS: &str = include_str!("../../../docs/tls.md");
+const DOCS: &str = include_str!("../../../docs/reference/tls.md");
 const PASSWORD: &str = "changeit";
 const EURO_PASSWORD: &str = "change\u{20ac}";
 
@@ -202,7 +202,7 @@ impl Comparison {
         let docs = DOCS.split_whitespace().collect::<Vec<_>>().join(" ");
         for (index, (name, _, entry)) in stricter.iter().enumerate() {
             assert!(self.stricter.contains(&index), "weir is not stricter about {name}");
-            assert!(docs.contains(entry), "docs/tls.md lacks {entry:?}");
+            assert!(docs.contains(entry), "docs/reference/tls.md lacks {entry:?}");
         }
         (self.both_accept, self.both_refuse)
     }

@@ -1,1 +1,1 @@
-"""A seeded operator that combines faults and admin actions under load; see docs/randomized-testing.md."""
+"""A seeded operator that combines faults and admin actions under load; see tests/randomized-testing.md."""

@@ -124,7 +124,7 @@ class Operator:
     def _work_around_faults(self) -> None:
         self.faults.end_transient()
         liveness = Liveness(self.clients)
-        # A broker may be unable to inherit a full budget of groups (docs/cluster-runbook.md).
+        # A broker may be unable to inherit a full budget of groups (docs/guide/size-memory.md).
         self._eventually(lambda: liveness.partitions() + ([] if self.actions.filler_groups else liveness.coordinators()),
                          when="before brokers and disks are restored")
 

@@ -150,6 +150,6 @@ pub(super) fn advice(name: &str, kind: StoreKind) -> String {
         |known: &&str| if known.contains(&name) { 1 } else { strsim::damerau_levenshtein(known, &name) };
     match names.min_by_key(distance).filter(|known| distance(known) <= 4) {
         Some(known) => format!("did you mean rsm.config.{known}?"),
-        None => "remove it; docs/remote-stores.md lists the options".to_string(),
+        None => "remove it; docs/reference/remote-stores.md lists the options".to_string(),
     }
 }

@@ -91,7 +91,7 @@ fn seeded_text_never_panics_the_configuration() {
 
 #[test]
 fn the_manual_lists_every_option_and_variable() {
-    let manual = include_str!("../../../docs/remote-stores.md");
+    let manual = include_str!("../../../docs/reference/remote-stores.md");
     for name in options::OPTIONS.iter().flat_map(|option| [&[option.name], option.variables].concat()) {
         assert!(manual.contains(&format!("`{name}`")), "{name}");
     }

@@ -18,7 +18,7 @@ use crate::properties::PropertyArguments;
 const BLOCKED: u8 = 3;
 
 const FROM_ZOOKEEPER: &str = "this broker runs in ZooKeeper mode, and weir needs KRaft. Migrate the cluster with Apache Kafka \
-    first (docs/cluster-runbook.md, \"From ZooKeeper\"):
+    first (docs/reference/cluster-runbook.md, \"From ZooKeeper\"):
       1. Upgrade all brokers to Kafka 3.9, with inter.broker.protocol.version=3.9.
       2. Format KRaft controllers with the cluster's id. Start them with zookeeper.metadata.migration.enable=true and zookeeper.connect.
       3. Restart each broker with zookeeper.metadata.migration.enable=true and the controllers' quorum and listener properties.

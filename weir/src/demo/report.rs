@@ -12,7 +12,7 @@ use super::remote::RemoteOutcome;
 use super::tally::Outcome;
 use super::{chart, page};
 
-/// Recorded with `bench/attack.py --start kafka-4.4.0 --only large-batch`; see docs/performance.md.
+/// Recorded with `bench/attack.py --start kafka-4.4.0 --only large-batch`; see bench/README.md.
 const KAFKA: [&str; 4] = [
     "Apache Kafka 4.4.0, 1 GiB heap, 80 batches of 79 MiB",
     "peak 1.5 GiB",

@@ -64,7 +64,7 @@ pub(crate) enum MetadataLogError {
     #[error(
         "the metadata log in {dir} belongs to a standalone server or a controller (node {node_id} is a \
          voter of its quorum); start it with process.roles=broker,controller, or give this broker empty log \
-         directories. To take the controller role from a combined node, see docs/cluster-runbook.md, \"From combined nodes to separate \
+         directories. To take the controller role from a combined node, see docs/reference/cluster-runbook.md, \"From combined nodes to separate \
          controllers\""
     )]
     OwnQuorum { dir: PathBuf, node_id: i32 },

@@ -1,4 +1,4 @@
-//! The status page at `/` and its JSON under `/status/`. `docs/monitoring.md` describes the fields.
+//! The status page at `/` and its JSON under `/status/`. `docs/reference/monitoring.md` describes the fields.
 //!
 //! Invariant: every response fits in one [`Document`]. A list that does not fit is cut and has `"truncated": true`.
 
