@@ -1,6 +1,10 @@
 //! The byte stream of a connection: reads, writes and file ranges. Nothing above it touches the socket.
 //!
 //! After a TLS handshake the same calls carry the session's plaintext.
+//!
+//! Reads use poll functions, which respect Tokio's cooperative budget; a loop over `try_*` calls must yield. A short
+//! read means that the socket is drained, so the transport clears Tokio's readiness, which saves a read that would
+//! fail.
 
 use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::os::fd::BorrowedFd;

@@ -3,6 +3,10 @@
 //! Each [`Consumer`] has a thread of its own for fetches and heartbeats. The bridge never calls the language: what the
 //! application has to do is an [`Event`] that a blocking call returns, so a callback runs on the application's thread and may
 //! call the consumer. A blocking call ends after the slice that it is given, and repeating it loses nothing.
+//!
+//! No lock is held during a callback. Between slices, Java checks for an interrupt and Python for signals. Records are
+//! copied and their views released inside the poll, so an application cannot hold the pool. `Dialect` selects the few
+//! behaviours in which Kafka's consumer and librdkafka differ.
 
 mod commits;
 mod consumer;

@@ -5,6 +5,9 @@
 //! cluster, produce requests are read while earlier ones wait for replication (`acks`).
 //! Invariants: a handler's future is on the heap only while it runs, so an idle connection costs its task, its socket
 //! and nothing else; what waits for the peer beyond the plan's charge of a connection holds a lease.
+//!
+//! A stalled connection is closed by shutting down its read side (`ConnectionState::give_up`), not by aborting its
+//! task, so a request that has arrived completely still gets its response.
 
 use std::sync::Arc;
 use std::task::Poll;

@@ -1,4 +1,11 @@
 //! The API table: everything that the request loop knows about an API. An API without a row is not supported.
+//!
+//! Each row states its authorization: `open`, `cluster` (checked before the handler) or `resources` (the handler must
+//! call `Request::access`, which a debug assertion checks). The differential test of ACLs fails for an API without a
+//! probe. The ACL index is part of the metadata image, so a request sees one version of it.
+//!
+//! A controller API has two functions in its row (`Buffered::Controller`). A standalone server runs the handler, and a
+//! cluster member sends the request to the active controller through `forward`.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -7,6 +7,8 @@
 //! Groups come first: transactional ids get a part of what the groups leave, so they never lock out a new group. New
 //! groups leave the ids a small part. In a cluster, state that exists already may also use the `failover` budget, so a
 //! broker can inherit more than it would admit.
+//!
+//! The eviction lock is taken before the lock of any shard.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

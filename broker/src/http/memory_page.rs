@@ -16,6 +16,9 @@
 //! - `connections`: `open`, `limit`, `accepted`, `refused`, `stalled`, `idled`
 //! - `traffic`: `requests`, `bytes_in`, `bytes_out`, `messages_in` since startup
 //! - `limits_reached`: property to number of times
+//!
+//! `budgets` and `Server::budgets` must list only requests and groups, because existing programs wait for them to reach
+//! 0.
 
 use serde_json::{Map, Value, json};
 use weir_budget::{

@@ -1,4 +1,6 @@
 //! The HTTP listener's lifetime: it is open before the broker exists and until the logs are closed.
+//!
+//! `/livez` and `/readyz` lease no memory and touch no disk, so neither load nor recovery delays them.
 
 use std::future::poll_fn;
 use std::io;

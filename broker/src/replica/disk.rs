@@ -2,6 +2,9 @@
 //!
 //! Appends run on the worker that received them, and the runtime has more workers than are admitted. Other calls take a
 //! blocking thread. Further callers wait without a thread, and get an error once the directory is hung.
+//!
+//! A task waits in only one queue at a time. A fetch first looks its records up in a mode that gives up instead of
+//! waiting (`fs/no_wait.rs` in the storage crate), and repeats a miss in the queue.
 
 use std::cell::Cell;
 use std::sync::Arc;

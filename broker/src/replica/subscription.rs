@@ -2,6 +2,8 @@
 //!
 //! Partitions are known by their positions in the session. A position is due from a change until a plan takes it, which the
 //! plan does before it reads the partition.
+//!
+//! A fetch still visits all of its partitions once a second, after a change of metadata, and before it times out.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

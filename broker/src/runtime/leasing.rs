@@ -1,4 +1,9 @@
 //! Waits for memory with a timeout where an unbounded wait could deadlock.
+//!
+//! A request queues without a timeout only behind holders of the same budget, and takes budgets in one order. Produce
+//! takes `streams`, `receive` and `replies`. Other requests take `small` or `control`, then `work`, then `replies` or
+//! `fetch`. Delayed fetches and lookups hold a lease of `waiting`, for which no request waits. No request waits for
+//! `windows` either: a connection without a read window uses its own buffer of 1 KiB.
 
 use std::time::Duration;
 

@@ -5,6 +5,9 @@
 //!
 //! Tokio also keeps the tasks that have yielded on a list of their worker's, from which no other worker takes them. They
 //! are woken from outside too.
+//!
+//! Yield with this module's `yield_now`, because Tokio's own leaves the task with a worker that may block next. Work
+//! that is known to be slow calls `task::block_in_place`.
 
 use std::io;
 use std::pin::Pin;

@@ -2,6 +2,8 @@
 //!
 //! The metadata has the dynamic value, but startup needs it before it reads the metadata: state that fitted in the raised
 //! budget must fit again. A file beside the metadata log therefore repeats it.
+//!
+//! Because the pool can grow, other code must ask a budget for its limit instead of keeping that limit.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

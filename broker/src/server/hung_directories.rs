@@ -2,6 +2,8 @@
 //!
 //! Each has a thread that probes it. The duration of other calls would not do: a large sync or an index rebuild takes long
 //! on a healthy disk too.
+//!
+//! A maintenance round or a fetcher that may be stuck in a hung directory is replaced.
 
 use std::io;
 use std::sync::Arc;

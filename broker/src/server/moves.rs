@@ -1,4 +1,7 @@
 //! Moves replicas between log directories, one at a time, on a thread that exists only while there is one to move.
+//!
+//! A move copies files, not records. It then closes the log, copies the rest and reopens the partition.
+//! `manager/moving` in the storage crate has the order of the renames.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! The work of share groups that spans a partition's leader, the group coordinator and the share coordinator.
+//!
+//! A share fetch reads batch headers without a lock, then acquires what is still available. A partition's task repeats
+//! each update until it is committed or fenced, so nothing is rolled back. A share partition that no session uses is
+//! closed, so that the next member sees an administrator's reset. `__share_group_state` is pruned up to the oldest
+//! snapshot, not compacted.
 
 mod dead_letters;
 mod driver;

@@ -2,6 +2,10 @@
 //!
 //! `driver` starts one `fetch` task per broker. Those admit batches to `memory` and queue them in the `assignment`. `poll`
 //! takes them from there through `delivery` and `decode`.
+//!
+//! Each partition has a version that a seek, eviction, revocation or leader change replaces. The result of a request
+//! applies only if the version is unchanged, so nothing has to be cancelled. A position moves only in the locked step
+//! that returns records, which makes `poll` cancel-safe.
 
 mod assignment;
 mod changes;

@@ -2,6 +2,9 @@
 //!
 //! Every change goes through a method here that keeps the indexes and the charge true and journals the change's record.
 //! `shard::consumer` decides what changes and takes the journal to the log.
+//!
+//! The group changes at once. Its records follow through an ordered outbox, and responses wait for them. Regular
+//! expressions are matched outside the shard's lock.
 
 mod assignment;
 mod assignor;

@@ -5,6 +5,13 @@
 //! the size of a segment moves only after a batch is completely written. The calls are spread over `append.rs`,
 //! `read.rs`, `time.rs`, `flush.rs`, `truncate.rs`, `maintenance.rs`; how a log is opened is in
 //! `recovery/`.
+//!
+//! A watcher registers before it reads the log end, with a memory fence on each side, or it could miss an append
+//! between the two. A batch is readable before the log end offset has moved past it, so an offset beyond the end is
+//! checked again under the writer's lock.
+//!
+//! A new topic can reuse the file paths of a deleted one. A closed log therefore opens no file (`HandleSlot::retire`),
+//! and files are removed under `Log::removing`.
 
 pub(crate) mod append;
 mod body;

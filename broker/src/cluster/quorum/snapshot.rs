@@ -2,6 +2,9 @@
 //!
 //! Invariant: a file under its final name is whole and synced; a snapshot in the making ends in `.part`. One without its
 //! footer was cut short later, and is not read.
+//!
+//! A fix that changes a metadata image needs a new `STAMP`, which makes cluster members fetch their metadata again.
+//! Control records take offsets, so the image must advance past them (`MetadataReplay::skip_to`).
 
 use std::cell::RefCell;
 use std::io::{self, Write};

@@ -6,6 +6,9 @@
 //! under another's.
 //!
 //! While the high watermark stands still, a shard stays loaded and keeps its appends; only their requests time out.
+//!
+//! A shard replays only committed records: while the log end is above the high watermark, its load pauses and it serves
+//! reads. Group timers use the monotonic clock, and stored timestamps use the wall clock (`Usage::set_wall_ahead_ms`).
 
 mod append;
 mod load;

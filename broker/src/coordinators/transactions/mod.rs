@@ -1,4 +1,8 @@
 //! The transaction coordinator in the coordinator runtime: one shard per partition of `__transaction_state`.
+//!
+//! A marker revokes its producer's verification guards, so a slow batch cannot reopen a transaction. At startup, a
+//! standalone server ends the transactions that no coordinator state covers. A cluster member must not end them,
+//! because another broker may be their coordinator.
 
 mod batching;
 mod delivery;

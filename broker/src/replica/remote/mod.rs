@@ -4,6 +4,9 @@
 //! COPY_STARTED and deleted only after DELETE_STARTED, so a crash leaves no object without a record. Each round derives its
 //! work from the table and the log, so after a crash or a failure it continues where it was. Only a leader does any,
 //! and in a cluster only once its table was caught up under its leader epoch.
+//!
+//! A fetch never waits for a store: a separate task downloads the range, checks its CRCs, stores the result and wakes
+//! the fetch. A copy counts only if the store still has an earlier segment (`store_check`).
 
 mod catch_up;
 mod copy;

@@ -1,4 +1,7 @@
 //! Fetches from one broker, on a connection that carries nothing else.
+//!
+//! A fetch's `max_bytes` is a soft reservation. It sizes other fetches but does not block admission, or an idle long
+//! poll would delay a large batch from another broker.
 
 mod aborted;
 mod batches;

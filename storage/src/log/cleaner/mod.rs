@@ -4,6 +4,8 @@
 //! the log up to there, a group of segments at a time (`pass`, `filter`, `output`). Each group replaces its originals
 //! through `.cleaned` and `.swap` files (`swap`). `backlog` decides what is cleanable. Only synced records are mapped,
 //! so a power failure cannot take the record that superseded a removed one.
+//!
+//! Locks are taken in the order `removing`, `pin_files`, `writer`.
 
 mod backlog;
 mod filter;
