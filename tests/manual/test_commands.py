@@ -164,7 +164,7 @@ def test_migration_and_rollback(test):
 
 
 def test_lowering_the_features_for_kafka_3_9(test):
-    server = Weir(test)
+    server = Weir(test, overrides={"log.dirs.format.release": "4.0"})
     terminal = Terminal(test, test.scratch, {"localhost:9092": server.bootstrap})
     terminal.follow(sections(GUIDE / "migrate.md")["Going back to Kafka 3.9"])
     rows = [line.split() for line in terminal.run(f"weir features -b {server.bootstrap} --describe").splitlines()[1:]]

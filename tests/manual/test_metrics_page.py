@@ -20,9 +20,9 @@ HEAD = """# Metrics
 This page lists every metric of `/metrics`. It is generated from running brokers, and a test keeps it true.
 [Monitor](../guide/monitor.md) says which metrics to alert on, and [Monitoring](monitoring.md#differences-from-kafka) how they differ from Kafka's.
 
-The last column says when a metric exists. "Cluster" means a cluster member or a combined node. "TLS", "SASL" and "tiering" mean that the
-feature is configured, and "eviction" that a producer entry has been evicted. The two `weir_child_*` metrics exist with any
-[child JVM](child-jvms.md). A metric with the label `topic` may also have a total without that label.
+The last column says when a metric exists. "Cluster" means a cluster member or a combined node, and "eviction" that a producer entry has
+been evicted. The other words name a feature that must be configured. A metric with the label `topic` may also have a total without that label.
+The list leaves out the metrics of Kafka's controller on a [combined node](combined-nodes.md).
 """
 SECTIONS = {"weir_": "weir's own metrics", "process_": "The process", "": "Metrics with Kafka's names"}
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
@@ -40,7 +40,8 @@ def scrape(server):
 def after_some_requests(server, topic_config=None):
     """Some labels appear only with a topic, a request or an error."""
     client = server.wire()
-    equal(client.create_topic("t", 1, topic_config), 0, "CreateTopics")
+    if not server.partition("t").exists():
+        equal(client.create_topic("t", 1, topic_config), 0, "CreateTopics")
     wait_until(lambda: client.produce("t", 0, wire.batch([b"a"]))[0] == 0, "Produce")
     equal(client.produce("t", 1, wire.batch([b"a"]))[0], 3, "Produce to a missing partition")
     # A request is counted after its response is sent, and before the next request of its connection is read.
@@ -101,14 +102,19 @@ def test_the_page_of_metrics_is_fresh(test):
         "tiering": with_a_tiered_topic(test),
         "eviction": after_an_eviction(test),
     }
-    with Cluster(test, [WEIR], controllers=0, properties={"kafka.controller.enable": "true"}) as cluster:
-        others["cluster"] = after_some_requests(cluster[1])
+    with Cluster(test, [WEIR], controllers=0, overrides={1: {"kafka.controller.enable": "true"}}) as cluster:
+        member = cluster.add_broker(WEIR)
+        cluster.start()
+        cluster.create_topic([[member.id]], name="t")
+        others["cluster"] = after_some_requests(member)
+        # The other metrics of a combined node are its controller's, and depend on the release of Kafka.
+        others["child JVM"] = {name: it for name, it in scrape(cluster[1]).items() if name.startswith("weir_") and name not in others["cluster"]}
     page = render(after_some_requests(Weir(test)), others)
     if os.environ.get("WEIR_WRITE_DOCS") == "1":
         PAGE.write_text(page, "utf-8")
     difference = list(difflib.unified_diff(PAGE.read_text("utf-8").splitlines(), page.splitlines(), n=0, lineterm=""))
     check(not difference, "run this test with WEIR_WRITE_DOCS=1:\n" + "\n".join(difference))
-    test.prove("the page has the metrics of six kinds of broker, with their types, labels and descriptions")
+    test.prove("the page has the metrics of seven kinds of broker, with their types, labels and descriptions")
 
 
 def test_every_metric_in_the_code_is_on_the_page(test):
