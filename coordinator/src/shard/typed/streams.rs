@@ -240,7 +240,7 @@ impl Heartbeat<'_, '_> {
         let topology = Topology::decode(&mut Reader::new(&bytes, decode_budget(bytes.len())), 0);
         let topology = topology.map_err(|_| GroupError::UnknownServerError)?;
         match &self.group.topology {
-            Some(known) if known.value.epoch > sent.epoch || known.value == topology.value => Ok(None),
+            Some(known) if known.value.epoch > sent.epoch || *known == topology => Ok(None),
             Some(_) => {
                 Err(ConsumerError::new(ErrorCode::INVALID_REQUEST, "Topology updates are not supported yet."))
             }

@@ -126,9 +126,8 @@ impl StreamsGroup {
             value: Some(it.value.clone()),
             ..Default::default()
         };
-        let missing = self
-            .subtopologies()
-            .iter()
+        // Of two subtopologies that describe a topic, Kafka follows the one with the greater id.
+        let missing = (self.topology.iter().flat_map(|it| it.sorted().rev()))
             .flat_map(internal_topics)
             .filter(|it| topics.by_name(&it.name).is_none());
         let creatable = missing.filter_map(|topic| {
@@ -171,7 +170,7 @@ fn describe_topology(topology: &Topology, topics: &dyn TopicCatalog) -> Describe
         topic_configs: it.topic_configs.iter().map(|config| pair(&config.key, &config.value)).collect(),
         ..Default::default()
     };
-    let subtopologies = topology.value.subtopologies.iter().map(|it| DescribedStreamsSubtopology {
+    let subtopologies = topology.sorted().map(|it| DescribedStreamsSubtopology {
         subtopology_id: it.subtopology_id.clone(),
         source_topics: it.source_topics.clone(),
         repartition_sink_topics: it.repartition_sink_topics.clone(),

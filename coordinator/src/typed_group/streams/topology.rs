@@ -7,6 +7,7 @@ use weir_protocol::wire::{DecodeError, Reader};
 
 use crate::charge;
 use crate::consumer_group::{ConsumerError, TopicCatalog};
+use crate::partition::java_string_hash;
 
 /// The codes of a heartbeat response's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,24 +62,52 @@ pub(crate) fn task_count(subtopology: &StreamsSubtopology, topics: &dyn TopicCat
     inputs(subtopology).filter_map(|name| topics.by_name(name)).map(|(_, count)| count).max().unwrap_or(0)
 }
 
-/// A heartbeat's topology, sorted by subtopology id. The topology record has the same wire format.
+/// A heartbeat's topology. The topology record has the same wire format.
+///
+/// Partition counts depend on the order of the subtopologies, so `value` has them in Kafka's: that of a `java.util.HashMap` by id.
 #[derive(Debug)]
 pub(crate) struct Topology {
     pub(crate) value: StreamsTopology,
     pub(crate) charge_bytes: usize,
+    /// The indexes of the subtopologies, sorted by id.
+    by_id: Vec<usize>,
+}
+
+/// Ignores the order of the subtopologies.
+impl PartialEq for Topology {
+    fn eq(&self, other: &Self) -> bool {
+        self.value.epoch == other.value.epoch && self.sorted().eq(other.sorted())
+    }
+}
+
+/// The bucket of `key` in a `java.util.HashMap` that has grown to `len` entries. The map iterates by bucket, then in the order of
+/// insertion, unless nine keys share a bucket. That does not happen to the consecutive numbers that Kafka Streams uses.
+fn java_bucket(key: &str, len: usize) -> usize {
+    let buckets = (4 * len).div_ceil(3).next_power_of_two().max(16);
+    let hash = java_string_hash(key) as u32;
+    (hash ^ (hash >> 16)) as usize % buckets
 }
 
 impl Topology {
     /// Input is untrusted.
     pub(crate) fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let mut value = StreamsTopology::decode(reader, version)?;
-        value.subtopologies.sort_unstable_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
-        Ok(Topology { value, charge_bytes: charge::block(reader.charged() * 3 / 2) })
+        let (len, all) = (value.subtopologies.len(), &mut value.subtopologies);
+        all.sort_by_cached_key(|it| java_bucket(&it.subtopology_id, len));
+        let mut by_id = Vec::from_iter(0..len);
+        by_id.sort_unstable_by_key(|index| &all[*index].subtopology_id);
+        Ok(Topology { value, charge_bytes: charge::block(reader.charged() * 3 / 2), by_id })
+    }
+
+    /// The subtopologies by id.
+    pub(super) fn sorted(&self) -> impl DoubleEndedIterator<Item = &StreamsSubtopology> {
+        self.by_id.iter().map(|index| &self.value.subtopologies[*index])
     }
 
     pub(crate) fn subtopology(&self, id: &str) -> Option<&StreamsSubtopology> {
         let all = &self.value.subtopologies;
-        all.binary_search_by(|it| it.subtopology_id.as_str().cmp(id)).ok().map(|index| &all[index])
+        let found = self.by_id.binary_search_by(|index| all[*index].subtopology_id.as_str().cmp(id));
+        found.ok().map(|position| &all[self.by_id[position]])
     }
 
     /// Whether all topics exist with the partition counts that the topology needs.
@@ -96,7 +125,7 @@ impl Topology {
     /// The partition count that each internal topic must have.
     pub(super) fn partition_counts(&self, topics: &dyn TopicCatalog) -> Result<BTreeMap<&str, i32>, Problem> {
         let all = &self.value.subtopologies;
-        if all.windows(2).any(|pair| pair[0].subtopology_id == pair[1].subtopology_id) {
+        if self.sorted().zip(self.sorted().skip(1)).any(|(a, b)| a.subtopology_id == b.subtopology_id) {
             return Err(invalid("Two subtopologies have the same id."));
         }
         let sources = all.iter().flat_map(|it| &it.source_topics).map(String::as_str);
@@ -106,24 +135,47 @@ impl Topology {
                 format!("Source topics {names} are missing."),
             ));
         }
+        // Version 0.2.0 created topics by other rules. Applications that have those topics must keep running.
+        self.decide(topics, Rules::Kafka).or_else(|problem| {
+            let exist =
+                |counts: &BTreeMap<&str, i32>| counts.keys().all(|name| topics.by_name(name).is_some());
+            self.decide(topics, Rules::Weir020).ok().filter(exist).ok_or(problem)
+        })
+    }
+
+    fn decide(&self, topics: &dyn TopicCatalog, rules: Rules) -> Result<BTreeMap<&str, i32>, Problem> {
+        let all: Vec<&StreamsSubtopology> = match rules {
+            Rules::Kafka => self.value.subtopologies.iter().collect(),
+            Rules::Weir020 => self.sorted().collect(),
+        };
         let repartitioned = all.iter().flat_map(|it| &it.repartition_source_topics);
         let fixed: BTreeMap<&str, i32> = repartitioned
             .filter(|it| it.partitions != 0)
             .map(|it| (it.name.as_str(), it.partitions))
             .collect();
-        let mut counts = Counts { topics, decided: fixed.clone(), fixed };
-        counts.propagate(all)?;
-        all.iter().try_for_each(|it| counts.copartition(it))?;
-        for it in all {
+        let mut counts = Counts { topics, rules, decided: fixed.clone(), fixed };
+        counts.propagate(&all)?;
+        let fixed = || counts.fixed.keys().copied().map(|name| (counts.of(name), name));
+        let extremes =
+            BTreeSet::from_iter(fixed().min().into_iter().chain(fixed().max()).map(|(_, name)| name));
+        all.iter().try_for_each(|it| counts.copartition(it, &extremes))?;
+        for it in &all {
             let tasks = inputs(it).map(|name| counts.of(name)).max();
             let tasks = tasks.ok_or_else(|| {
                 invalid(format!("No source topics found for subtopology {}", it.subtopology_id))
             })?;
             counts.decided.extend(it.state_changelog_topics.iter().map(|topic| (topic.name.as_str(), tasks)));
         }
-        let names = all.iter().flat_map(internal_topics).map(|topic| topic.name.as_str());
+        let names = all.into_iter().flat_map(internal_topics).map(|topic| topic.name.as_str());
         names.map(|name| Ok((name, counts.expected(name)?))).collect()
     }
+}
+
+/// Whose way of deciding partition counts applies.
+#[derive(Clone, Copy, PartialEq)]
+enum Rules {
+    Kafka,
+    Weir020,
 }
 
 /// The first few names, unless there is none.
@@ -139,6 +191,7 @@ fn summary(names: BTreeSet<&str>) -> Option<String> {
 /// Partition counts while they are being decided.
 struct Counts<'a, 'b> {
     topics: &'b dyn TopicCatalog,
+    rules: Rules,
     /// The repartition topics whose count the application has set.
     fixed: BTreeMap<&'a str, i32>,
     decided: BTreeMap<&'a str, i32>,
@@ -164,10 +217,11 @@ impl<'a> Counts<'a, '_> {
     }
 
     /// A repartition topic gets the count of the largest known input of the first subtopology that writes it.
-    fn propagate(&mut self, all: &'a [StreamsSubtopology]) -> Result<(), Problem> {
-        let mut waiting: Vec<&StreamsSubtopology> = all.iter().collect();
-        // The result can depend on the order. This is that of Kafka's hash map for small numeric ids.
-        waiting.sort_by_key(|it| it.subtopology_id.len());
+    fn propagate(&mut self, all: &[&'a StreamsSubtopology]) -> Result<(), Problem> {
+        let mut waiting = all.to_vec();
+        if self.rules == Rules::Weir020 {
+            waiting.sort_by_key(|it| it.subtopology_id.len());
+        }
         while !waiting.is_empty() {
             let before = waiting.len();
             waiting.retain(|it| {
@@ -205,7 +259,12 @@ impl<'a> Counts<'a, '_> {
     }
 
     /// Gives the topics of each copartition group one count: that of those that cannot change, or else the largest.
-    fn copartition(&mut self, subtopology: &'a StreamsSubtopology) -> Result<(), Problem> {
+    /// `extremes` are the topics with the smallest and the largest fixed count.
+    fn copartition(
+        &mut self,
+        subtopology: &'a StreamsSubtopology,
+        extremes: &BTreeSet<&'a str>,
+    ) -> Result<(), Problem> {
         for group in &subtopology.copartition_groups {
             let sources =
                 group.source_topics.iter().map(|index| subtopology.source_topics.get(*index as usize));
@@ -215,9 +274,14 @@ impl<'a> Counts<'a, '_> {
                 sources.chain(repartitioned).map(|it| it.map(String::as_str)).collect();
             let names = names
                 .ok_or_else(|| invalid("A copartition group has a topic index that is out of range."))?;
-            let (flexible, rigid): (Vec<&str>, Vec<&str>) = names
+            let (flexible, mut rigid): (Vec<&str>, Vec<&str>) = names
                 .iter()
                 .partition(|name| self.decided.contains_key(**name) && !self.fixed.contains_key(**name));
+            // In Kafka, a group of only repartition topics follows the fixed counts of the whole topology.
+            let is_internal = |name: &&str| self.decided.contains_key(*name);
+            if self.rules == Rules::Kafka && !names.is_empty() && names.iter().all(is_internal) {
+                rigid = extremes.iter().copied().collect();
+            }
             let deciding = if rigid.is_empty() { &flexible } else { &rigid };
             let count = deciding.iter().map(|name| self.of(name)).max().unwrap_or(0);
             if rigid.iter().any(|name| self.of(name) != count) {
