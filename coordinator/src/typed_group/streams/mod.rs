@@ -178,22 +178,23 @@ impl StreamsGroup {
     /// closed in between, so the member keeps its state.
     pub(crate) fn reconcile(&self, member: &Member<Streams>, reported: Option<&Tasks>) -> Option<Current> {
         let current = &member.current;
-        let may_run = |tasks: &Tasks| tasks.0.keys().any(|task| reported.is_none_or(|it| it.has(task)));
-        if self.is_reconciled(current) || may_run(&current.revoking) {
+        let in_role = |role, task: &Task| (role, Arc::clone(&task.1), task.2);
+        // A member that has not yet acted on a promotion still runs the standby task, which must end too unless it is `allowed`.
+        let may_run = |tasks: &Tasks, allowed: &Tasks| {
+            tasks.0.keys().any(|task| {
+                let standby = in_role(Role::Standby, task);
+                reported.is_none_or(|it| it.has(task) || (it.has(&standby) && !allowed.has(&standby)))
+            })
+        };
+        if self.is_reconciled(current) || may_run(&current.revoking, &current.assigned) {
             return None;
         }
-        let in_role = |role, task: &Task| (role, Arc::clone(&task.1), task.2);
         let is_kept =
             |task: &Task| member.target.has(task) || member.target.has(&in_role(Role::Active, task));
         let (kept, lost) = current.assigned.0.clone().into_iter().partition(|(task, _)| is_kept(task));
         let mut next = Current { previous_epoch: current.epoch, assigned: Tasks(kept), ..Current::default() };
-        let mut revoking = Tasks(lost);
-        // A member that has missed a promotion still runs the standby task.
-        let standbys = revoking.0.keys().map(|task| in_role(Role::Standby, task));
-        let running: Vec<_> =
-            standbys.filter(|task| reported.is_some_and(|it| it.has(task)) && !is_kept(task)).collect();
-        revoking.0.extend(running.into_iter().map(|task| (task, 0)));
-        if may_run(&revoking) {
+        let revoking = Tasks(lost);
+        if may_run(&revoking, &member.target) {
             let demoted = revoking.0.keys().map(|task| in_role(Role::Standby, task));
             next.assigned.0.extend(demoted.filter(|task| member.target.has(task)).map(|task| (task, 0)));
             let epoch = current.epoch.saturating_add((current.state == MemberState::UnrevokedTasks).into());
@@ -242,7 +243,7 @@ impl StreamsGroup {
         let owns_all = || {
             request.topics.iter().all(|topic| {
                 let reading =
-                    self.subtopologies().iter().find(|it| inputs(it).any(|name| name == topic.topic));
+                    self.subtopologies().iter().rfind(|it| inputs(it).any(|name| name == topic.topic));
                 let Some(id) = reading.map(|it| Arc::from(it.subtopology_id.as_str())) else { return false };
                 let since = |partition| current.held_since(&(Role::Active, Arc::clone(&id), partition));
                 topic.partitions.iter().all(|it| since(it.partition).is_some_and(|since| since <= epoch))
