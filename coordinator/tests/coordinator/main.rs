@@ -11,4 +11,5 @@ mod rebalances;
 mod segment;
 mod simulation;
 mod static_members;
+mod streams_tasks;
 mod typed_groups;

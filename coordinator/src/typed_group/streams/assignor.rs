@@ -1,5 +1,6 @@
 //! The `sticky` task assignor: even active tasks that stay near their state, and standby tasks on other processes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,23 +9,64 @@ use crate::consumer_group::TopicCatalog;
 use crate::typed_group::StreamsSettings;
 use crate::typed_group::roster::Member;
 
-/// A task, with members as indexes.
+/// Why a member should get a task, the strongest reason first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    /// The member has the task in this role in the last target.
+    Active,
+    Standby,
+    /// A member of its process has the task in the last target.
+    Sibling,
+    /// Its process has reported state on disk, and no other process a higher offset.
+    NewestState,
+    OlderState,
+    /// The task is stateless, and the member has come back with state for other tasks.
+    Returned,
+    Nothing,
+}
+
+/// Members, processes and tasks are indexes.
 #[derive(Default)]
 struct Placement {
     is_stateful: bool,
     /// Who had it in the last target, and in which role.
     before: Vec<(Role, usize)>,
+    /// The highest changelog offset that each process has reported.
+    offsets: Vec<(usize, i64)>,
     /// The active member first.
     members: Vec<usize>,
 }
 
+#[derive(Default)]
+struct Process {
+    members: Vec<usize>,
+    load: usize,
+}
+
+/// A step of a search for capacity: `task` goes to `member`, and in exchange `donor` gives up a task.
+#[derive(Clone, Copy)]
+struct Exchange {
+    task: usize,
+    member: usize,
+    donor: usize,
+    /// The step whose donor gives up `task`.
+    cause: Option<usize>,
+    /// Whether the donor may give up a task that it is running.
+    frees_running: bool,
+}
+
 struct Assignor<'a> {
     members: Vec<&'a Member<Streams>>,
-    /// Each member's process.
-    processes: Vec<usize>,
-    loads: Vec<usize>,
-    /// Tasks and members of each process.
-    process_loads: Vec<(usize, usize)>,
+    processes: Vec<Process>,
+    process_of: Vec<usize>,
+    tasks: Vec<Placement>,
+    /// The tasks that each member has got so far.
+    held: Vec<Vec<usize>>,
+    /// The members that report state but have no tasks.
+    returned: Vec<usize>,
+    /// Every member gets `quota` active tasks, and `extra` members that are not yet chosen get one more.
+    quota: usize,
+    extra: usize,
 }
 
 impl StreamsGroup {
@@ -32,34 +74,35 @@ impl StreamsGroup {
     pub(crate) fn assign_bytes(&self, topics: &dyn TopicCatalog, settings: &StreamsSettings) -> usize {
         let tasks: usize = self.subtopologies().iter().map(|it| task_count(it, topics) as usize).sum();
         let copies = self.roster.len().min(1 + settings.standby_replicas);
-        512 * self.roster.len() + tasks * (320 + copies * Tasks::ENTRY_BYTES)
+        let offsets: usize = self.roster.members().map(|(_, it)| it.metadata.offsets[0].len()).sum();
+        768 * self.roster.len() + tasks * (512 + copies * (48 + Tasks::ENTRY_BYTES)) + 32 * offsets
     }
 
     /// The targets, in the order of the members. They are empty while the topology lacks topics.
     pub(crate) fn assign(&self, topics: &dyn TopicCatalog, settings: &StreamsSettings) -> Vec<Tasks> {
         let mut targets = vec![Tasks::default(); self.roster.len()];
-        if !self.is_ready() || targets.is_empty() {
+        let Some(topology) = self.topology.as_ref().filter(|_| self.is_ready() && !targets.is_empty()) else {
             return targets;
-        }
-        let mut tasks: BTreeMap<(Arc<str>, i32), Placement> = BTreeMap::new();
-        for it in self.subtopologies() {
+        };
+        let (mut names, mut tasks) = (Vec::<(Arc<str>, i32)>::new(), Vec::new());
+        for it in topology.sorted() {
             let (id, is_stateful) =
                 (Arc::from(it.subtopology_id.as_str()), !it.state_changelog_topics.is_empty());
             for partition in 0..task_count(it, topics) {
-                tasks.insert((Arc::clone(&id), partition), Placement { is_stateful, ..Default::default() });
+                names.push((Arc::clone(&id), partition));
+                tasks.push(Placement { is_stateful, ..Default::default() });
             }
         }
-        let mut assignor = Assignor::new(self.roster.members().map(|(_, member)| member).collect());
-        for (index, member) in assignor.members.iter().enumerate() {
-            for (role, id, partition) in member.target.0.keys() {
-                if let Some(task) = tasks.get_mut(&(Arc::clone(id), *partition)) {
-                    task.before.push((*role, index));
-                }
-            }
-        }
-        assignor.place_active(&mut tasks);
-        assignor.place_standby(&mut tasks, settings);
-        for ((id, partition), task) in tasks {
+        let mut assignor = Assignor::new(self.roster.members().map(|(_, member)| member).collect(), tasks);
+        assignor.note_state(|id, partition| {
+            names.binary_search_by(|it| (&*it.0, it.1).cmp(&(id, partition))).ok()
+        });
+        // By partition, so that a member that must give up tasks keeps some of each subtopology.
+        let mut order = Vec::from_iter(0..names.len());
+        order.sort_by_key(|task| names[*task].1);
+        assignor.place_active(&order);
+        assignor.place_standby(settings);
+        for ((id, partition), task) in names.into_iter().zip(assignor.tasks) {
             for (copy, member) in task.members.into_iter().enumerate() {
                 let role = if copy == 0 { Role::Active } else { Role::Standby };
                 targets[member].0.insert((role, Arc::clone(&id), partition), 0);
@@ -70,104 +113,244 @@ impl StreamsGroup {
 }
 
 impl<'a> Assignor<'a> {
-    fn new(members: Vec<&'a Member<Streams>>) -> Self {
-        let (mut known, mut processes, mut process_loads) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for member in &members {
-            let process = *known.entry(&member.metadata.stored.process_id).or_insert(process_loads.len());
-            process_loads.resize(known.len(), (0, 0));
-            process_loads[process].1 += 1;
-            processes.push(process);
+    fn new(members: Vec<&'a Member<Streams>>, tasks: Vec<Placement>) -> Self {
+        let (mut known, mut processes, mut process_of) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (index, member) in members.iter().enumerate() {
+            let process = *known.entry(&member.metadata.stored.process_id).or_insert(processes.len());
+            processes.resize_with(known.len(), Process::default);
+            processes[process].members.push(index);
+            process_of.push(process);
         }
-        Assignor { loads: vec![0; members.len()], members, processes, process_loads }
+        let (count, held) = (members.len(), vec![Vec::new(); members.len()]);
+        let (quota, extra) = (tasks.len() / count, tasks.len() % count);
+        Assignor { members, processes, process_of, tasks, held, returned: Vec::new(), quota, extra }
     }
 
-    fn place(&mut self, task: &mut Placement, member: usize) {
-        task.members.push(member);
-        self.loads[member] += 1;
-        self.process_loads[self.processes[member]].0 += 1;
+    /// State belongs to a process, whichever of its members reports it: they share the state directory.
+    fn note_state(&mut self, find: impl Fn(&str, i32) -> Option<usize>) {
+        for (index, process) in self.processes.iter().enumerate() {
+            let mut has_state = false;
+            for &member in &process.members {
+                for (role, id, partition) in self.members[member].target.0.keys() {
+                    if let Some(task) = find(id, *partition) {
+                        self.tasks[task].before.push((*role, member));
+                    }
+                }
+                for reported in &self.members[member].metadata.offsets[0] {
+                    let Some(task) = find(&reported.subtopology_id, reported.partition) else { continue };
+                    let offsets = &mut self.tasks[task].offsets;
+                    match offsets.last_mut().filter(|(holder, _)| *holder == index) {
+                        Some((_, offset)) => *offset = reported.offset.max(*offset),
+                        None => offsets.push((index, reported.offset)),
+                    }
+                    has_state = true;
+                }
+            }
+            let has_returned = |member: &&usize| has_state && self.members[**member].target.0.is_empty();
+            self.returned.extend(process.members.iter().filter(has_returned));
+        }
+    }
+
+    fn offset(&self, task: usize, member: usize) -> Option<i64> {
+        let offsets = &self.tasks[task].offsets;
+        offsets.binary_search_by_key(&self.process_of[member], |it| it.0).ok().map(|at| offsets[at].1)
+    }
+
+    /// The members that have a claim on a task, each with all its claims.
+    fn claims(&self, task: usize) -> impl Iterator<Item = (Claim, usize)> {
+        let Placement { before, offsets, is_stateful, .. } = &self.tasks[task];
+        let all_of =
+            move |process: usize, claim| self.processes[process].members.iter().map(move |it| (claim, *it));
+        let newest = offsets.iter().map(|it| it.1).max();
+        let own = before.iter().map(|&(role, member)| {
+            (if role == Role::Active { Claim::Active } else { Claim::Standby }, member)
+        });
+        let siblings = before.iter().flat_map(move |it| all_of(self.process_of[it.1], Claim::Sibling));
+        let reported = offsets.iter().flat_map(move |&(process, offset)| {
+            all_of(process, if Some(offset) == newest { Claim::NewestState } else { Claim::OlderState })
+        });
+        let returned = if *is_stateful { &[][..] } else { &self.returned[..] };
+        own.chain(siblings).chain(reported).chain(returned.iter().map(|member| (Claim::Returned, *member)))
+    }
+
+    fn place(&mut self, task: usize, member: usize) {
+        self.tasks[task].members.push(member);
+        self.held[member].push(task);
+        self.processes[self.process_of[member]].load += 1;
     }
 
     /// Orders members by their own load, then by that of their process.
     fn load(&self, member: usize) -> (usize, usize) {
-        let (tasks, members) = self.process_loads[self.processes[member]];
-        (self.loads[member], 1024 * tasks / members)
+        let process = &self.processes[self.process_of[member]];
+        (self.held[member].len(), 1024 * process.load / process.members.len())
     }
 
-    fn has_state(&self, task: &Placement, member: usize) -> bool {
-        task.before.iter().any(|(_, holder)| self.processes[*holder] == self.processes[member])
+    fn has_capacity(&self, member: usize) -> bool {
+        self.held[member].len() < self.quota + usize::from(self.extra > 0)
     }
 
-    /// The loads differ by at most one. Within that, a task stays with its member, or else goes to its standby or its process.
-    fn place_active(&mut self, tasks: &mut BTreeMap<(Arc<str>, i32), Placement>) {
-        let count = self.members.len();
-        let (quota, mut extra) = (tasks.len() / count, tasks.len() % count);
-        let mut ordered: Vec<_> = tasks.iter_mut().collect();
-        // By partition, so that a member that must give up tasks keeps some of each subtopology.
-        ordered.sort_by_key(|((_, partition), _)| *partition);
-        let preferences: [fn(&Self, &Placement, usize) -> bool; 3] = [
-            |_, task, member| task.before.contains(&(Role::Active, member)),
-            |_, task, member| task.before.contains(&(Role::Standby, member)),
-            Self::has_state,
-        ];
-        for is_preferred in preferences {
-            for (_, task) in ordered.iter_mut().filter(|(_, task)| task.members.is_empty()) {
-                let fits = |member: &usize| {
-                    self.loads[*member] < quota + usize::from(extra > 0) && is_preferred(self, task, *member)
-                };
-                if let Some(member) = (0..count).filter(fits).min_by_key(|member| self.load(*member)) {
-                    extra -= usize::from(self.loads[member] == quota);
-                    self.place(task, member);
+    /// The loads differ by at most one. Within that, each task goes to the member with the strongest claim.
+    fn place_active(&mut self, order: &[usize]) {
+        use Claim::*;
+        for weakest in [Active, Standby, Sibling, NewestState, OlderState, Returned] {
+            for &task in order {
+                if weakest != Returned
+                    && self.tasks[task].members.is_empty()
+                    && let Some(member) = self.best_with_capacity(task, weakest)
+                {
+                    self.activate(task, member);
+                }
+            }
+            let mut searched = vec![None; self.members.len() + 1];
+            for &task in order {
+                let Placement { is_stateful, members, .. } = &self.tasks[task];
+                if *is_stateful && members.is_empty() && self.place_by_exchange(task, weakest, &mut searched)
+                {
+                    searched.fill(None);
                 }
             }
         }
-        for task in tasks.values_mut().filter(|task| task.members.is_empty()) {
-            if let Some(member) = (0..count).min_by_key(|member| self.load(*member)) {
+        for task in 0..self.tasks.len() {
+            if self.tasks[task].members.is_empty()
+                && let Some(member) = (0..self.members.len()).min_by_key(|member| self.load(*member))
+            {
                 self.place(task, member);
             }
         }
     }
 
-    /// No process gets two copies of a task. Different rack-aware tags come first, then existing state, then the load.
-    fn place_standby(
-        &mut self,
-        tasks: &mut BTreeMap<(Arc<str>, i32), Placement>,
-        settings: &StreamsSettings,
+    fn best_with_capacity(&self, task: usize, weakest: Claim) -> Option<usize> {
+        let fitting =
+            self.claims(task).filter(|(claim, member)| *claim <= weakest && self.has_capacity(*member));
+        let best = fitting
+            .min_by_key(|&(claim, member)| (claim, Reverse(self.offset(task, member)), self.load(member)));
+        best.map(|(_, member)| member)
+    }
+
+    /// Places or moves an active task.
+    fn activate(&mut self, task: usize, member: usize) {
+        if let Some(donor) = self.tasks[task].members.pop() {
+            self.extra += usize::from(self.held[donor].len() > self.quota);
+            self.held[donor].retain(|it| *it != task);
+            self.processes[self.process_of[donor]].load -= 1;
+        }
+        self.extra -= usize::from(self.held[member].len() == self.quota);
+        self.place(task, member);
+    }
+
+    /// Places a task whose claimants are all full, by the shortest chain of moves of other tasks to members with a claim on them.
+    /// A running task yields only to another running task, so the chain does not add to the tasks that move.
+    ///
+    /// `searched` has `frees_running` of the donors that were tried in vain. Its last entry stands for all with an extra task.
+    fn place_by_exchange(&mut self, task: usize, weakest: Claim, searched: &mut [Option<bool>]) -> bool {
+        let mut steps = Vec::new();
+        self.add_exchanges(task, None, weakest, searched, &mut steps);
+        let mut next = 0;
+        while let Some(&Exchange { donor, frees_running, .. }) = steps.get(next) {
+            for position in 0..self.held[donor].len() {
+                let given = self.held[donor][position];
+                if !frees_running && self.tasks[given].before.contains(&(Role::Active, donor)) {
+                    continue;
+                }
+                if let Some(member) = self.best_with_capacity(given, weakest) {
+                    self.activate(given, member);
+                    for step in
+                        std::iter::successors(Some(steps[next]), |it| it.cause.map(|cause| steps[cause]))
+                    {
+                        self.activate(step.task, step.member);
+                    }
+                    return true;
+                }
+                self.add_exchanges(given, Some(next), weakest, searched, &mut steps);
+            }
+            next += 1;
+        }
+        false
+    }
+
+    fn add_exchanges(
+        &self,
+        task: usize,
+        cause: Option<usize>,
+        weakest: Claim,
+        searched: &mut [Option<bool>],
+        steps: &mut Vec<Exchange>,
     ) {
-        let replicas = settings.standby_replicas.min(self.process_loads.len() - 1);
-        let copies = tasks.len() + replicas * tasks.values().filter(|task| task.is_stateful).count();
-        let quota = copies.div_ceil(self.members.len());
-        for only_with_state in [true, false] {
-            for task in tasks.values_mut().filter(|task| task.is_stateful) {
-                while task.members.len() <= replicas {
-                    let is_elsewhere = |member: &usize| {
-                        task.members.iter().all(|it| self.processes[*it] != self.processes[*member])
-                    };
-                    let keeps_state = |member| self.loads[member] < quota && self.has_state(task, member);
-                    let best = (0..self.members.len()).filter(is_elsewhere).min_by_key(|&member| {
-                        let is_unmoved =
-                            keeps_state(member) && task.before.contains(&(Role::Standby, member));
-                        (
-                            self.common_tags(task, member, settings),
-                            !is_unmoved,
-                            !keeps_state(member),
-                            self.load(member),
-                        )
-                    });
-                    let Some(member) = best.filter(|member| !only_with_state || keeps_state(*member)) else {
-                        break;
-                    };
+        let count = self.members.len();
+        for (claim, member) in self.claims(task).filter(|(claim, _)| *claim <= weakest) {
+            let frees_running = claim == Claim::Active && cause.is_none();
+            let mut is_new = |donor: usize| {
+                let known = searched[donor];
+                searched[donor] = known.max(Some(frees_running));
+                known != searched[donor]
+            };
+            // A member without an extra task can take over another member's right to one.
+            let others = if self.held[member].len() == self.quota && is_new(count) { 0..count } else { 0..0 };
+            let donors = std::iter::once(member).chain(others.filter(|it| self.held[*it].len() > self.quota));
+            let new = donors.filter(|donor| is_new(*donor));
+            steps.extend(new.map(|donor| Exchange { task, member, donor, cause, frees_running }));
+        }
+    }
+
+    /// No process gets two copies of a task. Different rack-aware tags come first, then existing state, then the load.
+    fn place_standby(&mut self, settings: &StreamsSettings) {
+        let replicas = settings.standby_replicas.min(self.processes.len() - 1);
+        let stateful = Vec::from_iter((0..self.tasks.len()).filter(|task| self.tasks[*task].is_stateful));
+        let quota = (self.tasks.len() + replicas * stateful.len()).div_ceil(self.members.len());
+        let mut quotas = vec![quota; self.members.len()];
+        // A member that has returned keeps all its state, also if it had one task too many or now gets more stateless ones.
+        for &member in &self.returned {
+            quotas[member] += 1 + self.held[member].iter().filter(|it| !self.tasks[**it].is_stateful).count();
+        }
+        for weakest in [Claim::Sibling, Claim::OlderState, Claim::Nothing] {
+            for &task in &stateful {
+                while self.tasks[task].members.len() <= replicas
+                    && let Some((_, member)) =
+                        self.best_standby(task, &quotas, settings).filter(|(claim, _)| *claim <= weakest)
+                {
                     self.place(task, member);
                 }
             }
         }
     }
 
-    fn common_tags(&self, task: &Placement, member: usize, settings: &StreamsSettings) -> usize {
+    /// A claim counts while the member is below its quota, and beyond that decides only between equal loads.
+    fn best_standby(
+        &self,
+        task: usize,
+        quotas: &[usize],
+        settings: &StreamsSettings,
+    ) -> Option<(Claim, usize)> {
+        let mut claims = vec![Claim::Nothing; self.members.len()];
+        for (claim, member) in self.claims(task) {
+            claims[member] = claims[member].min(claim);
+        }
+        let counted = |member: usize| {
+            if self.held[member].len() < quotas[member] { claims[member] } else { Claim::Nothing }
+        };
+        let is_elsewhere = |member: &usize| {
+            self.tasks[task].members.iter().all(|it| self.process_of[*it] != self.process_of[*member])
+        };
+        let best = (0..self.members.len()).filter(is_elsewhere).min_by_key(|&member| {
+            let offset = self.offset(task, member).filter(|_| counted(member) != Claim::Nothing);
+            let state = (counted(member) != Claim::Standby, counted(member), Reverse(offset));
+            (
+                self.common_tags(task, member, settings),
+                state,
+                self.held[member].len(),
+                claims[member],
+                self.load(member),
+            )
+        });
+        best.map(|member| (counted(member), member))
+    }
+
+    fn common_tags(&self, task: usize, member: usize, settings: &StreamsSettings) -> usize {
         let tag = |member: usize, key: &str| self.members[member].metadata.tag(key);
         settings
             .rack_aware_tags
             .iter()
-            .filter(|key| task.members.iter().any(|it| tag(*it, key) == tag(member, key)))
+            .filter(|key| self.tasks[task].members.iter().any(|it| tag(*it, key) == tag(member, key)))
             .count()
     }
 }
