@@ -5,7 +5,7 @@ import pytest
 from weirtest.budgeted import Server, await_coordinator, create
 from weirtest.kit import equal, wait_until
 from weirtest.messages import Connection
-from weirtest.sharing import ENABLED, StreamsMember
+from weirtest.sharing import ENABLED, ROLES, StreamsMember
 
 pytestmark = pytest.mark.external
 INVALID_REQUEST = 42
@@ -34,6 +34,29 @@ def test_a_failover_promotes_each_threads_standby_also_if_a_response_is_lost(tes
             equal(thread.tasks(), expected, "the active tasks")
         served = [sorted(n for it in host["active_partitions"] for n in it["partitions"]) for host in response["partitions_by_user_endpoint"]]
         equal(served, [list(range(12))], "the partitions of the process's endpoint")
+
+
+def test_a_standby_that_is_promoted_and_moved_at_once_is_closed_first(test):
+    with Server(test, 64, ENABLED | QUICK) as server:
+        client = Connection(server.bootstrap)
+        create(client, "t", 2)
+        await_coordinator(client)
+        slow, sibling = (StreamsMember("app", name, TOPOLOGY, process_id="shared") for name in "ab")
+        other = StreamsMember("app", "c", TOPOLOGY)
+        wait_until(lambda: slow.beat(client) and slow.tasks(), "the first assignment")
+        wait_until(lambda: other.beat(client) and slow.beat(client) and slow.tasks("standby_tasks") == {("0", 1)}, "the standby task")
+        running = dict(slow.owned)
+        other.beat(client, member_epoch=-1)
+        slow.beat(client)
+        equal(slow.tasks(), {("0", 0), ("0", 1)}, "the promotion")
+        sibling.beat(client)
+        slow.beat(client, **dict.fromkeys(ROLES))
+        slow.beat(client, **running)
+        sibling.beat(client)
+        equal(sibling.tasks(), set(), "the other thread's tasks while the standby task runs")
+        slow.beat(client)
+        sibling.beat(client)
+        equal(sibling.tasks(), {("0", 1)}, "the other thread's tasks after it is closed")
 
 
 def test_what_kafka_could_not_load_and_long_ids_are_refused(test):
