@@ -50,4 +50,13 @@ pub fn fuzz_properties(data: &[u8]) {
     {
         assert!(!errors.to_string().is_empty());
     }
+    // The same text as dynamic configs.
+    if let (Ok(set), Ok(loaded)) = (PropertySet::parse(data), BrokerConfig::embedded()) {
+        let configs: crate::properties::ConfigMap =
+            set.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();
+        if crate::properties::validate_broker_configs(&loaded.config, &configs, true).is_ok() {
+            let (config, _) = loaded.config.with_dynamic(&Default::default(), &configs);
+            assert_eq!(config.unresolved_dynamic().next(), None);
+        }
+    }
 }

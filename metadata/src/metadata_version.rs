@@ -54,6 +54,11 @@ pub fn has_transactions(level: i16) -> bool {
     level >= 14
 }
 
+/// Whether controllers of this level know cordoned log directories (KIP-1066).
+pub fn has_cordoned_log_dirs(level: i16) -> bool {
+    level >= 30
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

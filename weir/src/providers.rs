@@ -6,12 +6,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
-use weir_metadata::properties::{PropertySet, Reference, keys};
+use weir_metadata::properties::{ConfigProvider, ConfigProviders, PropertySet, Reference, keys};
 
 use crate::commands::connection::read_text;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Kafka's system property with the classes that dynamic configs may use. Unset, they may use all.
+const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
+
+/// The providers that need no JVM.
+pub(crate) struct BuiltIn;
 
 enum Provider {
     /// With `allowlist.pattern`.
@@ -20,14 +25,18 @@ enum Provider {
     Directory(AllowedPaths),
 }
 
-/// `allowed.paths`; without any, all are allowed.
-struct AllowedPaths(Vec<PathBuf>);
+struct AllowedPaths {
+    /// `allowed.paths`; without any, all are allowed.
+    paths: Vec<PathBuf>,
+    /// A client must not make the server wait for a pipe or a device.
+    needs_regular_file: bool,
+}
 
 /// Replaces the references to the providers of `config.providers` in all values.
 pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
     let names = properties.get(keys::CONFIG_PROVIDERS.name).map(|it| it.value.clone()).unwrap_or_default();
-    let providers: BTreeMap<&str, Provider> = list(&names)
-        .map(|name| Ok((name, Provider::new(name, properties)?)))
+    let providers: BTreeMap<&str, Box<dyn ConfigProvider>> = list(&names)
+        .map(|name| Ok((name, BuiltIn.open(name, properties, false)?)))
         .collect::<Result<_, String>>()?;
     if providers.is_empty() {
         return Ok(());
@@ -49,8 +58,19 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+impl ConfigProviders for BuiltIn {
+    fn open(
+        &self,
+        name: &str,
+        settings: &PropertySet,
+        is_dynamic: bool,
+    ) -> Result<Box<dyn ConfigProvider>, String> {
+        Ok(Box::new(Provider::new(name, settings, is_dynamic)?))
+    }
+}
+
 impl Provider {
-    fn new(name: &str, properties: &PropertySet) -> Result<Self, String> {
+    fn new(name: &str, properties: &PropertySet, is_dynamic: bool) -> Result<Self, String> {
         let prefix = format!("config.providers.{name}");
         let get = |suffix: &str| properties.get(&format!("{prefix}.{suffix}")).map(|it| it.value.trim());
         let paths = || {
@@ -60,10 +80,19 @@ impl Provider {
             list(get("param.allowed.paths").unwrap_or_default())
                 .map(real)
                 .collect::<Result<_, _>>()
-                .map(AllowedPaths)
+                .map(|paths| AllowedPaths { paths, needs_regular_file: is_dynamic })
         };
         let class = get("class")
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
+        let options = std::env::var("KAFKA_OPTS").unwrap_or_default().replace(['"', '\''], "");
+        if is_dynamic
+            && let Some(allowed) = weir_net::sasl::system_property(&options, ALLOWLIST)
+            && !list(allowed).any(|it| it == class)
+        {
+            return Err(format!(
+                "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"
+            ));
+        }
         match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
                 // Alone first: an unbalanced parenthesis would escape the anchors.
@@ -83,7 +112,9 @@ impl Provider {
             )),
         }
     }
+}
 
+impl ConfigProvider for Provider {
     fn get(&self, &Reference { path, key, .. }: &Reference<'_>) -> Result<String, String> {
         match self {
             Self::Environment(_) if !path.is_empty() => {
@@ -113,11 +144,14 @@ impl Provider {
 impl AllowedPaths {
     /// Links and `..` are resolved first, so that they cannot lead outside.
     fn read(&self, path: &Path) -> Result<String, String> {
-        if !self.0.is_empty() {
+        if !self.paths.is_empty() {
             let real = real_path(path)?;
-            if !self.0.iter().any(|allowed| real.starts_with(allowed)) {
+            if !self.paths.iter().any(|allowed| real.starts_with(allowed)) {
                 return Err(format!("{path:?} is outside allowed.paths"));
             }
+        }
+        if self.needs_regular_file && path.metadata().is_ok_and(|it| !it.is_file()) {
+            return Err(format!("{path:?} is not a regular file"));
         }
         String::from_utf8(read_text(path, MAX_FILE_BYTES)?).map_err(|_| format!("{path:?} is not UTF-8"))
     }

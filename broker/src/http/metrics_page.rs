@@ -299,6 +299,19 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
         let path = dir.path().display().to_string();
         page.value(&[("logDirectory", &path)], u8::from(!dir.is_online())).await?;
     }
+    let cordoned = broker.logs.dirs().iter().filter(|dir| dir.is_cordoned()).count();
+    page.gauge(
+        "kafka_log_logmanager_cordonedlogdirectorycount",
+        "Log directories that are cordoned",
+        cordoned,
+    )
+    .await?;
+    let name = "kafka_log_logmanager_logdirectorycordoned";
+    page.family(name, "1 if the log directory is cordoned", Kind::Gauge).await?;
+    for dir in broker.logs.dirs() {
+        let path = dir.path().display().to_string();
+        page.value(&[("logDirectory", &path)], u8::from(dir.is_cordoned())).await?;
+    }
     let (flushes, _) = broker.logs.counters().flush_times.read();
     let name = "kafka_log_logflushstats_logflushrateandtimems";
     page.family(name, "Milliseconds spent flushing logs since startup", Kind::Gauge).await?;

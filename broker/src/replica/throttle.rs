@@ -46,8 +46,7 @@ impl ReplicationThrottles {
     pub(crate) fn follow(&self, delta: &MetadataDelta, image: &MetadataImage, config: &BrokerConfig) {
         let (configs, node_id) = (image.configs(), config.node_id());
         for side in [&self.leader, &self.follower] {
-            let dynamic = [configs.broker(node_id), configs.broker_default()];
-            let rate = dynamic.iter().find_map(|it| it.get(side.rate_property)?.trim().parse().ok());
+            let rate = config.dynamic_value(side.rate_property).and_then(|it| it.trim().parse().ok());
             side.bytes_per_second.store(rate.unwrap_or(UNLIMITED), Ordering::Relaxed);
             for topic in delta.configs_changed.iter().filter(|it| it.resource_type == resource_type::TOPIC) {
                 let overrides = configs.topic(&topic.name);

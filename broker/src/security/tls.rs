@@ -34,10 +34,23 @@ const EXPIRY_WARNING_EVERY: Duration = Duration::from_secs(6 * 3600);
 pub fn check_tls(config: &BrokerConfig) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for listener in config.listeners().bind.iter().filter(|it| it.security_protocol.uses_tls()) {
+        check_references(config, listener)?;
         let tls = load_checked(&settings(config, listener)).map_err(|error| about(listener, error))?;
         warnings.extend(warnings_of(config, listener, &tls));
     }
     Ok(warnings)
+}
+
+/// The stores of the properties file must not silently replace those that a dynamic config names.
+fn check_references(config: &BrokerConfig, listener: &Listener) -> Result<(), String> {
+    let prefix = format!("listener.name.{}.ssl.", listener.name.to_lowercase());
+    let Some((name, reason)) = config.unresolved_dynamic().find(|(name, _)| name.starts_with(&prefix)) else {
+        return Ok(());
+    };
+    let list = keys::DYNAMIC_CONFIG_IGNORE.name;
+    let text =
+        format!("cannot resolve the dynamic config {name}: {reason}; restore it, or add the name to {list}");
+    Err(about(listener, text))
 }
 
 fn load_checked(settings: &TlsSettings) -> Result<ServerTls, TlsConfigError> {
@@ -122,7 +135,7 @@ impl TlsListener {
         let (listener, certificate) = (&self.listener.name, tls.certificate());
         tracing::info!(listener, subject = ?certificate.subject, expires = certificate.expiry(), "TLS certificate loaded");
         for warning in warnings_of(config, &self.listener, tls) {
-            tracing::warn!("{warning}");
+            tracing::warn!("{}", config.hide(&warning));
         }
     }
 
@@ -141,7 +154,7 @@ impl TlsListener {
                     self.announce(&config);
                 }
                 Err(error) if is_changed => {
-                    tracing::warn!("keeping the previous TLS configuration of {error}")
+                    tracing::warn!("keeping the previous TLS configuration of {}", config.hide(&error))
                 }
                 Err(_) => {}
             }
@@ -169,6 +182,7 @@ impl Tls {
     /// Loads the stores, which blocks.
     pub(crate) fn load(config: &BrokerConfig, layout: &Layout, budgets: &TlsBudgets) -> Result<Self, String> {
         let open = |listener: &Listener| {
+            check_references(config, listener)?;
             let source = source_of(config, listener);
             let loaded = TlsListener {
                 listener: listener.clone(),

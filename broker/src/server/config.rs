@@ -121,7 +121,8 @@ pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
             Ok(addresses) => overrides.extend(addresses.map(|it| (it.ip().to_canonical(), count))),
             Err(error) => tracing::warn!(
                 property = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name,
-                "{host} has no address: {error}"
+                "{} has no address: {error}",
+                config.dynamic_reference(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name).unwrap_or(&host)
             ),
         }
     }

@@ -89,10 +89,7 @@ fn copy<'a>(
     quota: &Quota,
 ) -> Result<MovingLog<'a>, MoveError> {
     let pace = |bytes| loop {
-        let config = broker.config.load_full();
-        let rate = [config.dynamic(), config.dynamic_default()]
-            .iter()
-            .find_map(|it| it.get(RATE)?.trim().parse().ok());
+        let rate = broker.config.load().dynamic_value(RATE).and_then(|it| it.trim().parse().ok());
         quota.set_rate(rate.unwrap_or(i64::MAX));
         if is_stopping(broker) || planned.is_over() {
             return false;

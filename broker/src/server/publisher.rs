@@ -20,7 +20,7 @@ use weir_storage::{Log, LogDir, StorageError, TopicPartition};
 
 use super::config::connection_limits;
 use super::offline_replicas::{Offline, may_be_elected};
-use super::{release, tiering};
+use super::{cordon, ineffective, release, tiering};
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
@@ -101,7 +101,10 @@ impl Broker {
             || !delta.brokers_changed.is_empty()
             || old.cluster().controllers() != new.cluster().controllers();
         let has_new_release = has_upgrade && self.follow_release(new);
-        if delta.is_empty() && !has_new_release {
+        // Setting a reference again rotates the secret behind it.
+        let reads_references = new.configs().has_broker_records_since(old.configs())
+            && self.config.load().has_dynamic_references();
+        if delta.is_empty() && !has_new_release && !reads_references {
             // An idle controller writes a no-op record twice a second; responses in progress stay valid.
             self.image.store(Arc::new(new.clone()));
             return delta;
@@ -114,7 +117,7 @@ impl Broker {
             self.authorizer.follow(new);
             self.quotas.follow(new);
         }
-        if has_new_release || delta.broker_configs_changed(self.node_id) {
+        if has_new_release || reads_references || delta.broker_configs_changed(self.node_id) {
             self.follow_broker_configs(new);
         }
         self.throttles.follow(&delta, new, &self.config.load());
@@ -133,6 +136,7 @@ impl Broker {
             }
         }
         let config = self.config.load_full();
+        ineffective::warn(&config, old, new, &delta);
         for created in &delta.topics_created {
             let overrides = new.configs().topic(&created.name);
             release::warn_of_topic(&config, &created.name, &overrides);
@@ -217,7 +221,8 @@ impl Broker {
         let (config, notes) =
             self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node_id));
         for note in notes {
-            tracing::warn!(property = note.property, "{}", note.text);
+            // It may repeat a value that a client wrote.
+            tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
         }
         release::warn_of_broker(&config);
         let config = self.follow_budget(config);
@@ -226,6 +231,8 @@ impl Broker {
         if let Some(remote) = &self.remote {
             remote.set_quotas(&config);
         }
+        cordon::apply(&self.logs, &config, image);
+        self.groups.configs().follow(&config);
         self.config.store(Arc::new(config));
         if let Some(tls) = &self.tls {
             tls.reload(&self.config);

@@ -29,8 +29,8 @@ use super::error::ServerError;
 use super::listeners::{HeldListener, bind_listeners, start_http};
 use super::source::{MetadataSource, Registered};
 use super::{
-    Server, background, budget, combined, coordinators, hung_directories, membership, own_quorum, recovery,
-    release, tiering, tls,
+    Server, background, budget, combined, coordinators, cordon, hung_directories, membership, own_quorum,
+    recovery, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{AdvertisedListener, Broker, Role};
@@ -225,7 +225,10 @@ impl Locked {
         let opened = MetadataSource::open(config, &self.logs, layout, budgets, &self.socket_buffers);
         let (source, identity) = unless(interrupted, opened).await?;
         let config = release::adopt(config.clone(), source.image())?;
-        let (tls, config) = tls::load(config, source.image(), layout, budgets)?;
+        let configs = source.image().configs();
+        let (stored, _) = config.with_dynamic(&configs.broker_default(), &configs.broker(config.node_id()));
+        cordon::apply(&self.logs, &stored, source.image());
+        let (tls, config) = tls::load(config, &stored, layout, budgets)?;
         let remote = tiering::open(&config, &self.logs, source.image(), budgets, *descriptor_limit).await?;
         self.planned.config = config;
         Ok(Checked { source, identity, remote, tls, locked: self })
@@ -387,7 +390,7 @@ impl Recovered {
         tasks.push(
             broker.failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)),
         );
-        broker.sasl.review(&broker.config.load(), has_users);
+        broker.sasl.review(has_users);
         tasks
             .extend(broker.sasl.refreshers().map(|task| broker.failure.watch("the OAuth key refresh", task)));
         if let Some(tls) = broker.tls.clone() {

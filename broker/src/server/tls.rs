@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::BrokerConfig;
 
 use super::directories::is_first_start;
@@ -21,18 +20,17 @@ pub(super) fn check_first_start(paths: &[PathBuf], config: &BrokerConfig) -> Res
     if is_first_start(paths) { check_tls(config).map(drop).map_err(ServerError::Tls) } else { Ok(()) }
 }
 
-/// Loads the stores that the file and the dynamic configs name. The returned configuration refuses dynamic changes that
-/// would not load.
+/// Loads the stores that `stored`, which is `config` with its dynamic configs, names. The returned configuration refuses
+/// dynamic changes that would not load.
 pub(super) fn load(
     config: BrokerConfig,
-    image: &MetadataImage,
+    stored: &BrokerConfig,
     layout: &Layout,
     memory: &Memory,
 ) -> Result<(Option<Arc<Tls>>, BrokerConfig), ServerError> {
     let Some(budgets) = &memory.tls else { return Ok((None, config)) };
-    let (stored, _) =
-        config.with_dynamic(&image.configs().broker_default(), &image.configs().broker(config.node_id()));
-    let tls = Arc::new(Tls::load(&stored, layout, budgets).map_err(ServerError::Tls)?);
+    let tls = Tls::load(stored, layout, budgets).map_err(|error| ServerError::Tls(stored.hide(&error)))?;
+    let tls = Arc::new(tls);
     let checker = Arc::clone(&tls);
     Ok((
         Some(tls),

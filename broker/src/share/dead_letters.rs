@@ -134,7 +134,9 @@ async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure>
     let config = broker.config.load_full();
     let prefix = config.get(keys::DEAD_LETTER_TOPIC_PREFIX);
     if name.starts_with("__") || !name.starts_with(&prefix) {
-        return refuse(format!("does not begin with {}={prefix}", keys::DEAD_LETTER_TOPIC_PREFIX.name));
+        let property = keys::DEAD_LETTER_TOPIC_PREFIX.name;
+        let shown = config.dynamic_reference(property).unwrap_or(&prefix);
+        return refuse(format!("does not begin with {property}={shown}"));
     } else if broker.image().topics().by_name(&name).is_some() {
         let is_enabled = broker
             .image()

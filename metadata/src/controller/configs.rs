@@ -10,9 +10,10 @@ use super::topic_name::validate_topic_name;
 use super::{ApiError, Controller, ControllerResult};
 use crate::MetadataError;
 use crate::image::{MetadataImage, resource_type};
+use crate::metadata_version::has_cordoned_log_dirs;
 use crate::properties::{
-    ConfigMap, ConfigOp, Scope, apply_config_op, validate_broker_change, validate_client_metrics_configs,
-    validate_group_configs, validate_topic_change,
+    ConfigMap, ConfigOp, Scope, apply_config_op, keys, references, validate_broker_change,
+    validate_client_metrics_configs, validate_group_configs, validate_topic_change,
 };
 use crate::record_frame::MetadataRecord;
 
@@ -187,7 +188,24 @@ impl Controller<'_> {
                 None => after.remove(*name),
             };
         }
-        self.validate(resource_type, resource_name, current, &after)?;
+        // A reference that is set again is read again, so it is checked like a new value.
+        let mut before = current.clone();
+        for (name, value) in changes.iter().filter(|_| resource_type == resource_type::BROKER) {
+            if value.as_ref().is_some_and(|value| !references(value).is_empty()) {
+                before.remove(*name);
+            }
+        }
+        self.validate(resource_type, resource_name, &before, &after)?;
+        let cordoned = keys::CORDONED_LOG_DIRS.name;
+        if resource_type == resource_type::BROKER
+            && changes.iter().any(|(name, value)| *name == cordoned && value.is_some())
+            && !has_cordoned_log_dirs(self.image.features().metadata_version())
+        {
+            let message = format!(
+                "The {cordoned} configuration value cannot be set because it requires metadata.version >= 4.3-IV0"
+            );
+            return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+        }
         if resource_type == resource_type::TOPIC {
             crate::properties::tiering::validate_change(self.config, current, &after)
                 .map_err(|error| ApiError::invalid_config(&error))?;

@@ -236,6 +236,11 @@ impl Controller<'_> {
         if cluster.brokers().values().all(|broker| broker.fenced) {
             return Err("All brokers are currently fenced.".to_owned());
         }
+        if self.is_cordoned(self.config.node_id()) {
+            return Err(
+                "All brokers are currently fenced, or have all their log directories cordoned.".to_owned()
+            );
+        }
         // Only this node keeps partitions, so a second replica has no place even if other brokers once registered.
         let places = registered.min(1);
         if usize::try_from(replication_factor).unwrap_or(usize::MAX) > places {
@@ -250,6 +255,13 @@ impl Controller<'_> {
         } else {
             Err("All brokers are currently fenced or in controlled shutdown.".to_owned())
         }
+    }
+
+    /// Whether `broker` is this node and all of its log directories are cordoned.
+    fn is_cordoned(&self, broker: i32) -> bool {
+        broker == self.config.node_id()
+            && crate::metadata_version::has_cordoned_log_dirs(self.image.features().metadata_version())
+            && self.config.cordoned_log_dirs() == self.config.log_dirs()
     }
 
     pub(super) fn check_manual_assignment(
@@ -269,6 +281,11 @@ impl Controller<'_> {
             if self.image.cluster().broker(broker).is_none() {
                 return Err(invalid(format!(
                     "{assignment} broker {broker}, but no such broker is registered."
+                )));
+            }
+            if self.is_cordoned(broker) {
+                return Err(invalid(format!(
+                    "{assignment} broker {broker}, but all its log directories are cordoned."
                 )));
             }
             if previous == Some(broker) {

@@ -24,6 +24,17 @@ pub mod resource_type {
 pub struct ConfigsImage {
     resources: imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>>,
     bytes: usize,
+    broker_records: Count,
+}
+
+/// It depends on where a replay began, so it takes no part in comparisons of images.
+#[derive(Clone, Copy, Default, Eq)]
+struct Count(u64);
+
+impl PartialEq for Count {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 /// Names only: a value may be a password.
@@ -71,11 +82,17 @@ impl ConfigsImage {
         names.flatten().map(|(name, configs)| (name.as_str(), configs))
     }
 
+    /// Whether a config of any broker was set since `older`, even to the value that it had.
+    pub fn has_broker_records_since(&self, older: &Self) -> bool {
+        self.broker_records.0 != older.broker_records.0
+    }
+
     pub(super) fn by_type(&self) -> &imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>> {
         &self.resources
     }
 
     pub(super) fn apply(&mut self, record: &ConfigRecord) {
+        self.broker_records.0 += u64::from(record.resource_type == resource_type::BROKER);
         let mut configs = self.of(record.resource_type, &record.resource_name);
         if configs.is_empty() {
             self.bytes += resource_bytes(&record.resource_name);

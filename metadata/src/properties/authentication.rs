@@ -1,6 +1,7 @@
 //! Checks of the properties for authentication and secrets that need no file.
 
 use super::broker_config::BrokerConfig;
+use super::layer::Layer;
 use super::listeners::Listener;
 use super::note::{Note, NoteLevel, note};
 use super::per_listener::overridden_property;
@@ -24,12 +25,9 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
              config.providers.<name>.class"
         ))
     }));
-    let built_in = lookup(Scope::Broker, PRINCIPAL_BUILDER).and_then(|row| row.default);
     for (name, setting) in written.iter() {
         let value = setting.value.trim();
-        let is_builder = name == PRINCIPAL_BUILDER
-            || (name.starts_with("listener.name.") && name.ends_with(PRINCIPAL_BUILDER));
-        if is_builder && !value.is_empty() && Some(value) != built_in {
+        if is_custom_builder(name, value) {
             errors.push(MetadataError::NotServed {
                 name: name.to_owned(),
                 what: format!("the Java class {value}"),
@@ -44,6 +42,19 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
             notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         }
     }
+}
+
+fn is_custom_builder(name: &str, class: &str) -> bool {
+    let built_in = lookup(Scope::Broker, PRINCIPAL_BUILDER).and_then(|row| row.default);
+    (name == PRINCIPAL_BUILDER || (name.starts_with("listener.name.") && name.ends_with(PRINCIPAL_BUILDER)))
+        && !class.is_empty()
+        && Some(class) != built_in
+}
+
+/// The names among `configs` that would set a custom principal builder in `layer`.
+pub(super) fn principal_builders<'a>(layer: &Layer, configs: &'a ConfigMap) -> Vec<&'a str> {
+    let names = configs.keys().map(String::as_str);
+    names.filter(|name| layer.text(name).is_some_and(|class| is_custom_builder(name, class.trim()))).collect()
 }
 
 /// Whether `name` is a SASL or principal property, with or without a listener's prefix. They are read from the file only.

@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use super::file::PropertySet;
 use super::keys::{self, Key};
+use super::layer::{Context, Layer};
 use super::listeners::{Listeners, split_host_port};
 use super::note::{Note, NoteLevel, note};
+use super::providers::{ConfigProviders, Resolver};
 use super::table::{Property, Scope, index_of, properties};
 use super::value::{FromValue, Value};
 use super::{ConfigMap, Release};
@@ -66,8 +68,9 @@ struct Inner {
     running_budget: Option<RunningBudget>,
     change_check: Option<ChangeCheck>,
     written: PropertySet,
-    dynamic: ConfigMap,
-    dynamic_default: ConfigMap,
+    providers: Option<Arc<dyn ConfigProviders>>,
+    dynamic: Layer,
+    dynamic_default: Layer,
     /// What stands in place of a table's default, by table index.
     derived: BTreeMap<usize, Value>,
     /// The table indexes whose effective value is a dynamic one.
@@ -86,8 +89,9 @@ impl BrokerConfig {
                 running_budget: None,
                 change_check: None,
                 written,
-                dynamic: ConfigMap::new(),
-                dynamic_default: ConfigMap::new(),
+                providers: None,
+                dynamic: Layer::default(),
+                dynamic_default: Layer::default(),
                 derived: BTreeMap::new(),
                 overridden: BTreeSet::new(),
                 values,
@@ -98,34 +102,26 @@ impl BrokerConfig {
 
     /// The same static properties under other dynamic ones: `dynamic_default` for all brokers, `dynamic` for this one,
     /// as the metadata image has them. A dynamic value that is wrong or that only a restart can change is left out,
-    /// with a note: the log may have been written by another version.
+    /// with a note: the log may have been written by another version. References to config providers are read again, which
+    /// may block.
     pub fn with_dynamic(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> (Self, Vec<Note>) {
         let mut notes = Vec::new();
-        let mut values: Vec<Option<Value>> = self.static_values();
-        let mut overridden = BTreeSet::new();
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
+        let context = Context { resolver: self.resolver([dynamic_default, dynamic]), ignored: &ignored };
+        let mut all = Layer::new(dynamic_default, true, &self.inner.dynamic_default, &context, &mut notes);
+        let mut own = Layer::new(dynamic, false, &self.inner.dynamic, &context, &mut notes);
         // The overrides that will be in effect, whatever an earlier dynamic value was.
         let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name;
-        let written = self.inner.written.get(overrides).map(|setting| &setting.value);
-        let effective = dynamic.get(overrides).or(dynamic_default.get(overrides)).or(written);
-        let merged = ConfigMap::from_iter([(overrides.to_owned(), effective.cloned().unwrap_or_default())]);
-        for layer in [dynamic_default, dynamic] {
-            for (name, text) in layer {
-                let Some(index) = index_of(Scope::Broker, name) else { continue };
-                let row = &properties()[index];
-                if row.is_read_only() {
-                    notes.push(note(NoteLevel::Warning, name, "only a restart can change it".to_owned()));
+        let written = self.inner.written.get(overrides).map(|setting| setting.value.as_str());
+        let effective = own.applied(overrides).or(all.applied(overrides)).or(written);
+        let merged = ConfigMap::unit(overrides.to_owned(), effective.unwrap_or_default().to_owned());
+        let (mut values, mut overridden) = (self.static_values(), BTreeSet::new());
+        for (layer, stored) in [(&mut all, dynamic_default), (&mut own, dynamic)] {
+            for name in stored.keys() {
+                let Some((index, text)) = index_of(Scope::Broker, name).zip(layer.applied(name)) else {
                     continue;
-                }
-                if ignored.contains(name) {
-                    let text = format!(
-                        "its dynamic value is not applied because it is listed in {}",
-                        keys::DYNAMIC_CONFIG_IGNORE.name
-                    );
-                    notes.push(note(NoteLevel::Warning, name, text));
-                    continue;
-                }
-                match row
+                };
+                match properties()[index]
                     .parse_stored(text)
                     .and_then(|value| check_admits_clients(self, &merged, name, &value).map(|()| value))
                 {
@@ -133,25 +129,65 @@ impl BrokerConfig {
                         values[index] = Some(value);
                         overridden.insert(index);
                     }
-                    Err(error) => notes.push(note(NoteLevel::Warning, name, error.to_string())),
+                    Err(error) => layer.skip(name, error.to_string(), &mut notes),
                 }
             }
         }
-        let config = Self {
-            inner: Arc::new(Inner {
-                ceilings: self.inner.ceilings,
-                running_budget: self.inner.running_budget,
-                change_check: self.inner.change_check.clone(),
-                written: self.inner.written.clone(),
-                dynamic: dynamic.clone(),
-                dynamic_default: dynamic_default.clone(),
-                derived: self.inner.derived.clone(),
-                overridden,
-                values,
-                listeners: self.inner.listeners.clone(),
-            }),
-        };
+        let inner = Inner { dynamic: own, dynamic_default: all, overridden, values, ..(*self.inner).clone() };
+        let config = Self { inner: Arc::new(inner) };
+        // A directory that was drained has usually left log.dirs. The other entries still apply.
+        if let Err(error) = super::cordon::check(&config) {
+            notes.push(note(
+                NoteLevel::Warning,
+                keys::CORDONED_LOG_DIRS.name,
+                config.hide(&error.to_string()),
+            ));
+        }
         (config, notes)
+    }
+
+    /// The same properties, but references in dynamic configs are resolved by `providers` from now on.
+    pub fn with_providers(&self, providers: Arc<dyn ConfigProviders>) -> Self {
+        Self { inner: Arc::new(Inner { providers: Some(providers), ..(*self.inner).clone() }) }
+    }
+
+    /// `layers` are the dynamic configs of all brokers and of this one.
+    pub(super) fn resolver(&self, layers: [&ConfigMap; 2]) -> Resolver<'_> {
+        let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
+        Resolver::new(self.inner.providers.as_deref(), &self.inner.written, layers, &ignored)
+    }
+
+    /// The dynamic configs of this broker, then those of all brokers.
+    pub(super) fn layers(&self) -> [&Layer; 2] {
+        [&self.inner.dynamic, &self.inner.dynamic_default]
+    }
+
+    /// The dynamic value of `name` that is in effect, with its references resolved. It may be a secret.
+    pub fn dynamic_value(&self, name: &str) -> Option<&str> {
+        self.layers().into_iter().find_map(|layer| layer.applied(name))
+    }
+
+    /// The stored text of `name`, if a config provider gave part of the dynamic value that is in effect.
+    pub fn dynamic_reference(&self, name: &str) -> Option<&str> {
+        let layer = self.layers().into_iter().find(|layer| layer.applied(name).is_some())?;
+        layer.stored.get(name).filter(|_| layer.provided.is_provided(name)).map(String::as_str)
+    }
+
+    /// Whether a dynamic config refers to a config provider.
+    pub fn has_dynamic_references(&self) -> bool {
+        self.layers().iter().any(|it| it.provided.iter().next().is_some() || !it.failures.is_empty())
+    }
+
+    /// The dynamic configs whose references could not be resolved, each with the reason.
+    pub fn unresolved_dynamic(&self) -> impl Iterator<Item = (&str, &str)> {
+        let failures = self.layers().into_iter().flat_map(|layer| &layer.failures);
+        failures.map(|(name, reason)| (name.as_str(), reason.as_str()))
+    }
+
+    /// `message` with the references in place of what config providers gave for static and dynamic values.
+    pub fn hide(&self, message: &str) -> String {
+        let [own, all] = self.layers();
+        PropertySet::hide_all(&[self.written(), &own.provided, &all.provided], message)
     }
 
     /// The same properties, but those of `defaults` that are not written have the value given there instead of the
@@ -222,9 +258,8 @@ impl BrokerConfig {
         Self { inner: Arc::new(Inner { change_check, ..(*self.inner).clone() }) }
     }
 
-    pub(super) fn check_change(&self, dynamic: &ConfigMap) -> Result<(), MetadataError> {
-        let Some(ChangeCheck(check)) = &self.inner.change_check else { return Ok(()) };
-        check.0(self, &self.with_dynamic(self.dynamic_default(), dynamic).0).map_err(MetadataError::Conflict)
+    pub(super) fn check_change(&self, proposed: &Self) -> Result<(), String> {
+        self.inner.change_check.as_ref().map_or(Ok(()), |ChangeCheck(check)| check.0(self, proposed))
     }
 
     /// What the memory plan has room for.
@@ -264,14 +299,14 @@ impl BrokerConfig {
         &self.inner.written
     }
 
-    /// The dynamic configs of this broker.
+    /// The dynamic configs of this broker, as they are stored. [`BrokerConfig::dynamic_value`] has what is in effect.
     pub fn dynamic(&self) -> &ConfigMap {
-        &self.inner.dynamic
+        &self.inner.dynamic.stored
     }
 
     /// The dynamic configs of all brokers.
     pub fn dynamic_default(&self) -> &ConfigMap {
-        &self.inner.dynamic_default
+        &self.inner.dynamic_default.stored
     }
 
     /// The listeners.

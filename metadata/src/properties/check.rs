@@ -20,6 +20,7 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, note
     consistency(config, notes, errors);
     super::authorization::check(config, errors, notes);
     directories(config, errors, notes);
+    errors.extend(super::cordon::check(config).err());
     super::authentication::check(config, errors, notes);
     socket_buffers(config, notes);
     super::tiering::check(config, errors, notes);

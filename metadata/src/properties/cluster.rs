@@ -89,13 +89,6 @@ pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
              remove it"
         ));
     }
-    if !config.get(keys::CORDONED_LOG_DIRS).is_empty() {
-        errors.push(MetadataError::NotServed {
-            name: keys::CORDONED_LOG_DIRS.name.to_owned(),
-            what: "directories that get no new replicas".to_owned(),
-            remedy: "weir places replicas in all of log.dirs; remove the property".to_owned(),
-        });
-    }
     let selector = config.get(keys::REPLICA_SELECTOR_CLASS).filter(|class| !class.is_empty());
     if let Some(class) = selector.filter(|_| !selects_replicas_by_rack(config)) {
         errors.push(MetadataError::NotServed {
@@ -214,7 +207,7 @@ mod tests {
             ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT", "controller listener ctl"),
             ("listeners=SSL://:1\ninter.broker.listener.name=SSL", "controller listener ctl"),
             ("replica.selector.class=com.example.Mine", "RackAwareReplicaSelector"),
-            ("cordoned.log.dirs=*", "no new replicas"),
+            ("cordoned.log.dirs=/elsewhere", "Missing entries : /elsewhere"),
             ("broker.heartbeat.interval.ms=0", "at least 1"),
             ("replica.lag.time.max.ms=100", "is more than replica.lag.time.max.ms=100"),
         ] {

@@ -7,17 +7,10 @@ use super::{BrokerConfig, PropertySet, Value, keys};
 use crate::MetadataError;
 
 const LISTENER_LISTS: [&str; 3] = ["listeners", "advertised.listeners", "early.start.listeners"];
-/// Beginnings of properties that the controller does not get. References are resolved already, the reporters and the remote
-/// store belong to the broker, and the controller has only the metadata directory.
-const WITHHELD: [&str; 7] = [
-    "config.providers",
-    "metric.reporters",
-    "kafka.",
-    "rsm.config.",
-    "rlmm.config.",
-    "log.dir",
-    "cordoned.log.dirs",
-];
+/// Beginnings of properties that the controller does not get. The reporters and the remote store belong to the broker, and
+/// the controller has only the metadata directory. It needs the config providers for references in dynamic configs.
+const WITHHELD: [&str; 6] =
+    ["metric.reporters", "kafka.", "rsm.config.", "rlmm.config.", "log.dir", "cordoned.log.dirs"];
 /// All that formatting depends on. None holds a secret.
 const FOR_FORMAT: [&str; 9] = [
     "node.id",

@@ -15,7 +15,7 @@ pub fn assignor_name(entry: &str) -> Option<&'static str> {
 }
 
 /// What contradicts each other among the `group.{kind}.*` properties.
-fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
+pub(super) fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
     const BOUNDED: [&str; 6] = [
         "session.timeout.ms",
         "heartbeat.interval.ms",

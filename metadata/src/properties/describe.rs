@@ -189,6 +189,11 @@ pub fn describe_broker(broker: &BrokerConfig, wanted: &Describe<'_>) -> Vec<Conf
             let mut entry = wanted.entry(row, value, row.is_read_only(), synonyms);
             // Text from a config provider may be a secret. Numbers stay visible, because tools parse them.
             let is_text = matches!(broker.value(row.name), Some(Value::String(_) | Value::List(_)));
+            if let Some(reference) =
+                broker.dynamic_reference(row.name).filter(|_| is_text && !entry.sensitive)
+            {
+                entry.value = Some(reference.to_owned());
+            }
             if is_text && broker.written().is_provided(row.name) {
                 (entry.value, entry.sensitive) = (None, true);
                 entry.synonyms.iter_mut().for_each(|synonym| synonym.value = None);

@@ -6,10 +6,13 @@ use super::ConfigMap;
 use super::broker_config::{BrokerConfig, check_admits_clients};
 use super::group_config::group_value;
 use super::keys;
+use super::layer::{self, Layer};
+use super::providers::{PROVIDERS, is_declared_in};
+use super::secrets::references;
 use super::suggest::meant;
-use super::table::{Change, Property, Scope, lookup};
+use super::table::{Property, Scope, lookup};
 use super::topic_config::canonical_value;
-use super::value::{PropertyType, Range, Value};
+use super::value::{FromValue, PropertyType, Range, Value};
 use crate::MetadataError;
 
 /// One operation on one config.
@@ -136,8 +139,8 @@ fn check_budget(broker: &BrokerConfig, name: &str, value: &Value) -> Result<(), 
         return Ok(());
     };
     let (wanted, ceiling) = (wanted.unsigned_abs(), ceiling());
-    let is_stored = |layer: &ConfigMap| layer.get(name).is_some_and(|it| it.parse() == Ok(wanted));
-    let reason = if is_stored(broker.dynamic()) || is_stored(broker.dynamic_default()) {
+    let is_stored = |layer: &Layer| layer.text(name).is_some_and(|it| it.parse() == Ok(wanted));
+    let reason = if broker.layers().into_iter().any(is_stored) {
         return Ok(());
     } else if wanted < running {
         format!(
@@ -188,6 +191,15 @@ pub(crate) fn validate_broker_change(
     if let Some(text) = after.get(per_ip).filter(|_| before.get(overrides) != after.get(overrides)) {
         configs.insert(per_ip.to_owned(), text.clone());
     }
+    // So does the meaning of each reference on the providers.
+    let changes_providers = before
+        .keys()
+        .chain(after.keys())
+        .any(|it| it.starts_with(PROVIDERS) && before.get(it) != after.get(it));
+    if changes_providers {
+        let referring = after.iter().filter(|(_, text)| !references(text).is_empty());
+        configs.extend(referring.map(|(name, text)| (name.clone(), text.clone())));
+    }
     let configs = &configs;
     let refuse = |names: Vec<&str>, text: &str| {
         if names.is_empty() {
@@ -196,39 +208,132 @@ pub(crate) fn validate_broker_change(
             Err(MetadataError::Conflict(format!("{text}: [{}]", names.join(", "))))
         }
     };
-    let those = |matches: fn(&Property) -> bool| {
-        let matches = move |name: &&str| lookup(Scope::Broker, name).is_some_and(matches);
-        configs.keys().map(String::as_str).filter(matches).collect::<Vec<_>>()
+    let those = |matches: fn(&str) -> bool| {
+        configs.keys().map(String::as_str).filter(|name| matches(name)).collect::<Vec<_>>()
     };
-    refuse(those(Property::is_read_only), "Cannot update these configs dynamically")?;
+    refuse(
+        those(|name| lookup(Scope::Broker, name).is_some_and(Property::is_read_only)),
+        "Cannot update these configs dynamically",
+    )?;
     refuse(
         super::authentication::ineffective_changes(broker, configs),
         "Cannot update these configs dynamically; change the properties file and restart",
     )?;
     // Those of SASL may stand without a prefix, those of TLS may not.
-    let security = |name: &&str| name.starts_with("ssl.");
     refuse(
-        configs.keys().map(String::as_str).filter(security).collect(),
+        those(|name| name.starts_with("ssl.")),
         "These security configs can be dynamically updated only per-listener using the listener prefix",
     )?;
-    let (proposed, _) = match per_broker {
-        true => broker.with_dynamic(broker.dynamic_default(), after),
-        false => broker.with_dynamic(after, broker.dynamic()),
-    };
-    for (name, text) in configs {
-        if let Some(row) = lookup(Scope::Broker, name) {
-            let value = broker.release().parse(row, text)?;
-            check_ceilings(broker, name, &value)?;
-            check_admits_clients(&proposed, after, name, &value)?;
-        }
+    let layers = if per_broker { [broker.dynamic_default(), after] } else { [after, broker.dynamic()] };
+    if changes_providers {
+        broker.resolver(layers).check(after).map_err(|error| MetadataError::Conflict(broker.hide(&error)))?;
+    }
+    let (proposed, _) = broker.with_dynamic(layers[0], layers[1]);
+    let layer = proposed.layers()[usize::from(!per_broker)];
+    for name in configs.keys() {
+        check_value(broker, &proposed, layer, name)
+            .map_err(|error| without_secrets(&proposed, layer, error))?;
     }
     if !per_broker {
-        let mut own = those(|row| row.change == Change::PerBroker);
-        own.extend(configs.keys().map(String::as_str).filter(|name| name.starts_with("listener.name.")));
-        refuse(own, "Cannot update these configs at default cluster level, broker id must be specified")?;
+        let text = "Cannot update these configs at default cluster level, broker id must be specified";
+        refuse(those(layer::is_per_broker), text)?;
+    }
+    refuse(
+        super::authentication::principal_builders(layer, configs),
+        "Cannot run the Java class of these configs; use ssl.principal.mapping.rules in the properties file",
+    )?;
+    check_conflicts(&proposed, before, after, configs)
+        .map_err(|error| without_secrets(&proposed, layer, error))?;
+    if !per_broker && !changes_providers {
         return Ok(());
     }
-    broker.check_change(after)
+    broker.check_change(&proposed).map_err(|reason| {
+        let is_literal = |(name, text): &(&String, &String)| {
+            !references(text).is_empty() && !layer.provided.is_provided(name)
+        };
+        let hint = configs.iter().find(is_literal).map(|(name, _)| {
+            format!("; the reference in {name} is taken literally, because {PROVIDERS} does not declare its provider")
+        });
+        MetadataError::Conflict(proposed.hide(&reason) + &hint.unwrap_or_default())
+    })
+}
+
+/// Checks the value that `name` would have in `layer` of `proposed`.
+fn check_value(
+    broker: &BrokerConfig,
+    proposed: &BrokerConfig,
+    layer: &Layer,
+    name: &str,
+) -> Result<(), MetadataError> {
+    let (Some(stored), Some(text)) = (layer.stored.get(name), layer.text(name)) else { return Ok(()) };
+    if let Some(reason) = layer.failures.get(name) {
+        return Err(MetadataError::Conflict(format!("Cannot resolve {name}: {reason}")));
+    }
+    // Kafka checks types with only the providers of the same resource, and would ignore such a value in the metadata.
+    let is_kafkas = references(stored).iter().all(|it| is_declared_in(&layer.stored, it.provider));
+    if layer.provided.is_provided(name) && !is_kafkas && layer::parse(broker.release(), name, stored).is_err()
+    {
+        return Err(MetadataError::Conflict(format!(
+            "Cannot resolve {name}: unless a config is free text, {PROVIDERS} and {PROVIDERS}.<name>.class must be dynamic \
+             configs of the same resource"
+        )));
+    }
+    let Some(value) = layer::parse(broker.release(), name, text)? else { return Ok(()) };
+    check_ceilings(broker, name, &value)?;
+    check_admits_clients(proposed, &ConfigMap::new(), name, &value)
+}
+
+/// Checks the rules between properties in which a changed one takes part.
+fn check_conflicts(
+    proposed: &BrokerConfig,
+    before: &ConfigMap,
+    after: &ConfigMap,
+    set: &ConfigMap,
+) -> Result<(), MetadataError> {
+    if set.contains_key(keys::CORDONED_LOG_DIRS.name) {
+        super::cordon::check(proposed)?;
+    }
+    let is_changed = |name: &str| set.contains_key(name) || before.get(name) != after.get(name);
+    let defaults = proposed.topic_defaults();
+    for (name, total_name, total) in [
+        ("log.local.retention.ms", "log.retention.ms", defaults.retention_ms),
+        ("log.local.retention.bytes", "log.retention.bytes", defaults.retention_bytes),
+    ] {
+        let local =
+            i64::from_value(proposed.value(name)).filter(|_| is_changed(name) || is_changed(total_name));
+        let reason = match local {
+            Some(-1) if total >= 0 => {
+                format!("value must not be -1 as {total_name} value is set as {total}.")
+            }
+            Some(local) if total >= 0 && local > total => {
+                format!("value must not be more than {total_name} property value: {total}")
+            }
+            _ => continue,
+        };
+        let value = local.unwrap_or_default().to_string();
+        return Err(MetadataError::InvalidValue { name: name.to_owned(), value, reason });
+    }
+    for kind in ["consumer", "share", "streams"] {
+        let name = format!("group.{kind}.assignment.interval.ms");
+        let conflicts = super::consumer_groups::conflicts(proposed, kind);
+        if let Some(conflict) = conflicts.into_iter().find(|it| set.contains_key(&name) && it.contains(&name))
+        {
+            return Err(MetadataError::Conflict(conflict));
+        }
+    }
+    Ok(())
+}
+
+/// `error` with references in place of what config providers gave.
+fn without_secrets(proposed: &BrokerConfig, layer: &Layer, error: MetadataError) -> MetadataError {
+    match error {
+        MetadataError::InvalidValue { name, value, reason } => {
+            let reference = layer.stored.get(&name).filter(|_| layer.provided.is_provided(&name));
+            let value = reference.cloned().unwrap_or_else(|| proposed.hide(&value));
+            MetadataError::InvalidValue { name, value, reason: proposed.hide(&reason) }
+        }
+        other => MetadataError::Conflict(proposed.hide(&other.kafka_message())),
+    }
 }
 
 /// Configs of groups for which the broker has a least or a largest value, in the order in which Kafka looks at them.

@@ -7,7 +7,7 @@ use super::file::PropertySet;
 use super::listeners::{ListenerProperties, Listeners};
 use super::note::{Note, NoteLevel, note};
 use super::per_listener::is_listener_override;
-use super::table::{Handling, Scope, index_of, lookup, properties};
+use super::table::{Change, Handling, Scope, index_of, lookup, properties};
 use super::unhonoured::unknown;
 use super::value::Value;
 use super::{check, keys};
@@ -123,12 +123,17 @@ impl BrokerConfig {
         check::check(&config, &mut errors, &mut notes);
         errors.extend(config.check_metadata_segments().err());
         notes.extend(super::unhonoured::reporters(&config));
-        for (name, _) in written.iter() {
+        for (name, setting) in written.iter() {
             if let Some(row) = lookup(Scope::Broker, name)
                 && row.handling != Handling::Served
                 && !notes.iter().any(|note| note.property == name)
             {
-                notes.push(note(NoteLevel::Info, name, row.text.to_owned()));
+                // A mechanism that is replaced still does its work.
+                let is_lost = row.handling == Handling::Nothing
+                    && row.change != Change::ReadOnly
+                    && config.unhonoured_property(name, &setting.value).is_some();
+                let level = if is_lost { NoteLevel::Warning } else { NoteLevel::Info };
+                notes.push(note(level, name, row.text.to_owned()));
             }
         }
         if errors.is_empty() {

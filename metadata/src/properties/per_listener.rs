@@ -66,8 +66,8 @@ impl BrokerConfig {
             Some(property.to_owned()),
         ];
         let set = names.into_iter().flatten().find_map(|name| {
-            let dynamic = self.dynamic().get(&name).or_else(|| self.dynamic_default().get(&name));
-            let value = dynamic.or_else(|| self.written().get(&name).map(|setting| &setting.value))?;
+            let written = || self.written().get(&name).map(|setting| setting.value.as_str());
+            let value = self.dynamic_value(&name).or_else(written)?;
             Some(ListenerSetting {
                 value: value.trim_matches(|c| c <= ' ').to_owned(),
                 name,

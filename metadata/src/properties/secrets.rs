@@ -1,5 +1,7 @@
 //! References to config providers, `${provider:[path:]key}`, and keeping what they resolve to out of messages.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::file::PropertySet;
@@ -59,6 +61,16 @@ impl PropertySet {
         Ok(())
     }
 
+    /// Takes the value of `name` from `other`, if it has one, with what providers gave for it.
+    pub(super) fn copy_from(&mut self, other: &Self, name: &str) {
+        if let Some(setting) = other.get(name) {
+            self.insert(name, &setting.value, setting.origin);
+        }
+        if let Some(parts) = other.provided.get(name) {
+            self.provided.insert(name.to_owned(), parts.clone());
+        }
+    }
+
     /// Whether a config provider gave part of the value of `name`.
     pub fn is_provided(&self, name: &str) -> bool {
         self.provided.contains_key(name)
@@ -66,18 +78,26 @@ impl PropertySet {
 
     /// `message` with the references in place of the values that providers gave.
     pub fn hide(&self, message: &str) -> String {
-        let mut pieces = Vec::new();
-        for (value, reference) in self.provided.values().flatten() {
+        Self::hide_all(&[self], message)
+    }
+
+    /// As [`PropertySet::hide`] for several sets at once, in which one value may be a part of another.
+    pub(super) fn hide_all(sets: &[&Self], message: &str) -> String {
+        let mut pieces = BTreeMap::new();
+        for (value, reference) in sets.iter().flat_map(|set| set.provided.values().flatten()) {
             // A message may repeat one element of a list, or a value with escapes.
             for piece in value.split(',').chain([value.as_str()]).map(str::trim) {
-                pieces.extend([(piece.to_owned(), reference), (piece.escape_debug().to_string(), reference)]);
+                for form in [piece.to_owned(), piece.escape_debug().to_string()] {
+                    if form.len() >= MIN_HIDDEN_BYTES && message.contains(&form) {
+                        pieces.insert((Reverse(form.len()), form), reference);
+                    }
+                }
             }
         }
-        pieces.retain(|(piece, _)| piece.len() >= MIN_HIDDEN_BYTES);
-        pieces.sort_by_key(|(piece, _)| std::cmp::Reverse(piece.len()));
+        // The longest first.
         pieces
             .iter()
-            .fold(message.to_owned(), |message, (piece, reference)| message.replace(piece, reference))
+            .fold(message.to_owned(), |message, ((_, piece), reference)| message.replace(piece, reference))
     }
 
     /// The properties whose values still hold a reference.

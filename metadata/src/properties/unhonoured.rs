@@ -1,6 +1,7 @@
 //! Settings that had an effect under Kafka and have none, or another, here.
 
 use super::broker_config::BrokerConfig;
+use super::layer::THROTTLE_RATES;
 use super::note::{Note, NoteLevel, note};
 use super::per_listener::{is_listener_override, overridden_property};
 use super::release::{Aspect, Release, differences_of_3_9};
@@ -36,6 +37,13 @@ const FAMILIES: &[(&str, &str)] = &[
 pub(super) fn unknown(name: &str, value: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
         return note(NoteLevel::Info, name, (*text).to_owned());
+    }
+    if THROTTLE_RATES.contains(&name) {
+        return note(
+            NoteLevel::Warning,
+            name,
+            "has no effect here, as in Kafka; set it as a dynamic config".to_owned(),
+        );
     }
     if let Some(base) =
         name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(_, base)| base)
@@ -108,6 +116,42 @@ impl BrokerConfig {
             return (!is_read).then(|| unknown(name, text).text);
         };
         reason(self.release(), row, &row.parse_stored(text).ok()?)
+    }
+
+    /// As [`BrokerConfig::unhonoured_property`] for the dynamic value of `name`. `None` if it is not applied, which
+    /// [`BrokerConfig::with_dynamic`] reports.
+    pub fn unhonoured_dynamic(&self, name: &str) -> Option<String> {
+        let text = self.dynamic_value(name).filter(|_| !THROTTLE_RATES.contains(&name))?;
+        // Only providers are configured by both the file and dynamic configs.
+        if name.starts_with("config.providers") {
+            None
+        } else if super::authorization::is_of_the_authorizer(name) || name.starts_with("rsm.config.") {
+            Some("has no effect: it is read from the properties file only".to_owned())
+        } else {
+            self.unhonoured_property(name, text)
+        }
+    }
+
+    /// The warning for a dynamic config of a broker, topic or group that is stored as `text` and has no effect. It does not
+    /// contain the value.
+    pub fn why_without_effect(&self, scope: Scope, name: &str, text: &str) -> Option<String> {
+        let text = if scope == Scope::Broker { self.dynamic_value(name)? } else { text };
+        let reason = match lookup(scope, name) {
+            _ if scope == Scope::Broker && super::is_authentication_property(name) => {
+                "SASL is configured by the properties file only"
+            }
+            None if scope == Scope::Broker => return self.unhonoured_dynamic(name),
+            None => "it is unknown",
+            Some(row) if row.handling == Handling::Served => return None,
+            Some(row) if row.text.starts_with(FOR_CONTROLLERS) && self.is_cluster_member() => return None,
+            // Tools that copy topics also set the defaults.
+            Some(row) if scope == Scope::Topic && row.parse_stored(text).ok() == row.default_value() => {
+                return None;
+            }
+            Some(_) if name == "log.cleaner.threads" && ["0", "1"].contains(&text.trim()) => return None,
+            Some(row) => row.text,
+        };
+        Some(format!("this dynamic config has no effect: {reason}"))
     }
 
     /// Why a stored topic config does not do what it does in Kafka, or could not be set again.

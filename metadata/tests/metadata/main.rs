@@ -1,5 +1,6 @@
 //! Properties, metadata records and the image, compared with Apache Kafka's.
 
+mod dynamic_references;
 mod fuzz_corpus;
 mod kafka_configs;
 mod kafka_log;

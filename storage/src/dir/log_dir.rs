@@ -223,6 +223,7 @@ pub struct LogDir {
     vanished: AtomicBool,
     is_lock_lent: AtomicBool,
     hung: AtomicBool,
+    cordoned: AtomicBool,
     /// Once offline, it does not come back: the controller has moved its leaders for good.
     pub(crate) stays_offline: AtomicBool,
     pub(crate) failed_opens: AtomicU64,
@@ -353,6 +354,7 @@ impl LogDir {
             vanished: AtomicBool::new(false),
             is_lock_lent: AtomicBool::new(false),
             hung: AtomicBool::new(false),
+            cordoned: AtomicBool::new(false),
             stays_offline: AtomicBool::new(false),
             failed_opens: AtomicU64::new(0),
             offline_reason: RwLock::default(),
@@ -411,6 +413,16 @@ impl LogDir {
     /// Sets [`Self::is_hung`], by the result of [`probe_device`](crate::probe_device).
     pub fn set_hung(&self, is_hung: bool) {
         self.hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    /// Whether new logs go here only if no other directory can take them (KIP-1066).
+    pub fn is_cordoned(&self) -> bool {
+        self.cordoned.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::is_cordoned`].
+    pub fn set_cordoned(&self, is_cordoned: bool) {
+        self.cordoned.store(is_cordoned, Ordering::Relaxed);
     }
 
     /// Call it before work that would wait for the disk.

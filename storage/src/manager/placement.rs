@@ -106,7 +106,7 @@ impl LogManager {
     }
 
     /// The directory for a new log: the one that it belongs into, the one that has a directory of its name already, left
-    /// by an attempt that failed, or the one that holds the fewest.
+    /// by an attempt that failed, or the uncordoned one that holds the fewest.
     pub(crate) fn home_of(
         &self,
         name: &TopicPartition,
@@ -139,7 +139,7 @@ impl LogManager {
         let emptiest = counts
             .iter()
             .enumerate()
-            .min_by_key(|(index, count)| (online[*index].is_hung(), **count))
+            .min_by_key(|(index, count)| (online[*index].is_hung(), online[*index].is_cordoned(), **count))
             .map(|(index, _)| index);
         emptiest
             .and_then(|index| online.get(index))

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use weir_metadata::properties::combined::is_combined;
 use weir_metadata::properties::{
@@ -106,6 +107,7 @@ impl PropertyArguments {
         crate::providers::resolve(&mut properties).map_err(with_sources)?;
         let mut loaded = for_their_release(&properties)
             .map_err(|errors| with_sources(properties.hide(&errors.to_string())))?;
+        loaded.config = loaded.config.with_providers(Arc::new(crate::providers::BuiltIn));
         loaded.notes.iter_mut().for_each(|note| note.text = properties.hide(&note.text));
         Ok(loaded)
     }

@@ -68,6 +68,9 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
     let Some(target) = broker.logs.partition_dirs().find(|dir| is_named(dir)) else {
         return ErrorCode::LOG_DIR_NOT_FOUND;
     };
+    if target.is_online() && target.is_cordoned() {
+        return ErrorCode::INVALID_REPLICA_ASSIGNMENT;
+    }
     // The tool retries this code until a reassignment has created the replica.
     let Some(log) = broker.logs.get(name) else {
         return ErrorCode::REPLICA_NOT_AVAILABLE;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use weir_metadata::metadata_version::has_cordoned_log_dirs;
 use weir_protocol::messages::k35_describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
 };
@@ -85,6 +86,7 @@ struct Dir {
     path: String,
     /// Its size and what of it is free, bytes.
     space: Result<(u64, u64), ErrorCode>,
+    is_cordoned: bool,
 }
 
 /// A log or, with `future`, its copy in the directory that it moves to.
@@ -137,7 +139,8 @@ impl Described {
         }
         let place = |log: &Replica| places.iter().position(|dir| Arc::ptr_eq(dir, log.dir()));
         logs.sort_unstable_by(|a, b| (place(a), a.name()).cmp(&(place(b), b.name())));
-        let dirs: Vec<Dir> = places.iter().map(|dir| Dir::of(dir)).collect();
+        let has_cordons = has_cordoned_log_dirs(broker.image().features().metadata_version());
+        let dirs: Vec<Dir> = places.iter().map(|dir| Dir::of(dir, has_cordons)).collect();
         let mut pieces = Vec::with_capacity(logs.len() + 2 * dirs.len());
         for (number, dir) in dirs.iter().enumerate() {
             let start = logs.partition_point(|log| place(log) < Some(number));
@@ -191,7 +194,7 @@ impl Described {
                     put_i64(w, space.map_or(-1, |(_, usable)| signed(usable)));
                 }
                 if version >= FIRST_WITH_CORDONED {
-                    put_bool(w, false);
+                    put_bool(w, space.is_some() && self.dirs.get(*place).is_some_and(|dir| dir.is_cordoned));
                 }
                 if flexible {
                     put_empty_tags(w);
@@ -219,13 +222,17 @@ impl Described {
 }
 
 impl Dir {
-    fn of(dir: &LogDir) -> Self {
+    fn of(dir: &LogDir, has_cordons: bool) -> Self {
         let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_path_buf());
         let space = match dir.is_online() {
             true => dir.space_bytes().map_err(|error| storage_code(&error)),
             false => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         };
-        Dir { path: path.to_string_lossy().into_owned(), space }
+        Dir {
+            path: path.to_string_lossy().into_owned(),
+            space,
+            is_cordoned: has_cordons && dir.is_cordoned(),
+        }
     }
 }
 

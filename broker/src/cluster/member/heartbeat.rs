@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use weir_metadata::metadata_version::has_cordoned_log_dirs;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_protocol::messages::{
     BrokerHeartbeatRequest, BrokerRegistrationRequest, BrokerRegistrationRequestFeature,
@@ -134,6 +135,9 @@ impl Registration {
             request.current_metadata_offset = status.image.last_offset().min(published_offset);
             request.want_fence = status.phase == Phase::Starting;
             request.want_shut_down = status.phase == Phase::ControlledShutdown;
+            let cordoned = self.cordoned();
+            let has_cordons = has_cordoned_log_dirs(status.image.features().metadata_version());
+            request.cordoned_log_dirs = has_cordons.then(|| cordoned.clone());
             let phase = status.phase;
             drop(status);
             for id in self.dirs.iter().filter(|dir| !dir.is_online()).filter_map(|dir| dir.id()) {
@@ -185,11 +189,18 @@ impl Registration {
             self.check_dirs(member, request.offline_log_dirs.len(), unacknowledged);
             let pause = if is_waiting { short_interval.min(interval) } else { interval };
             short_interval = if is_waiting { (short_interval * 5 / 4).min(interval) } else { SHORT_INTERVAL };
-            let next_phase = async { changes.wait_for(|status| status.phase != phase).await.is_ok() };
-            if tokio::time::timeout(pause.saturating_sub(sent.elapsed()), next_phase).await.is_ok() {
+            // Publishing the metadata that cordons a directory changes the status too.
+            let news = async {
+                changes.wait_for(|it| it.phase != phase || self.cordoned() != cordoned).await.is_ok()
+            };
+            if tokio::time::timeout(pause.saturating_sub(sent.elapsed()), news).await.is_ok() {
                 short_interval = SHORT_INTERVAL;
             }
         }
+    }
+
+    fn cordoned(&self) -> Vec<Uuid> {
+        self.dirs.iter().filter(|dir| dir.is_cordoned()).filter_map(|dir| dir.id()).collect()
     }
 
     /// A broker without a directory is of no use, and one whose failure the controller does not know keeps leaderships

@@ -90,7 +90,8 @@ const TASK_OFFSET_INTERVAL: Bounded = [
 pub(crate) struct GroupConfigs {
     image: Arc<ArcSwap<MetadataImage>>,
     broker: BrokerConfig,
-    node_id: String,
+    /// `broker` with its dynamic configs.
+    current: ArcSwap<BrokerConfig>,
 }
 
 impl GroupConfigs {
@@ -98,8 +99,18 @@ impl GroupConfigs {
         GroupConfigs {
             image: Arc::clone(image),
             broker: config.clone(),
-            node_id: config.node_id().to_string(),
+            current: ArcSwap::from_pointee(config.clone()),
         }
+    }
+
+    pub(crate) fn follow(&self, config: &BrokerConfig) {
+        self.current.store(Arc::new(config.clone()));
+    }
+
+    /// The dynamic value of a broker property.
+    pub(super) fn dynamic(&self, name: &str) -> Option<i32> {
+        let current = self.current.load();
+        current.dynamic_value(name).and_then(|_| i32::from_value(current.value(name)))
     }
 
     fn level(&self, feature: &str) -> i16 {
@@ -139,11 +150,10 @@ impl GroupConfigs {
 
     fn number(&self, group_id: &str, [name, default, min, max]: Bounded) -> i32 {
         let property = |name| i32::from_value(self.broker.value(name));
-        let dynamic = |resource| self.stored(resource_type::BROKER, resource, default);
-        match self.stored::<i32>(resource_type::GROUP, group_id, name) {
+        match self.stored::<i32>(resource_type::GROUP, group_id, name).or_else(|| self.dynamic(default)) {
             // The bounds may have been narrowed since the override was accepted.
             Some(own) => own.min(property(max).unwrap_or(i32::MAX)).max(property(min).unwrap_or(0)),
-            None => dynamic(&self.node_id).or_else(|| dynamic("")).or_else(|| property(default)).unwrap_or(0),
+            None => property(default).unwrap_or(0),
         }
     }
 

@@ -26,7 +26,6 @@ struct Bounded {
 #[derive(Debug)]
 pub(crate) struct Consumers {
     image: Arc<ArcSwap<MetadataImage>>,
-    node_id: String,
     is_listed: bool,
     session_timeout_ms: Bounded,
     heartbeat_interval_ms: Bounded,
@@ -55,7 +54,6 @@ impl Consumers {
         Consumers {
             configs: GroupConfigs::new(config, &image),
             image,
-            node_id: config.node_id().to_string(),
             is_listed: config
                 .get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS)
                 .iter()
@@ -105,20 +103,15 @@ impl Consumers {
 impl ConsumerEnvironment for Consumers {
     fn settings(&self, group_id: &str) -> ConsumerSettings<'_> {
         let image = self.image.load();
-        let stored = |resource_type, resource: &str, name: &str| -> Option<i32> {
-            image.configs().get(resource_type, resource)?.get(name)?.trim().parse().ok()
-        };
-        let of_group = |name: &str| stored(resource_type::GROUP, group_id, name);
-        let of_broker = |resource| {
-            stored(resource_type::BROKER, resource, keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS.name)
+        let of_group = |name: &str| -> Option<i32> {
+            image.configs().get(resource_type::GROUP, group_id)?.get(name)?.trim().parse().ok()
         };
         // The bounds may have been narrowed since an override was accepted.
         let within = |own: Option<i32>, broker: &Bounded| {
             own.map_or(broker.value, |ms| ms.min(broker.max).max(broker.min))
         };
         let assignment_interval_ms = of_group("consumer.assignment.interval.ms")
-            .or_else(|| of_broker(&self.node_id))
-            .or_else(|| of_broker(""));
+            .or_else(|| self.configs.dynamic(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS.name));
         let mut settings = ConsumerSettings::default();
         settings.session_timeout_ms =
             within(of_group("consumer.session.timeout.ms"), &self.session_timeout_ms);

@@ -91,7 +91,8 @@ impl Security {
     }
 
     pub(super) fn reload(&self, config: &BrokerConfig) {
-        let keep = |error: String| tracing::warn!("keeping the previous credentials for {error}");
+        let keep =
+            |error: String| tracing::warn!("keeping the previous credentials for {}", config.hide(&error));
         let source = self.tls_source(config);
         if self.tls.lock().as_ref().is_some_and(|(current, ..)| *current != source) {
             let loaded = self.load_tls(&source).map_err(keep);

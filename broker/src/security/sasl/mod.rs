@@ -7,7 +7,7 @@ mod logins;
 
 use std::sync::Arc;
 
-use weir_metadata::properties::{BrokerConfig, is_authentication_property};
+use weir_metadata::properties::BrokerConfig;
 use weir_net::sasl::scram::Hash;
 
 pub(crate) use self::exchange::Exchange;
@@ -62,20 +62,9 @@ impl Sasl {
         self.keys.iter().cloned().map(Keys::refresh_forever)
     }
 
-    /// Warns of stored state that does not authenticate anybody as its owner may expect.
-    pub(crate) fn review(&self, config: &BrokerConfig, has_scram_users: bool) {
-        let mut listeners = self.listeners.iter().flatten().peekable();
-        if listeners.peek().is_none() {
-            return;
-        }
-        let dynamic = config.dynamic().keys().chain(config.dynamic_default().keys());
-        for property in dynamic.filter(|name| is_authentication_property(name)) {
-            tracing::warn!(
-                property,
-                "this dynamic config has no effect: SASL is configured by the properties file only"
-            );
-        }
-        if !has_scram_users && listeners.any(SaslListener::has_scram) {
+    /// Warns if a listener has SCRAM, and nobody can log in with it.
+    pub(crate) fn review(&self, has_scram_users: bool) {
+        if !has_scram_users && self.listeners.iter().flatten().any(SaslListener::has_scram) {
             tracing::warn!(
                 "SCRAM is enabled, but there is no user; if no other login is possible, stop the server and run \
                  `weir user create NAME --offline server.properties`"

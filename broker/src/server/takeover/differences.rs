@@ -22,6 +22,7 @@ const OF_ZOOKEEPER_MODE: [ApiKey; 4] =
 pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
     broker_configs(config, report);
     topic_configs(config, image, report);
+    group_configs(config, image, report);
     // A node that already runs weir has the other differences behind it.
     let Some(replaced) = origin::of_broker(image, config.node_id()) else { return };
     if replaced == Release::Kafka3_9 {
@@ -46,8 +47,8 @@ fn broker_configs(config: &BrokerConfig, report: &mut Report) {
     let is_reported =
         |name: &str| notes.iter().any(|it| it.level == NoteLevel::Warning && it.property == name);
     let written = config.written().iter().map(|(name, setting)| (name, &setting.value));
-    let dynamic =
-        config.dynamic().iter().chain(config.dynamic_default()).map(|(name, text)| (name.as_str(), text));
+    let dynamic = config.dynamic().keys().chain(config.dynamic_default().keys());
+    let dynamic = dynamic.filter_map(|name| Some((name.as_str(), config.dynamic_value(name)?)));
     let mut names: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for (name, text) in written.filter(|(name, _)| !is_reported(name)) {
         if let Some(reason) = config.unhonoured_property(name, text) {
@@ -62,7 +63,7 @@ fn broker_configs(config: &BrokerConfig, report: &mut Report) {
                 "the stored value applies, but Kafka 4's validation refuses it in a request".to_owned()
             })
         });
-        if let Some(reason) = refused.or_else(|| config.unhonoured_property(name, text)) {
+        if let Some(reason) = refused.or_else(|| config.unhonoured_dynamic(name)) {
             names.entry(reason).or_default().insert(name);
         }
     }
@@ -87,6 +88,20 @@ fn topic_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
     let subscriptions: Vec<&str> = subscriptions.collect();
     if !subscriptions.is_empty() {
         report.warn("metrics", format!("no client metrics are collected for {}", some_of(subscriptions)));
+    }
+}
+
+fn group_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
+    let mut groups: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
+    for (group, configs) in image.configs().resources(resource_type::GROUP) {
+        for (name, text) in configs {
+            if let Some(reason) = config.why_without_effect(Scope::Group, name, text) {
+                groups.entry((name, reason)).or_default().push(group);
+            }
+        }
+    }
+    for ((name, reason), groups) in groups {
+        report.warn("properties", format!("{name} of the groups {}: {reason}", some_of(groups)));
     }
 }
 

@@ -306,8 +306,8 @@ fn check_dynamic_configs(config: &BrokerConfig, image: &MetadataImage, report: &
 
 fn check_security(config: &BrokerConfig, dynamic: &BrokerConfig, report: &mut Report) {
     match check_tls(dynamic) {
-        Ok(warnings) => warnings.into_iter().for_each(|warning| report.warn("tls", warning)),
-        Err(reason) => report.block("tls", reason),
+        Ok(warnings) => warnings.into_iter().for_each(|warning| report.warn("tls", dynamic.hide(&warning))),
+        Err(reason) => report.block("tls", dynamic.hide(&reason)),
     }
     // A budget that is too small is reported by `sizing`, and must not hide this check.
     let layout = plan_of(config).ok().or_else(|| sizing::layout(config, sizing::MAX_BUDGET_BYTES));

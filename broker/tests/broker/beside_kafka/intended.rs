@@ -201,13 +201,13 @@ pub(crate) static INTENDED: &[Intended] = &[
         (ApiKey::CreateTopics, "create \"two-replicas\""),
         "topics[].error_message",
         (WORDS, WORDS),
-        "a single node has no cordoned directories",
+        "cordoned directories are not the cause",
     ),
     intended(
         (ApiKey::CreateTopics, "create \"three-replicas\""),
         "topics[].error_message",
         (WORDS, WORDS),
-        "a single node has no cordoned directories",
+        "cordoned directories are not the cause",
     ),
     intended(
         (ApiKey::CreateTopics, "create \"int-overflow\""),

@@ -1,0 +1,187 @@
+//! The dynamic configs of one broker or of all brokers: what is stored, what its references resolve to, and what applies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::broker_config::parse_ip_overrides;
+use super::file::{Origin, PropertySet};
+use super::note::{Note, NoteLevel, note};
+use super::per_listener::overridden_property;
+use super::providers::{PROVIDERS, Resolver};
+use super::secrets::references;
+use super::table::{Change, Property, Scope, lookup};
+use super::value::Value;
+use super::{ConfigMap, Release, keys};
+use crate::MetadataError;
+
+/// They exist only as dynamic configs, so the property table does not have them.
+pub(super) const THROTTLE_RATES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+/// These may be set for a listener of all brokers.
+const OF_ALL_LISTENERS: [&str; 3] =
+    ["max.connections", "max.connection.creation.rate", "num.network.threads"];
+/// How the properties of stores begin, which are dynamic only with a listener's prefix.
+const OF_STORES: [&str; 3] = ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"];
+
+fn row_of(name: &str) -> Option<&'static Property> {
+    lookup(Scope::Broker, name).or_else(|| overridden_property(name))
+}
+
+/// Whether `name` can be set only for a single broker.
+pub(super) fn is_per_broker(name: &str) -> bool {
+    match lookup(Scope::Broker, name) {
+        Some(row) => row.change == Change::PerBroker,
+        None => {
+            name.starts_with("listener.name.")
+                && !overridden_property(name).is_some_and(|row| OF_ALL_LISTENERS.contains(&row.name))
+        }
+    }
+}
+
+/// Parses the value of a dynamic broker config; `None` for an unknown name. Input is untrusted.
+pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<Value>, MetadataError> {
+    let invalid = |reason: &str| MetadataError::InvalidValue {
+        name: name.to_owned(),
+        value: text.to_owned(),
+        reason: reason.to_owned(),
+    };
+    if THROTTLE_RATES.contains(&name) {
+        return match text.trim().parse::<i64>() {
+            Ok(rate @ 0..) => Ok(Some(Value::Long(rate))),
+            Ok(_) => Err(invalid("value must be at least 0")),
+            Err(_) => Err(invalid("not a number of type LONG")),
+        };
+    } else if name == keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name && parse_ip_overrides(text).is_none() {
+        return Err(invalid("expected address:count,address:count"));
+    }
+    row_of(name).map(|row| release.parse(row, text)).transpose()
+}
+
+/// Invariant: only `provided` has text from a config provider.
+#[derive(Clone, Default)]
+pub(super) struct Layer {
+    /// As in the metadata log.
+    pub(super) stored: ConfigMap,
+    /// What stands in place of the stored values that have references.
+    pub(super) provided: PropertySet,
+    /// By name, why a value with references could not be resolved.
+    pub(super) failures: BTreeMap<String, String>,
+    skipped: BTreeSet<String>,
+}
+
+/// What both layers of a configuration are built with.
+pub(super) struct Context<'a> {
+    pub(super) resolver: Resolver<'a>,
+    /// `dynamic.config.ignore`.
+    pub(super) ignored: &'a [String],
+}
+
+impl Layer {
+    /// Reads each reference again. One that cannot be resolved keeps its value of `previous`, because a secret's file may
+    /// be absent for a moment, and the default could delete data or trust an old authority.
+    pub(super) fn new(
+        stored: &ConfigMap,
+        is_of_all_brokers: bool,
+        previous: &Self,
+        context: &Context<'_>,
+        notes: &mut Vec<Note>,
+    ) -> Self {
+        let mut layer = Self { stored: stored.clone(), ..Self::default() };
+        let is_known = |name: &str| row_of(name).is_some() || THROTTLE_RATES.contains(&name);
+        for (name, text) in stored.iter().filter(|(name, _)| is_known(name)) {
+            if let Some(reason) = why_not_applied(name, is_of_all_brokers, context.ignored) {
+                layer.skip(name, reason, notes);
+                continue;
+            }
+            let found = if name == PROVIDERS { Vec::new() } else { references(text) };
+            let declared = found.iter().filter(|it| context.resolver.has(it.provider)).count();
+            if declared < found.len() {
+                let text = "its ${provider:...} is taken literally, because config.providers does not declare that provider";
+                notes.push(note(NoteLevel::Warning, name, text.to_owned()));
+            }
+            if declared > 0 {
+                if let Err(reason) = layer.resolve(name, text, &context.resolver) {
+                    layer.keep(name, reason, previous, &context.resolver, notes);
+                }
+            // A listener's own check decides, which never falls back to a weaker setting.
+            } else if !name.starts_with("listener.name.")
+                && let Err(error) = parse(Release::Kafka3_9, name, text)
+            {
+                layer.skip(name, error.to_string(), notes);
+            }
+        }
+        layer
+    }
+
+    fn resolve(&mut self, name: &str, text: &str, resolver: &Resolver<'_>) -> Result<(), String> {
+        let mut one = PropertySet::new();
+        one.insert(name, text, Origin::Override);
+        one.resolve(name, |reference| match resolver.has(reference.provider) {
+            true => resolver.get(reference),
+            false => Ok(text[reference.range.clone()].to_owned()),
+        })?;
+        match parse(Release::Kafka3_9, name, one.get(name).map_or(text, |it| &it.value)) {
+            Ok(_) => {
+                self.provided.copy_from(&one, name);
+                Ok(())
+            }
+            Err(MetadataError::InvalidValue { reason, .. }) => {
+                Err(format!("the provider's value is invalid: {}", one.hide(&reason)))
+            }
+            Err(_) => Err("the provider's value is invalid".to_owned()),
+        }
+    }
+
+    fn keep(
+        &mut self,
+        name: &str,
+        reason: String,
+        previous: &Self,
+        resolver: &Resolver<'_>,
+        notes: &mut Vec<Note>,
+    ) {
+        match previous.applied(name).filter(|text| resolver.admits(text.len())) {
+            Some(text) => {
+                self.provided.insert(name, text, Origin::Override);
+                self.provided.copy_from(&previous.provided, name);
+                let text = format!("keeping the previous value; cannot resolve the dynamic one: {reason}");
+                notes.push(note(NoteLevel::Warning, name, text));
+            }
+            None => self.skip(name, format!("cannot resolve its dynamic value: {reason}"), notes),
+        }
+        self.failures.insert(name.to_owned(), reason);
+    }
+
+    pub(super) fn skip(&mut self, name: &str, reason: String, notes: &mut Vec<Note>) {
+        self.skipped.insert(name.to_owned());
+        notes.push(note(NoteLevel::Warning, name, self.provided.hide(&reason)));
+    }
+
+    /// The value of `name` with its references resolved, whether or not it applies.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.provided.get(name).map(|it| &it.value).or_else(|| self.stored.get(name)).map(String::as_str)
+    }
+
+    pub(super) fn applied(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|_| !self.skipped.contains(name))
+    }
+}
+
+/// A request to a broker cannot store these, but one to Kafka's controller or an older release could.
+fn why_not_applied(name: &str, is_of_all_brokers: bool, ignored: &[String]) -> Option<String> {
+    let reason = if lookup(Scope::Broker, name).is_some_and(Property::is_read_only) {
+        "only a restart can change it"
+    } else if ignored.iter().any(|it| it == name) {
+        let list = keys::DYNAMIC_CONFIG_IGNORE.name;
+        return Some(format!("its dynamic value is not applied because it is listed in {list}"));
+    } else if OF_STORES.iter().any(|start| name.starts_with(start)) {
+        "its dynamic value is ignored, as in Kafka, because it has no listener's prefix"
+    } else if is_of_all_brokers && is_per_broker(name) {
+        "its dynamic value for all brokers is ignored, as in Kafka; set it for each broker"
+    } else {
+        return None;
+    };
+    Some(reason.to_owned())
+}

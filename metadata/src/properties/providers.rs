@@ -1,0 +1,134 @@
+//! The interface to config providers, and the resolution of the references in dynamic configs through it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::panic::RefUnwindSafe;
+
+use super::file::{Origin, PropertySet};
+use super::secrets::Reference;
+use super::{ConfigMap, keys};
+
+/// How the names of all properties that declare providers begin.
+pub(super) const PROVIDERS: &str = keys::CONFIG_PROVIDERS.name;
+/// The most references among all dynamic configs of a broker.
+const MAX_REFERENCES: usize = 256;
+/// The most that they may resolve to.
+const MAX_PROVIDED_BYTES: usize = 1 << 20;
+
+/// Creates config providers. All I/O for references is behind this interface.
+pub trait ConfigProviders: Send + Sync + RefUnwindSafe {
+    /// Creates the provider that `config.providers.<name>.*` in `settings` declare. With `is_dynamic`, it serves dynamic
+    /// configs, which clients write.
+    ///
+    /// # Errors
+    /// The class is unknown or not allowed, or a parameter is wrong.
+    fn open(
+        &self,
+        name: &str,
+        settings: &PropertySet,
+        is_dynamic: bool,
+    ) -> Result<Box<dyn ConfigProvider>, String>;
+}
+
+/// A configured provider. It is dropped once a set of properties is resolved.
+pub trait ConfigProvider {
+    /// The present value of `reference`. It may block.
+    ///
+    /// # Errors
+    /// Why there is none. The text reaches clients and the log, so it must contain no value.
+    fn get(&self, reference: &Reference<'_>) -> Result<String, String>;
+}
+
+/// Whether `configs` alone declare `provider`.
+pub(super) fn is_declared_in(configs: &ConfigMap, provider: &str) -> bool {
+    configs.get(PROVIDERS).is_some_and(|names| is_listed(names, provider))
+        && configs.contains_key(&class_property(provider))
+}
+
+fn is_listed(names: &str, provider: &str) -> bool {
+    names.split(',').any(|name| name.trim() == provider)
+}
+
+fn class_property(provider: &str) -> String {
+    format!("{PROVIDERS}.{provider}.class")
+}
+
+/// One pass over the dynamic configs of a broker.
+pub(super) struct Resolver<'a> {
+    providers: Option<&'a dyn ConfigProviders>,
+    settings: PropertySet,
+    opened: RefCell<BTreeMap<String, Box<dyn ConfigProvider>>>,
+    references: Cell<usize>,
+    provided_bytes: Cell<usize>,
+}
+
+impl<'a> Resolver<'a> {
+    /// As in Kafka, the providers are those of the file, overridden by each of `layers` in turn.
+    pub(super) fn new(
+        providers: Option<&'a dyn ConfigProviders>,
+        written: &PropertySet,
+        layers: [&ConfigMap; 2],
+        ignored: &[String],
+    ) -> Self {
+        let written = written.iter().map(|(name, setting)| (name, &setting.value));
+        let dynamic = layers.into_iter().flatten().filter(|(name, _)| !ignored.contains(name));
+        let mut settings = PropertySet::new();
+        for (name, value) in written.chain(dynamic.map(|(name, value)| (name.as_str(), value))) {
+            if name.starts_with(PROVIDERS) {
+                settings.insert(name, value, Origin::Override);
+            }
+        }
+        let (opened, references, provided_bytes) = Default::default();
+        Self { providers, settings, opened, references, provided_bytes }
+    }
+
+    /// A reference to any other name is literal text, as in Kafka.
+    pub(super) fn has(&self, provider: &str) -> bool {
+        self.settings.get(PROVIDERS).is_some_and(|names| is_listed(&names.value, provider))
+            && self.settings.get(&class_property(provider)).is_some()
+    }
+
+    /// Creates the providers of which `configs` have a setting.
+    pub(super) fn check(&self, configs: &ConfigMap) -> Result<(), String> {
+        let names = self.settings.get(PROVIDERS).map_or("", |names| &names.value).split(',').map(str::trim);
+        let is_set = |provider: &&str| {
+            let prefix = format!("{PROVIDERS}.{provider}.");
+            configs.range(prefix.clone()..).next().is_some_and(|(name, _)| name.starts_with(&prefix))
+        };
+        (names.take(MAX_REFERENCES).filter(|name| self.has(name)).filter(is_set))
+            .try_for_each(|name| self.open(name).map(drop))
+    }
+
+    fn open(&self, provider: &str) -> Result<Box<dyn ConfigProvider>, String> {
+        self.providers.ok_or("this server has no config providers")?.open(provider, &self.settings, true)
+    }
+
+    pub(super) fn get(&self, reference: &Reference<'_>) -> Result<String, String> {
+        self.references.set(self.references.get() + 1);
+        if self.references.get() > MAX_REFERENCES {
+            return Err(format!(
+                "the dynamic configs of a broker may have at most {MAX_REFERENCES} references"
+            ));
+        }
+        let value = match self.opened.borrow_mut().entry(reference.provider.to_owned()) {
+            Entry::Occupied(entry) => entry.get().get(reference),
+            Entry::Vacant(entry) => entry.insert(self.open(reference.provider)?).get(reference),
+        }?;
+        if !self.admits(value.len()) {
+            return Err(format!(
+                "the references in the dynamic configs of a broker may resolve to at most {MAX_PROVIDED_BYTES} bytes"
+            ));
+        }
+        Ok(value)
+    }
+
+    /// Counts `bytes` of values that are kept, unless they exceed the limit.
+    pub(super) fn admits(&self, bytes: usize) -> bool {
+        let total = self.provided_bytes.get() + bytes;
+        if total <= MAX_PROVIDED_BYTES {
+            self.provided_bytes.set(total);
+        }
+        total <= MAX_PROVIDED_BYTES
+    }
+}
