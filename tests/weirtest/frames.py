@@ -327,7 +327,8 @@ def batch(values, timestamp_ms, producer=(-1, -1, -1), base_offset=0, epoch=-1, 
     """A batch v2. `producer`: id, epoch, first sequence; `epoch`: the leader's; `step_ms`: between the records' timestamps."""
     records, key_field = bytearray(), _varint(-1) if key is None else _varint(len(key)) + key
     for delta, value in enumerate(values):
-        record = b"\0" + _varint(delta * step_ms) + _varint(delta) + key_field + _varint(len(value)) + value + _varint(0)
+        value_field = _varint(-1) if value is None else _varint(len(value)) + value
+        record = b"\0" + _varint(delta * step_ms) + _varint(delta) + key_field + value_field + _varint(0)
         records += _varint(len(record)) + record
     last = len(values) - 1
     covered = struct.pack(">hiqqqhii", codec, last, timestamp_ms, timestamp_ms + last * step_ms, *producer, len(values)) + compress(bytes(records))
