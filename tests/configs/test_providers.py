@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 
-from configs.ways import BROKER, DIRECTORY_PROVIDER, INVALID_REQUEST, PROVIDER, accept, alter, describe, references, restart
+from configs.ways import BROKER, DIRECTORY_PROVIDER, INVALID_REQUEST, PROVIDER, accept, alter, describe, references, restart, table
 from install.program import contains, run
 from weirtest.encrypted import Listeners
 from weirtest.kit import check, equal
@@ -110,3 +110,19 @@ def test_what_a_request_may_read(test):
     equal([it[PREFIX]["value"] for it in described], [inside[PREFIX]] * 2, "the described values")
     check_secrecy(server, described)
     test.prove("allowed.paths, allowlist.pattern and Kafka's list of classes hold for requests; only references are stored and shown")
+
+
+@pytest.mark.external
+def test_no_config_shows_what_a_provider_gave(test):
+    listeners = Listeners(test.scratch, SSL="SSL")
+    server = Weir(test, overrides=listeners.properties(), ports=listeners.ports)
+    client, said = server.wire(), []
+    names = [f"listener.name.ssl.{name}" if name.startswith("ssl.") else name for name in [*table("broker"), "ssl.crl.location"]]
+    # Two forms, because a message may repeat a part of a value, or escape it.
+    for secret in (CANARY.title(), f"{CANARY.title()} 'ü\"\\:1, {CANARY}\n{CANARY}=\t\n"):
+        for name in set(names) - {"config.providers", "max.connections.per.ip.overrides"}:
+            said.append(alter(client, BROKER, 1, PROVIDER | references(test.scratch / "secrets", {name: secret}))[1])
+        said.append(describe(client, BROKER, 1))
+    shown = [text for text in (*map(str, said), server.log.read_text()) if CANARY in text.lower()]
+    equal(shown, [], "texts with the secret")
+    test.prove(f"{len(names)} configs")
