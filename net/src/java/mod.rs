@@ -1,9 +1,11 @@
 //! Java's meaning of the text that decides an identity, where Rust's differs, and the options of the JVM that weir replaces.
 
+mod options;
 mod pattern;
 mod revocation;
 mod syntax;
 
+pub(crate) use options::JvmOptions;
 pub(crate) use pattern::{Pattern, Replacement};
 pub(crate) use revocation::Revocation;
 

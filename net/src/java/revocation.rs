@@ -2,25 +2,11 @@
 
 use std::path::Path;
 
+use super::options::{JvmOptions, MAX_FILE_BYTES, variable};
 use crate::file::read_file;
 
-/// The variables that Kafka's scripts and the JVM take options from, in the order in which they reach the JVM.
-const VARIABLES: [&str; 11] = [
-    "JAVA_TOOL_OPTIONS",
-    "JDK_JAVA_OPTIONS",
-    "KAFKA_HEAP_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_GC_LOG_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_LOG4J_OPTS",
-    "JAVA_DEBUG_OPTS",
-    "KAFKA_OPTS",
-    "EXTRA_ARGS",
-    "_JAVA_OPTIONS",
-];
 const CHECKS: &str = "com.sun.net.ssl.checkRevocation";
 const OCSP: &str = "ocsp.enable";
-const MAX_FILE_BYTES: usize = 256 * 1024;
 
 /// The JVM would check certificates for revocation.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,30 +20,20 @@ pub(crate) struct Revocation {
 impl Revocation {
     /// `None` if it would make no checks. It reads the files that the options name.
     pub(crate) fn of_environment() -> Result<Option<Self>, String> {
-        Self::of(|name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()))
+        Self::of(variable)
     }
 
     fn of(environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
-        let mut options = Vec::new();
-        for variable in VARIABLES {
-            for option in words(&environment(variable).unwrap_or_default()) {
-                match option.strip_prefix('@').or_else(|| option.strip_prefix("-XX:VMOptionsFile=")) {
-                    Some(path) => options.extend(words(&text_of(variable, path)?).map(|it| (variable, it))),
-                    None => options.push((variable, option)),
-                }
-            }
+        let options = JvmOptions::of(&environment);
+        if let Some((variable, reason)) = &options.unread {
+            return Err(unknown(variable, reason));
         }
-        let property = |name: &str| {
-            options.iter().rev().find_map(|(variable, option)| {
-                Some((*variable, option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=')?))
-            })
-        };
-        let is_on = |name| property(name).filter(|(_, value)| value.eq_ignore_ascii_case("true"));
-        let Some((variable, _)) = is_on(CHECKS) else { return Ok(None) };
+        let Some(variable) = options.enabled_by(CHECKS) else { return Ok(None) };
         // It is a security property, but an operator who passes it with -D expects OCSP too.
-        let mut ocsp = is_on(OCSP).map(|(variable, _)| variable.to_owned());
+        let mut ocsp = options.enabled_by(OCSP).map(str::to_owned);
         let own = environment("JAVA_HOME").map(|home| format!("{home}/conf/security/java.security"));
-        let added = property("java.security.properties")
+        let added = options
+            .property("java.security.properties")
             .map(|(_, path)| path.trim_start_matches('=').trim_start_matches("file:").to_owned());
         for path in [added, own.filter(|path| Path::new(path).exists())].into_iter().flatten() {
             if let Some(is_enabled) = enables_ocsp(&text_of(variable, &path)?) {
@@ -84,16 +60,13 @@ impl Revocation {
     }
 }
 
-fn text_of(variable: &str, path: &str) -> Result<String, String> {
-    let bytes = read_file(Path::new(path), MAX_FILE_BYTES)
-        .map_err(|error| format!("cannot tell which revocation checks {variable} asks for: {error}"))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+fn unknown(variable: &str, reason: &str) -> String {
+    format!("cannot tell which revocation checks {variable} asks for: {reason}")
 }
 
-/// The options in a variable or a file, without quotes and comment lines.
-fn words(text: &str) -> impl Iterator<Item = String> {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    lines.flat_map(str::split_ascii_whitespace).map(|word| word.replace(['"', '\''], ""))
+fn text_of(variable: &str, path: &str) -> Result<String, String> {
+    let bytes = read_file(Path::new(path), MAX_FILE_BYTES).map_err(|reason| unknown(variable, &reason))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// `None` if these security properties do not set it.
@@ -107,6 +80,7 @@ fn enables_ocsp(properties: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::java::options::VARIABLES;
 
     const ON: &str = "-Xmx1g -Dcom.sun.net.ssl.checkRevocation=True";
     const OFF: &str = "-Dcom.sun.net.ssl.checkRevocation=false";

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Mechanism, Secret, system_property};
+use super::{Mechanism, Secret};
 use crate::file::read_file;
+use crate::java::JvmOptions;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
 
@@ -89,12 +90,14 @@ pub fn parse_sections(text: &str) -> Result<Sections, String> {
     Ok(sections)
 }
 
-/// Reads the file at `path` or, without one, the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`.
+/// Reads the file at `path` or, without one, the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`
+/// or another variable with JVM options.
 pub fn load(path: Option<&str>) -> Result<Option<Sections>, String> {
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    let options = JvmOptions::of_environment();
     // Java allows a second equals sign, and a URL.
-    let named = system_property(&options, "java.security.auth.login.config")
-        .map(|path| path.trim_start_matches('=').trim_start_matches("file:"));
+    let named = options
+        .property("java.security.auth.login.config")
+        .map(|(_, path)| path.trim_start_matches('=').trim_start_matches("file:"));
     let Some(path) = path.or(named) else { return Ok(None) };
     let text = String::from_utf8(read_file(Path::new(path), MAX_FILE_BYTES)?);
     let text = Secret::from(text.map_err(|_| format!("the JAAS file {path:?} is not UTF-8"))?);

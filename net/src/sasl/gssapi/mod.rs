@@ -12,7 +12,8 @@ mod rules;
 use self::library::Context;
 pub use self::rules::Rules;
 use super::jaas::Module;
-use super::{Identity, Refusal, Step, system_property};
+use super::{Identity, Refusal, Step};
+use crate::java::JvmOptions;
 
 /// What the library allocates for one exchange, beside copies of its messages.
 pub const CONTEXT_BYTES: usize = 32 << 10;
@@ -55,11 +56,12 @@ impl Acceptor {
 
 /// The library reads `KRB5_CONFIG` or `/etc/krb5.conf`. Another file would mean another default realm, and so other users.
 fn check_configuration_file() -> Result<(), String> {
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    match system_property(&options, "java.security.krb5.conf") {
-        Some(path) if path != "/etc/krb5.conf" && std::env::var_os("KRB5_CONFIG").is_none() => Err(format!(
-            "KAFKA_OPTS names the Kerberos configuration {path:?}: set KRB5_CONFIG to that path too"
-        )),
+    match JvmOptions::of_environment().property("java.security.krb5.conf") {
+        Some((variable, path)) if path != "/etc/krb5.conf" && std::env::var_os("KRB5_CONFIG").is_none() => {
+            Err(format!(
+                "{variable} names the Kerberos configuration {path:?}: set KRB5_CONFIG to that path too"
+            ))
+        }
         _ => Ok(()),
     }
 }
