@@ -9,6 +9,7 @@ mod arrival;
 mod buffers;
 mod file;
 mod frame;
+pub mod host;
 mod java;
 mod principal;
 mod progress;

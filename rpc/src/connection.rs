@@ -14,7 +14,8 @@ use weir_protocol::wire::Reader;
 use crate::address::host_of;
 use crate::{Address, Error, Options, Request, RequestWriter, ResponseReader, Result};
 
-/// The idle time before a keepalive probe. The kernel's two hours exceed the idle timeouts of cloud load balancers.
+/// The longest idle time before a keepalive probe. The kernel's default of two hours exceeds the idle timeouts of cloud load
+/// balancers; a shorter `tcp_keepalive_time` applies, as it does to Kafka.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// An open connection. Its halves can be used at the same time, to pipeline requests.
@@ -110,11 +111,12 @@ impl Connection {
 }
 
 async fn connect(address: &str, options: &Options) -> io::Result<(TcpStream, SocketAddr)> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = TcpStream::connect(&weir_net::host::resolve(address).await?[..]).await?;
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(&stream);
     if options.keepalive {
-        socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE_IDLE))?;
+        let idle = socket.tcp_keepalive_time().map_or(KEEPALIVE_IDLE, |system| system.min(KEEPALIVE_IDLE));
+        socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(idle))?;
     }
     options.receive_buffer_bytes.map(|bytes| socket.set_recv_buffer_size(bytes)).transpose()?;
     options.send_buffer_bytes.map(|bytes| socket.set_send_buffer_size(bytes)).transpose()?;

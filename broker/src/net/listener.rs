@@ -4,16 +4,18 @@ use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use weir_net::SocketBuffers;
 
 /// Most unsent bytes in a send buffer (`TCP_NOTSENT_LOWAT`), so that a slow reader does not fill it.
 const UNSENT_BYTES: u32 = 128 * 1024;
 
-/// Sets the options that an accepted socket does not inherit. A failure costs speed, not correctness.
+/// Sets the options that an accepted socket does not inherit. The connection works without them.
 pub(crate) fn configure(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let _ = socket.set_tcp_nodelay(true);
+    // With the system's timers, as in Kafka: operators tune those for their load balancers.
+    let _ = socket.set_keepalive(true);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 
@@ -22,7 +24,7 @@ pub(crate) async fn bind(host: &str, port: u16, backlog: i32) -> io::Result<TcpL
     let addresses: Vec<SocketAddr> = match host {
         "" if has_ipv6() => vec![SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))],
         "" => vec![SocketAddr::from(([0, 0, 0, 0], port))],
-        host => lookup_host((host, port)).await?.collect(),
+        host => weir_net::host::resolve((host, port)).await?,
     };
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
     for address in addresses {

@@ -7,36 +7,58 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
+use weir_net::host;
 
 use super::error::ServerError;
 use crate::http::{self, HttpServer};
 use crate::net::listener::bind;
 use crate::runtime::failure::Failure;
 
+/// The sockets, and the address that each is advertised with.
 pub(super) async fn bind_listeners(
     config: &BrokerConfig,
 ) -> Result<(Vec<TcpListener>, Vec<Listener>), ServerError> {
-    let listeners = config.listeners();
+    let (mut known, unresolved) = advertised(config);
+    if let Some(error) = unresolved {
+        tracing::warn!(
+            "the host name {:?} does not resolve ({error}), but is advertised to clients; set advertised.listeners",
+            host::local_name()
+        );
+    }
     let mut sockets = Vec::new();
-    let mut known = Vec::new();
-    for listener in &listeners.bind {
+    for (listener, known) in config.listeners().bind.iter().zip(&mut known) {
         let fail = |error| ServerError::Listener { listener: listener.clone(), error };
-        let socket = bind(&listener.host, listener.port, config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE))
-            .await
-            .map_err(fail)?;
-        let port = socket.local_addr().map_err(fail)?.port();
-        let advertised = listeners.advertised.iter().find(|other| other.name == listener.name);
-        let mut resolved = advertised.unwrap_or(listener).clone();
-        if resolved.port == 0 {
-            resolved.port = port;
-        }
-        if resolved.is_wildcard() {
-            resolved.host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        // Java takes 0.0.0.0 for all interfaces of both families too.
+        let address = match listener.host.as_str() {
+            "" | "0.0.0.0" if host::prefers_ipv4_stack() => "0.0.0.0",
+            "0.0.0.0" => "",
+            address => address,
+        };
+        let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
+        let socket = bind(address, listener.port, backlog).await.map_err(fail)?;
+        if known.port == 0 {
+            known.port = socket.local_addr().map_err(fail)?.port();
         }
         sockets.push(socket);
-        known.push(resolved);
     }
     Ok((sockets, known))
+}
+
+/// The advertised address of each listener that is bound. Without a host, it has the machine's canonical name, as in Kafka;
+/// the lookup blocks. If the host name does not resolve, Kafka refuses to start; here it is used, and returned with the error.
+pub(super) fn advertised(config: &BrokerConfig) -> (Vec<Listener>, Option<std::io::Error>) {
+    let (listeners, mut canonical) = (config.listeners(), None);
+    let resolve = |bound: &Listener| {
+        let mut listener =
+            listeners.advertised.iter().find(|it| it.name == bound.name).unwrap_or(bound).clone();
+        if listener.is_wildcard() {
+            let name = canonical.get_or_insert_with(host::canonical_local_name);
+            listener.host = name.as_ref().map_or_else(|_| host::local_name(), String::clone);
+        }
+        listener
+    };
+    let resolved = listeners.bind.iter().map(resolve).collect();
+    (resolved, canonical.and_then(Result::err))
 }
 
 /// Binds `http.listener`, if it is set, and serves its probes.

@@ -28,7 +28,7 @@ struct Host<'a> {
 pub(super) fn check(config: &BrokerConfig) -> Result<(), ServerError> {
     let stored = check_directory(config).map_err(ServerError::Identity)?;
     let Some(server) = unidentified_server(config) else { return Ok(()) };
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = weir_net::host::local_name();
     let host = Host {
         name: &name,
         resolve: &|host| (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect(),
