@@ -76,7 +76,7 @@ pub(super) fn launch(
     let mut launch = Launch::new(installation(config, program)?, program, heap(config, program));
     let written = config.written();
     let jaas_file =
-        written.get("sasl.jaas.config.file").map(|it| it.value.trim()).filter(|it| !it.is_empty());
+        written.get("sasl.jaas.config.file").map(|it| it.value.trim_ascii()).filter(|it| !it.is_empty());
     launch.options.extend(jaas_file.map(|path| format!("-Djava.security.auth.login.config={path}")));
     let options = written.get("kafka.jvm.options").map_or("", |it| &it.value);
     launch.options.extend(options.split_whitespace().map(str::to_owned));

@@ -156,8 +156,13 @@ impl ClientConfig {
     }
 }
 
+/// Java's `String.trim`. Rust's also removes Unicode's white space, and would give another group id or path than Kafka's.
+fn trim(text: &str) -> &str {
+    text.trim_matches(|c| c <= ' ')
+}
+
 pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
-    let text = match text.trim() {
+    let text = match trim(text) {
         // Java's way to leave a socket buffer to the kernel.
         "-1" if name.ends_with(".buffer.bytes") => "",
         "-1" if name == "connections.max.idle.ms" => "0",

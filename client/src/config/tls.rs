@@ -22,7 +22,7 @@ impl TlsSettings {
     /// Returns false for any other property.
     pub(super) fn set(&mut self, property: &str, name: &str, value: &str) -> bool {
         match property {
-            CA_LOCATION => self.ca_location = Some(value.trim().to_owned()),
+            CA_LOCATION => self.ca_location = Some(super::trim(value).to_owned()),
             "ssl.truststore.location" => self.ca_location = None,
             "ssl.ca.pem" | "ssl.truststore.certificates" => {
                 self.has_inline_certificates = !value.trim().is_empty()

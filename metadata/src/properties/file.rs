@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use java_properties::{LineContent, PropertiesIter};
 
-use super::Release;
+use super::{Release, java};
 use crate::MetadataError;
 
 /// Properties that say the same as another of the embedded settings, under an older name.
@@ -82,7 +82,7 @@ impl PropertySet {
     /// [`MetadataError::MalformedFile`] with the line.
     pub fn parse(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut set = Self::new();
-        for line in PropertiesIter::new(bytes) {
+        for line in PropertiesIter::new(&*java::for_parser(bytes)) {
             let line = line.map_err(|error| MetadataError::MalformedFile {
                 line: error.line_number().unwrap_or(0),
                 reason: error.to_string(),

@@ -16,6 +16,7 @@ mod describe;
 mod dynamic;
 mod file;
 mod group_config;
+mod java;
 pub mod keys;
 mod layer;
 mod listeners;

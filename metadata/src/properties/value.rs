@@ -2,9 +2,11 @@
 //!
 //! Input is untrusted: it comes from files and from clients.
 
+use std::collections::BTreeSet;
+
 use weir_budget::parse_size;
 
-use super::suggest;
+use super::{java, suggest};
 use crate::MetadataError;
 
 /// Kafka's type of a property.
@@ -224,12 +226,12 @@ impl Value {
         text: &str,
         is_own: bool,
     ) -> Result<Self, MetadataError> {
+        let trimmed = java::trim(text);
         let invalid = |reason: String| MetadataError::InvalidValue {
             name: name.to_owned(),
-            value: if kind.is_sensitive() { "[hidden]".to_owned() } else { text.trim().to_owned() },
+            value: if kind.is_sensitive() { "[hidden]".to_owned() } else { trimmed.to_owned() },
             reason,
         };
-        let trimmed = text.trim();
         let value = match kind {
             PropertyType::Boolean if trimmed.eq_ignore_ascii_case("true") => Self::Boolean(true),
             PropertyType::Boolean if trimmed.eq_ignore_ascii_case("false") => Self::Boolean(false),
@@ -256,14 +258,21 @@ impl Value {
                     _ => Self::Long(number),
                 }
             }
-            PropertyType::Double => match trimmed.parse::<f64>() {
-                Ok(number) if number.is_finite() => Self::Double(number),
-                _ => return Err(invalid("not a number of type DOUBLE".to_owned())),
-            },
+            PropertyType::Double => Self::Double(
+                java::parse_double(trimmed)
+                    .ok_or_else(|| invalid("not a number of type DOUBLE".to_owned()))?,
+            ),
             PropertyType::List if trimmed.is_empty() => Self::List(Vec::new()),
-            PropertyType::List => Self::List(trimmed.split(',').map(|part| part.trim().to_owned()).collect()),
-            PropertyType::Password => Self::String(text.to_owned()),
-            PropertyType::String | PropertyType::Class => Self::String(trimmed.to_owned()),
+            PropertyType::List => {
+                // Kafka 4 drops repeated elements, unless the list has a validator of its own.
+                let mut seen = BTreeSet::new();
+                let kept = java::split_list(trimmed)
+                    .filter(|it| *range == Range::ThrottledReplicas || seen.insert(*it));
+                Self::List(kept.map(str::to_owned).collect())
+            }
+            PropertyType::String | PropertyType::Class | PropertyType::Password => {
+                Self::String(trimmed.to_owned())
+            }
         };
         match range.broken_by(&value) {
             Some(reason) => match range.broken_in(&value) {
@@ -325,7 +334,7 @@ const UNITS: [(&str, i64); 4] = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 <
 
 /// A whole number, or a size. Kafka's properties take a size only with one of [`UNITS`]. The error says what to write instead.
 fn parse_integer(name: &str, kind: PropertyType, text: &str, is_own: bool) -> Result<i64, String> {
-    if let Ok(number) = text.parse::<i64>() {
+    if let Some(number) = java::parse_long(text) {
         return Ok(number);
     }
     let has_unit =

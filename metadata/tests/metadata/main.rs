@@ -2,6 +2,7 @@
 
 mod dynamic_references;
 mod fuzz_corpus;
+mod java_text;
 mod kafka_configs;
 mod kafka_log;
 mod kafka_releases;

@@ -58,7 +58,10 @@ impl Settings {
             || WITHOUT_EFFECT.iter().any(|prefix| name.starts_with(prefix));
         if is_known {
             let name = if name == "sasl.mechanisms" { "sasl.mechanism" } else { name };
-            self.0.insert(name.to_owned(), if name == "sasl.password" { value } else { value.trim() }.into());
+            self.0.insert(
+                name.to_owned(),
+                if name == "sasl.password" { value } else { crate::java::trim(value) }.into(),
+            );
         }
         is_known
     }

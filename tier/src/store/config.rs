@@ -40,11 +40,13 @@ impl StoreConfig {
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<StoreConfig, ConfigError> {
         let kind = StoreKind::of_url(url)?;
-        let (authority, path) = split_url(kind, url.trim())
+        let (authority, path) = split_url(kind, url.trim_ascii())
             .map_err(|why| ConfigError(format!("remote store URL {:?} {why}", redact_url(url))))?;
         let mut config = StoreConfig { kind, authority, ..StoreConfig::directory(&path) };
         for (name, value) in options {
-            config.set(name, value.trim()).map_err(|why| ConfigError(format!("rsm.config.{name} {why}")))?;
+            config
+                .set(name, value.trim_ascii())
+                .map_err(|why| ConfigError(format!("rsm.config.{name} {why}")))?;
         }
         // Half of one set of credentials must not be completed from another.
         let has_credentials = OPTIONS.iter().any(|it| it.is_credential() && config.get(it.name).is_some());

@@ -146,8 +146,9 @@ impl Arguments {
     fn resources(&self) -> Vec<(AclResourceType, &str)> {
         use AclResourceType::*;
         let named = [(Topic, &self.topic), (Group, &self.group), (TransactionalId, &self.transactional_id)];
-        let named =
-            named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.trim())));
+        let named = named
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.trim_ascii())));
         named.chain((self.cluster || self.idempotent).then_some((Cluster, CLUSTER_NAME))).collect()
     }
 

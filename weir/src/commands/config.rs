@@ -95,7 +95,7 @@ fn settings(mut text: &str) -> Result<Settings, String> {
             Some(list) => list.split_once(']').ok_or_else(expected)?,
             None => rest.split_at(rest.find(',').unwrap_or(rest.len())),
         };
-        settings.push((name, value.trim().to_owned()));
+        settings.push((name, value.trim_ascii().to_owned()));
         if rest.trim().is_empty() {
             return Ok(settings);
         }

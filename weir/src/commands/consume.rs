@@ -103,7 +103,7 @@ impl Arguments {
             config.set(name, value)?;
             // It has only the common properties.
             let _ = admin_config.set(name, value);
-            given.insert(name.to_owned(), value.trim().to_owned());
+            given.insert(name.to_owned(), value.trim_ascii().to_owned());
             Ok(())
         };
         self.connection.apply(&mut set)?;

@@ -18,6 +18,7 @@ impl PropertyArguments {
         let mut explicit = self.file().map(read).transpose()?.unwrap_or_default();
         self.set_overrides(&mut explicit)?;
         let (mut variables, mut notes) = environment::read(std::env::vars_os(), &explicit)?;
+        notes.extend(super::older_paths::keep(&mut explicit));
         if !variables.is_empty() {
             notes.extend(stored::stay_on_default(&self.default_log_dir(), &mut variables)?);
             let with = |some: &[Variable]| Some(self.validate(&explicit, some).ok()?.config);

@@ -5,6 +5,8 @@ pub(crate) mod environment;
 #[cfg(feature = "broker")]
 mod load;
 #[cfg(feature = "broker")]
+mod older_paths;
+#[cfg(feature = "broker")]
 mod stored;
 #[cfg(feature = "broker")]
 mod volumes;
