@@ -20,6 +20,8 @@ pub(crate) mod log;
 pub(crate) mod plan;
 mod plan_jvm;
 #[cfg(feature = "broker")]
+mod plan_ports;
+#[cfg(feature = "broker")]
 mod plan_takeover;
 pub(crate) mod produce;
 pub(crate) mod quota;

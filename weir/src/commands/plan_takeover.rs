@@ -56,7 +56,11 @@ pub(crate) fn run(
             super::warn_of(&applied);
             let warnings = warnings.iter().chain(&loaded.notes).filter(|it| it.level == NoteLevel::Warning);
             report.warnings.extend(warnings.map(|note| Finding::new("properties", note.to_string())));
-            is_running = Some(loaded.config.log_dirs().iter().any(|dir| is_locked(Path::new(dir))));
+            let dirs = loaded.config.log_dirs();
+            let holders: Vec<_> =
+                dirs.iter().filter_map(|dir| lock_on(Path::new(dir))).map(|it| it.pid).collect();
+            super::plan_ports::check(&loaded.config, &holders, &mut report);
+            is_running = Some(!holders.is_empty());
         }
     }
     if !report.blockers.is_empty() && properties.is_in_zookeeper_mode() {
@@ -69,10 +73,10 @@ pub(crate) fn run(
     Ok(if report.blockers.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(BLOCKED) })
 }
 
-/// Asks whether a process holds the directory's lock, without taking it.
-fn is_locked(dir: &Path) -> bool {
+/// The lock that a process holds on the directory. It is not taken.
+fn lock_on(dir: &Path) -> Option<Flock> {
     let holder = |file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok().flatten();
-    File::open(dir.join(".lock")).ok().and_then(holder).is_some()
+    File::open(dir.join(".lock")).ok().and_then(holder)
 }
 
 fn release_name(release: Release) -> &'static str {

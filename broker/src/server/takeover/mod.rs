@@ -1,7 +1,9 @@
 //! Whether weir can replace a Kafka node: startup's checks, and the budget that the node's state needs.
 //!
 //! Invariant: nothing is locked, written or contacted, so the node may be running. Only [`try_plugin`] contacts the remote store.
+//! The machine's own name is looked up if a listener advertises it.
 
+mod advertised;
 mod differences;
 mod plugin;
 mod sizing;
@@ -41,7 +43,7 @@ const MAX_NAMED: usize = 5;
 #[non_exhaustive]
 pub struct Finding {
     /// The subject, for programs: `properties`, `directories`, `metadata`, `features`, `quorum`, `partitions`, `tls`, `sasl`,
-    /// `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
+    /// `listeners`, `tiered-storage`, `budget`, `topics`, `requests`, `metrics` or `zookeeper`.
     pub id: &'static str,
     /// What was found and what to do.
     pub text: String,
@@ -149,6 +151,7 @@ pub fn check(config: &BrokerConfig) -> Report {
     let dynamic = check_dynamic_configs(config, &image, &mut report);
     check_security(config, &dynamic, &mut report);
     check_tiering(config, &image, &mut report);
+    advertised::compare(config, &image, &mut report);
     differences::list(&dynamic, &image, &mut report);
     let mut node = Node {
         node_id: config.node_id(),
