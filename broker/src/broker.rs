@@ -264,6 +264,7 @@ impl Broker {
             telemetry: &self.telemetry,
             quota: None,
             client: None,
+            caller: None,
         }
     }
 

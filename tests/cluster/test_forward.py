@@ -98,6 +98,11 @@ def test_admin(test, version):
         with connect_from(broker, "127.0.0.2") as permitted:
             equal(set_configs(permitted, change), {"guarded": 0}, "the change from the permitted address")
         test.prove("the controller authorizes the client's principal and address, not the broker's super user")
+        accepted = "the controller accepted a change"
+        check(broker.said(accepted, 'api="CreateAcls" resource="User:ANONYMOUS on guarded"', "by="), "the log does not say who added the ACL")
+        equal([broker.said(accepted, 'resource="guarded"', f"from=127.0.0.{n}") for n in (1, 2)], [False, True], "who has changed the config")
+        wait_until(lambda: cluster[2].said("config set", 'name="guarded" config="retention.ms" new="1000"'), "the other broker logs the change")
+        test.prove("the forwarding broker logs who made a change, and every broker logs what changed")
 
         results = set_configs(client, (BROKER, "1", "log.retention.ms", "soon"), (BROKER, "2", "log.retention.ms", "1"),
                               (BROKER, "", "message.max.bytes", "2MiB"), (TOPIC, "open", "retention.ms", "5"))

@@ -13,6 +13,7 @@ use weir_protocol::wire::{EncodeError, Reader, Sink};
 
 use super::denied::{Refusal, Responded};
 use super::error::ConnectionError;
+use super::forwarded_changes;
 use super::handlers::{k33_alter_configs, k44_incremental_alter_configs};
 use super::request::{Request, block_holding};
 use crate::broker::MemberRole;
@@ -38,6 +39,7 @@ pub(super) async fn handle<F: Future<Output = Responded>>(
     let response = exchange(&mut request, &role.cluster, envelope).await?;
     match response {
         Ok(response) => {
+            forwarded_changes::log_response(&request, &response);
             let response = request.respond(|out| {
                 out.put(&response);
                 Ok(())
@@ -193,6 +195,10 @@ macro_rules! alter_configs {
                             .map(|it| refused((it.resource_type, &it.resource_name), &refusal)),
                     ),
                 }
+            }
+            for result in response.responses.iter().filter(|it| it.error_code.is_ok() && !asked.validate_only)
+            {
+                forwarded_changes::log(&request, &result.resource_name);
             }
             response.responses.append(&mut loggers);
             response.responses.append(&mut failed);

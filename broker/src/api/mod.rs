@@ -6,6 +6,7 @@ mod context;
 mod denied;
 mod error;
 mod forward;
+mod forwarded_changes;
 mod handlers;
 mod loggers;
 mod login;

@@ -25,6 +25,7 @@ use crate::coordinators::groups::Slot;
 use crate::runtime::lease_with_timeout;
 use crate::security::authorizer::Access;
 use crate::security::quotas::Mutations;
+use crate::telemetry::audit::Caller;
 
 /// A handler's future, on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
@@ -274,7 +275,7 @@ impl Request {
         decide: impl FnOnce(Controller<'_>) -> ControllerResult<R> + Send + 'static,
     ) -> Result<R, ControllerError> {
         let held = self.hold();
-        controller.run_holding(held, decide).await
+        controller.on_behalf_of(Some(Caller::of(&self.connection))).run_holding(held, decide).await
     }
 
     /// Runs work for this request that blocks, on a thread for such. As with [`Request::command`] the memory that was

@@ -22,6 +22,7 @@ use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::net::peer::PeerError;
 use crate::telemetry::Telemetry;
+use crate::telemetry::audit::Caller;
 
 /// The task of a creation in a cluster.
 const TASK_BYTES: usize = 4096;
@@ -46,6 +47,8 @@ pub(crate) struct TopicCreator<'a> {
     pub(crate) quota: Option<Arc<dyn MutationQuota + Send>>,
     /// Without one, the controller authorizes the broker itself.
     pub(crate) client: Option<Client>,
+    /// Whom a standalone server's log names.
+    pub(crate) caller: Option<Caller>,
 }
 
 impl TopicCreator<'_> {
@@ -60,7 +63,8 @@ impl TopicCreator<'_> {
 
     /// The same creator for a client, whom a cluster's controller authorizes.
     pub(crate) fn on_behalf_of(self, connection: &ConnectionState, client_id: &str) -> Self {
-        TopicCreator { client: self.is_member().then(|| Client::new(connection, client_id)), ..self }
+        let client = self.is_member().then(|| Client::new(connection, client_id));
+        TopicCreator { client, caller: Some(Caller::of(connection)), ..self }
     }
 
     /// Creates the topics with the broker's defaults; a coordinator's topic with its own settings. What fails is logged.
@@ -76,11 +80,11 @@ impl TopicCreator<'_> {
     /// As [`TopicCreator::create_topics_on_demand`], for topics whose settings the caller has chosen.
     pub(crate) async fn create_topics(&self, topics: Vec<CreatableTopic>, held: impl Clone + Send + 'static) {
         let controller = match self.controller {
-            ControllerRoute::Local(controller) => controller,
+            ControllerRoute::Local(controller) => controller.on_behalf_of(self.caller.clone()),
             ControllerRoute::Forwarded(forwarder) => return self.begin_creation(forwarder, topics),
         };
         let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-        match create_locally(controller, self.quota.clone(), request, held.clone()).await {
+        match create_locally(&controller, self.quota.clone(), request, held.clone()).await {
             Ok(response) => log_results(self.telemetry, &response),
             Err(error) => tracing::warn!("cannot auto-create topics: {error}"),
         }

@@ -48,11 +48,11 @@ type OfTraffic = fn(&Traffic) -> &Counter;
 async fn traffic(page: &mut Page, broker: &Arc<Broker>) -> Written {
     let shown = Shown::of(broker);
     let families: [(&str, &str, OfTraffic); 8] = [
-        ("messagesin", "Records appended by producers", |it| &it.messages_in),
-        ("bytesin", "Bytes of batches appended by producers", |it| &it.bytes_in),
+        ("messagesin", "Records appended by producers and coordinators", |it| &it.messages_in),
+        ("bytesin", "Bytes of batches appended by producers and coordinators", |it| &it.bytes_in),
         ("bytesout", "Bytes of batches sent to consumers", |it| &it.bytes_out),
         ("bytesrejected", "Bytes of rejected batches", |it| &it.bytes_rejected),
-        ("totalproducerequests", "Batches received in produce requests", |it| &it.produces),
+        ("totalproducerequests", "Batches received from producers and coordinators", |it| &it.produces),
         ("failedproducerequests", "Batches rejected in produce requests", |it| &it.failed_produces),
         ("totalfetchrequests", "Partition reads by fetch requests", |it| &it.fetches),
         ("failedfetchrequests", "Failed partition reads", |it| &it.failed_fetches),

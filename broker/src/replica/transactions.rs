@@ -150,6 +150,7 @@ impl Partition {
         VerificationGuard::protect(guard, &header, || {
             self.append(&header, &[IoSlice::new(body)], (AppendOrigin::Coordinator, leader_epoch), now_ms)
         })
+        .inspect(|_| self.traffic.appended(header.record_count as u32, bytes.len()))
     }
 
     /// Wakes the watchers once the last stable offset has followed the high watermark, if a busy writer has delayed that.

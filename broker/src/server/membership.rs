@@ -147,7 +147,7 @@ impl Joining {
                 checked => checked?,
             }
             let _context = runtime.enter();
-            broker.log_changes(&broker.follow(&old, &status.image), &status.image);
+            super::changes::log(&broker.follow(&old, &status.image), &old, &status.image, None);
             old = status.image;
             member.set_published(&old);
         };

@@ -6,6 +6,7 @@ mod acceptor;
 mod background;
 mod bootstrap;
 mod budget;
+mod changes;
 mod children;
 mod cleaning;
 mod combined;

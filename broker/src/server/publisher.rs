@@ -2,7 +2,6 @@
 //!
 //! Invariant: the image that requests see is replaced last, so what it names is there.
 
-use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -20,7 +19,7 @@ use weir_storage::{Log, LogDir, StorageError, TopicPartition};
 
 use super::config::connection_limits;
 use super::offline_replicas::{Offline, may_be_elected};
-use super::{cordon, ineffective, release, tiering};
+use super::{changes, cordon, ineffective, release, tiering};
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::quorum::Publisher;
 use crate::coordinators::groups::OFFSETS_TOPIC;
@@ -28,6 +27,7 @@ use crate::coordinators::share::SHARE_STATE_TOPIC;
 use crate::coordinators::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::{Leadership, Partition, Topic, TopicSettings, is_internal};
 use crate::runtime::now_ms;
+use crate::telemetry::audit::Caller;
 use crate::telemetry::quorum::ControllerMetrics;
 
 /// Partitions whose directories are noted by one batch of records.
@@ -52,9 +52,8 @@ impl Publisher for ServerPublisher {
         now_ms()
     }
 
-    fn publish(&mut self, old: &MetadataImage, new: &MetadataImage) {
-        let delta = self.broker.follow(old, new);
-        self.broker.log_changes(&delta, new);
+    fn publish(&mut self, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>) {
+        changes::log(&self.broker.follow(old, new), old, new, caller);
     }
 
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord> {
@@ -143,7 +142,9 @@ impl Broker {
             let settings = TopicConfig::resolve(&config, &overrides);
             let name = Arc::clone(&created.name);
             let internal = is_internal(&name);
-            self.topics.put(Arc::new(Topic::new(name, created.id, internal, settings)));
+            let topic = Topic::new(name, created.id, internal, settings);
+            topic.traffic.count_in(&self.telemetry.metrics.traffic);
+            self.topics.put(Arc::new(topic));
         }
         for partition in delta.partitions_created.iter().chain(&delta.partitions_changed) {
             self.follow_partition(new, partition.topic_id, partition.partition_id);
@@ -168,52 +169,6 @@ impl Broker {
             self.groups.topics_deleted(delta.topics_deleted.iter().map(|topic| topic.name.to_string()));
         }
         delta
-    }
-
-    /// Logs changes of topics, configs and security settings, at most a few lines a second.
-    pub(super) fn log_changes(&self, delta: &MetadataDelta, new: &MetadataImage) {
-        let allow = || self.telemetry.change_log.allow();
-        for topic in &delta.topics_deleted {
-            if let Some(suppressed) = allow() {
-                tracing::info!(topic = &*topic.name, id = %topic.id, suppressed, "topic deleted");
-            }
-        }
-        for topic in &delta.topics_created {
-            if let Some(suppressed) = allow() {
-                let partitions = new.topics().by_id(topic.id).map_or(0, |topic| topic.partitions().len());
-                tracing::info!(topic = &*topic.name, id = %topic.id, partitions, suppressed, "topic created");
-            }
-        }
-        let created: HashSet<_> = delta.topics_created.iter().map(|topic| topic.id).collect();
-        let grown: BTreeSet<_> =
-            delta.partitions_created.iter().map(|partition| partition.topic_id).collect();
-        for topic in grown.iter().filter(|id| !created.contains(id)).filter_map(|id| new.topics().by_id(*id))
-        {
-            if let Some(suppressed) = allow() {
-                let partitions = topic.partitions().len();
-                tracing::info!(topic = topic.name(), partitions, suppressed, "partitions added to topic");
-            }
-        }
-        if delta.security_changed
-            && let Some(suppressed) = allow()
-        {
-            let (acls, quotas) = (new.security().acls().len(), new.security().quotas().len());
-            tracing::info!(acls, quotas, suppressed, "ACLs, quotas or credentials changed");
-        }
-        let is_known = |name: &str| new.topics().by_name(name).is_some_and(|it| !created.contains(&it.id()));
-        for changed in &delta.configs_changed {
-            let kind = match changed.resource_type {
-                resource_type::TOPIC if !is_known(&changed.name) => continue,
-                resource_type::TOPIC => "topic",
-                resource_type::BROKER if changed.name.is_empty() => "all brokers",
-                resource_type::BROKER => "broker",
-                resource_type::GROUP => "group",
-                _ => "client metrics",
-            };
-            if let Some(suppressed) = allow() {
-                tracing::info!(resource_type = kind, name = changed.name, suppressed, "configs changed");
-            }
-        }
     }
 
     fn follow_broker_configs(&self, image: &MetadataImage) {

@@ -11,9 +11,10 @@ use tracing::level_filters::LevelFilter;
 pub(crate) const ROOT_LOGGER: &str = "root";
 
 /// The loggers that exist besides `root` and those that have a level at startup.
-const LOGGERS: [&str; 17] = [
+const LOGGERS: [&str; 18] = [
     "weir",
     "weir::audit",
+    "weir::changes",
     "weir_broker",
     "weir_broker::api",
     "weir_broker::cluster",

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,6 +32,24 @@ pub(crate) struct Traffic {
     /// Reads of partitions, the failed ones included.
     pub(crate) fetches: Counter,
     pub(crate) failed_fetches: Counter,
+    /// Of a topic: the traffic of all topics.
+    total: OnceLock<Arc<Traffic>>,
+}
+
+impl Traffic {
+    /// Makes [`Traffic::appended`] count in `total` too.
+    pub(crate) fn count_in(&self, total: &Arc<Traffic>) {
+        self.total.get_or_init(|| Arc::clone(total));
+    }
+
+    /// Notes a batch that a leader appended. As in Kafka, the broker's own batches count too, such as commits and markers.
+    pub(crate) fn appended(&self, records: u32, bytes: usize) {
+        for traffic in [self].into_iter().chain(self.total.get().map(Arc::as_ref)) {
+            traffic.produces.inc();
+            traffic.messages_in.inc_by(u64::from(records));
+            traffic.bytes_in.inc_by(bytes as u64);
+        }
+    }
 }
 
 /// Properties that limit something, and whose limit can be reached while the server runs.
@@ -66,7 +85,7 @@ pub(crate) const LIMITS: &[&str] = &[
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     /// Of all topics, deleted ones included.
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: Arc<Traffic>,
     pub(crate) produce_batches: Counter,
     pub(crate) invalid_crc: Counter,
     pub(crate) invalid_magic: Counter,
@@ -126,17 +145,13 @@ impl Metrics {
 
     /// Notes a batch that was appended.
     pub(crate) fn produced(&self, topic: &Traffic, records: u32, bytes: usize) {
-        for traffic in [&self.traffic, topic] {
-            traffic.produces.inc();
-            traffic.messages_in.inc_by(u64::from(records));
-            traffic.bytes_in.inc_by(bytes as u64);
-        }
+        topic.appended(records, bytes);
         self.produce_batches.inc();
     }
 
     /// Notes a batch that was refused; `topic` if there is one.
     pub(crate) fn failed_produce(&self, topic: Option<&Traffic>, bytes: usize) {
-        for traffic in [Some(&self.traffic), topic].into_iter().flatten() {
+        for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
             traffic.produces.inc();
             traffic.failed_produces.inc();
             traffic.bytes_rejected.inc_by(bytes as u64);
@@ -145,7 +160,7 @@ impl Metrics {
 
     /// Notes a read of a partition that is part of a response.
     pub(crate) fn fetched(&self, topic: Option<&Traffic>, bytes: u64, failed: bool) {
-        for traffic in [Some(&self.traffic), topic].into_iter().flatten() {
+        for traffic in [Some(&*self.traffic), topic].into_iter().flatten() {
             traffic.fetches.inc();
             traffic.bytes_out.inc_by(bytes);
             traffic.failed_fetches.inc_by(u64::from(failed));

@@ -1,5 +1,6 @@
 //! Metrics and rate-limited logging, shared by every layer.
 
+pub(crate) mod audit;
 pub(crate) mod counter;
 pub(crate) mod history;
 pub(crate) mod largest;
@@ -44,7 +45,7 @@ pub(crate) struct Telemetry {
     pub(crate) group_log: LogLimiter,
     /// Failed SASL logins.
     pub(crate) login_log: LogLimiter,
-    /// Topic and config changes.
+    /// Changes of the ISR.
     pub(crate) change_log: LogLimiter,
     /// Denied requests.
     pub(crate) audit_log: LogLimiter,

@@ -138,6 +138,18 @@ impl MetadataDelta {
     }
 }
 
+/// The entries in which two of an image's maps differ: the key, the old value and the new one. Shared parts are skipped.
+pub fn changed_entries<'a, K: Ord, V: PartialEq>(
+    old: &'a imbl::OrdMap<K, V>,
+    new: &'a imbl::OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    old.diff(new).map(|item| match item {
+        DiffItem::Add(key, new) => (key, None, Some(new)),
+        DiffItem::Remove(key, old) => (key, Some(old), None),
+        DiffItem::Update { old: (key, old), new: (_, new) } => (key, Some(old), Some(new)),
+    })
+}
+
 fn topic_name(topic: &TopicImage) -> TopicName {
     TopicName { id: topic.id(), name: topic.shared_name() }
 }

@@ -18,7 +18,7 @@ mod tests;
 
 pub use cluster::ClusterImage;
 pub use configs::{ConfigsImage, resource_type};
-pub use delta::{ConfigResourceName, MetadataDelta, TopicName, TopicPartitionName};
+pub use delta::{ConfigResourceName, MetadataDelta, TopicName, TopicPartitionName, changed_entries};
 pub use features::FeaturesImage;
 pub use replay::MetadataReplay;
 pub use security::{QuotaEntity, SecurityImage};

@@ -25,6 +25,7 @@ use crate::cluster::errors::controller_code;
 use crate::cluster::topic_creation::create_locally;
 use crate::security::authorizer::Access;
 use crate::security::quotas::Mutations;
+use crate::telemetry::audit::Caller;
 
 /// Most topics that the controller is asked to create at once.
 const TOPICS_AT_ONCE: usize = 64;
@@ -158,7 +159,8 @@ async fn create(
         validate_only: asked.validate_only,
         ..CreateTopicsRequest::default()
     };
-    let created = create_locally(&role.controller, Some(mutations.clone()), portion, Arc::clone(&work)).await;
+    let controller = role.controller.on_behalf_of(Some(Caller::of(&request.connection)));
+    let created = create_locally(&controller, Some(mutations.clone()), portion, Arc::clone(&work)).await;
     let outcome = |topic, result: &CreatableTopicResult| Outcome {
         topic,
         error_code: result.error_code,

@@ -24,6 +24,7 @@ use crate::replica::Partition;
 use crate::replica::disk::DiskQueues;
 use crate::replica::errors::storage_code;
 use crate::security::authorizer::Access;
+use crate::telemetry::audit::{Caller, audit};
 
 /// The low watermark of a partition whose records were not deleted.
 const NO_LOW_WATERMARK: i64 = -1;
@@ -50,6 +51,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let access = request.access();
     let mut response = request.block(move || delete(&broker, &access, &asked)).await?;
     drop(permit);
+    log_deletions(&Caller::of(&request.connection), &response);
     let waiting_lease;
     if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
         // Without memory to wait, the request times out at once.
@@ -67,6 +69,15 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         is_replicated(&request.broker, &mut response, true);
     }
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
+}
+
+fn log_deletions(caller: &Caller, response: &DeleteRecordsResponse) {
+    for topic in &response.topics {
+        for result in topic.partitions.iter().filter(|it| it.error_code.is_ok()) {
+            let (partition, before_offset) = (result.partition_index, result.low_watermark);
+            audit!(Some(caller), "records deleted", topic = topic.name, partition, before_offset);
+        }
+    }
 }
 
 /// Whether all live replicas have reached the log starts in `response`. A partition that is no longer led here gets its error,

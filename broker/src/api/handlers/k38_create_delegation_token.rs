@@ -61,9 +61,6 @@ pub(crate) async fn handle(mut request: Request, role: Arc<StandaloneRole>) -> R
     };
     match created.await {
         Ok((hmac, token)) => {
-            if let Some(suppressed) = broker.telemetry.change_log.allow() {
-                tracing::info!(id = token.token_id, by = ?token.requester, suppressed, "created a delegation token");
-            }
             (response.hmac, response.token_id) = (hmac, token.token_id);
             response.issue_timestamp_ms = token.issue_timestamp;
             response.expiry_timestamp_ms = token.expiration_timestamp;

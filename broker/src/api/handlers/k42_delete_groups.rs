@@ -18,6 +18,7 @@ use crate::api::response::Response;
 use crate::coordinators::errors::group_code;
 use crate::coordinators::groups::Slot;
 use crate::share::lifecycle;
+use crate::telemetry::audit::{Caller, audit};
 
 /// Memory of one group of a request: deduplicated, sorted, as a command, as a result.
 const GROUP_BYTES: usize = 384;
@@ -72,6 +73,10 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 result.error_code = code;
             }
         }
+    }
+    let caller = Caller::of(&request.connection);
+    for result in results.iter().filter(|it| it.error_code.is_ok()) {
+        audit!(Some(&caller), "group deleted", group = result.group_id);
     }
     let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))

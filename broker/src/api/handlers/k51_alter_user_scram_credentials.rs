@@ -37,12 +37,6 @@ pub(crate) async fn handle(
         .await;
     let response =
         altered.unwrap_or_else(|error| refuse_all(&asked, controller_code(&error), &error.to_string()));
-    for result in response.results.iter().filter(|result| result.error_code.is_ok()) {
-        if let Some(suppressed) = request.broker.telemetry.change_log.allow() {
-            let by = request.connection.principal();
-            tracing::info!(user = ?result.user, by = ?by.as_str(), suppressed, "altered a SCRAM credential");
-        }
-    }
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 

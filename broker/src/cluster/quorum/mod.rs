@@ -28,6 +28,7 @@ use weir_storage::disk::Disk;
 
 use super::charge::MetadataCharge;
 use crate::runtime::failure;
+use crate::telemetry::audit::Caller;
 use crate::telemetry::quorum::ControllerMetrics;
 
 pub(crate) use inspect::{Inspected, StoredQuorum, inspect, stored_quorum};
@@ -58,14 +59,17 @@ type Decided = (Vec<VersionedRecord>, Vec<LimitReached>, Done);
 type Decide = Box<dyn FnOnce(Controller<'_>) -> Decided + Send>;
 
 enum Job {
-    /// With the time at which it was submitted.
-    Decide(Decide, Instant),
+    /// With the time at which it was submitted, and the client that asked for it.
+    Decide(Decide, Instant, Option<Caller>),
     Stop(oneshot::Sender<()>),
 }
 
 /// How handlers reach the controller.
 #[derive(Clone, Debug)]
-pub(crate) struct ControllerHandle(mpsc::Sender<Job>);
+pub(crate) struct ControllerHandle {
+    jobs: mpsc::Sender<Job>,
+    caller: Option<Caller>,
+}
 
 /// The other end, for the controller's thread.
 #[derive(Debug)]
@@ -74,10 +78,15 @@ pub(crate) struct ControllerQueue(mpsc::Receiver<Job>);
 /// A handle and the queue behind it.
 pub(crate) fn channel() -> (ControllerHandle, ControllerQueue) {
     let (sender, receiver) = mpsc::channel(QUEUE);
-    (ControllerHandle(sender), ControllerQueue(receiver))
+    (ControllerHandle { jobs: sender, caller: None }, ControllerQueue(receiver))
 }
 
 impl ControllerHandle {
+    /// A handle whose changes are logged as those of `caller`.
+    pub(crate) fn on_behalf_of(&self, caller: Option<Caller>) -> Self {
+        ControllerHandle { jobs: self.jobs.clone(), caller }
+    }
+
     /// Lets the controller decide, and returns its response once the records are durable and published.
     pub(crate) async fn run<R: Send + 'static>(
         &self,
@@ -112,14 +121,15 @@ impl ControllerHandle {
             });
             (records, limits, done)
         });
-        self.0.send(Job::Decide(job, Instant::now())).await.map_err(|_| ControllerError::Stopping)?;
+        let job = Job::Decide(job, Instant::now(), self.caller.clone());
+        self.jobs.send(job).await.map_err(|_| ControllerError::Stopping)?;
         receiver.await.map_err(|_| ControllerError::Stopping)?
     }
 
     /// Ends the controller after everything that waits.
     pub(crate) async fn stop(&self) {
         let (sender, receiver) = oneshot::channel();
-        if self.0.send(Job::Stop(sender)).await.is_ok() {
+        if self.jobs.send(Job::Stop(sender)).await.is_ok() {
             let _ = receiver.await;
         }
     }
@@ -154,7 +164,7 @@ pub(crate) trait Publisher: Send {
     /// The configuration under which commands are decided.
     fn config(&self) -> Arc<BrokerConfig>;
     /// Makes the server follow the metadata from `old` to `new`.
-    fn publish(&mut self, old: &MetadataImage, new: &MetadataImage);
+    fn publish(&mut self, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>);
     /// Records of what publishing has made known, some at a time; empty when there is nothing more.
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord>;
     /// Called when a limit refused a part of a command.
@@ -195,7 +205,7 @@ fn serve(
     follow_up(&mut log, publisher);
     while let Some(job) = queue.blocking_recv() {
         match job {
-            Job::Decide(decide, submitted) => {
+            Job::Decide(decide, submitted, caller) => {
                 let began = Instant::now();
                 let before = log.image().clone();
                 let (records, limits, done) =
@@ -208,7 +218,7 @@ fn serve(
                 if let Err(error) = &outcome {
                     tracing::error!("cannot append {count} metadata records: {error}");
                 } else if count > 0 {
-                    publisher.publish(&before, log.image());
+                    publisher.publish(&before, log.image(), caller.as_ref());
                 }
                 follow_up(&mut log, publisher);
                 charge.settle(log.image());
@@ -263,7 +273,7 @@ fn follow_up(log: &mut MetadataLog, publisher: &mut impl Publisher) {
             tracing::error!("cannot append {} metadata records: {error}", records.len());
             return;
         }
-        publisher.publish(&before, log.image());
+        publisher.publish(&before, log.image(), None);
     }
 }
 

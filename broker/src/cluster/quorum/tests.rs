@@ -23,7 +23,7 @@ impl Publisher for Probe {
         Arc::new(BrokerConfig::from_properties(&PropertySet::embedded()).unwrap().config)
     }
 
-    fn publish(&mut self, _: &MetadataImage, _: &MetadataImage) {
+    fn publish(&mut self, _: &MetadataImage, _: &MetadataImage, _: Option<&crate::telemetry::audit::Caller>) {
         assert!(!self.panics, "as the test wants");
     }
 
