@@ -63,6 +63,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
     };
     let mut health = json!({
         "status": status,
+        "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": broker.cluster_id,
         "node_id": broker.node_id,
         "failed_part": part,

@@ -144,7 +144,12 @@ impl Planned {
         let began = Instant::now();
         let mut layout = budget::startup_plan(&config)?;
         let static_config = config.clone();
-        tracing::info!("memory plan:\n{}", layout.plan);
+        tracing::info!(
+            budget_bytes = layout.plan.limit,
+            pool_bytes = layout.pool_bytes,
+            "memory plan; `weir plan` and /memory list its terms"
+        );
+        tracing::debug!("terms of the plan:\n{}", layout.plan);
         warn_of_too_large_a_budget(config.memory_budget_bytes());
         if !layout.thread_plan.has_spares() {
             tracing::warn!(

@@ -41,6 +41,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             .map_err(|error| format!("cannot monitor the parent process: {error}"))?;
     }
     let (loaded, environment) = arguments.properties.load()?;
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting weir");
     for note in environment.iter().chain(&loaded.notes) {
         match note.level {
             NoteLevel::Info => tracing::info!(property = note.property, "{}", note.text),

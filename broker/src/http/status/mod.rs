@@ -2,6 +2,7 @@
 //!
 //! Invariant: every response fits in one [`Document`]. A list that does not fit is cut and has `"truncated": true`.
 
+mod disks;
 mod history;
 mod lag;
 mod list;
@@ -44,6 +45,7 @@ pub(super) async fn respond<B>(
     let mut response = match (request.uri().path(), range_of(request.uri().query())) {
         ("/", _) => page(broker).await,
         ("/status/topics", _) => json(broker, |document| topics::render(broker, names, document)).await,
+        ("/status/disks", _) => json(broker, |document| disks::render(broker, document)).await,
         ("/status/lag", _) => json(broker, |document| lag::render(broker, names, document)).await,
         ("/status/history", Some(range)) => {
             json(broker, |document| history::render(broker, range, document)).await
@@ -57,7 +59,7 @@ pub(super) async fn respond<B>(
         _ => plain(
             StatusCode::NOT_FOUND,
             TEXT,
-            "not found; use /status/history, /status/requests, /status/topics or /status/lag\n",
+            "not found; use /status/history, /status/requests, /status/topics, /status/disks or /status/lag\n",
         ),
     };
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -140,7 +140,7 @@ let previous = null;
 function drawHealth(health) {
   const [text, className] = { ok: ["Healthy", "good"], degraded: ["Degraded", "warn"] }[health.status] ?? ["Failed", "bad"];
   Object.assign($("state"), { textContent: text, className: `pill ${className}` });
-  $("identity").textContent = `Broker ${health.node_id} · up ${duration(health.uptime_seconds)}`;
+  $("identity").textContent = `Broker ${health.node_id} · version ${health.version} · up ${duration(health.uptime_seconds)}`;
   document.title = `weir broker ${health.node_id}`;
 }
 
@@ -243,6 +243,19 @@ function drawTopics(topics) {
     "Traffic is this broker's, since startup.", truncated && `Truncated: showing the ${count(rows.length)} largest.`);
 }
 
+function drawDisks(disks) {
+  const { rows, truncated } = disks.log_dirs;
+  const known = cell => row => row.capacity_bytes ? cell(row, row.capacity_bytes - row.free_bytes) : span("soft", "unknown");
+  drawTable("disks", rows, [
+    textColumn("Log directory", row => name(row.path)),
+    textColumn("State", row => row.online ? span("good", "Online") : span("bad", "Offline")),
+    numberColumn("Free", known(row => span(row.free_bytes < row.capacity_bytes / 10 ? "bad" : "", size(row.free_bytes)))),
+    numberColumn("Used", known((row, used) => withBar(`${Math.round(100 * used / row.capacity_bytes)}%`, used, row.capacity_bytes))),
+    numberColumn("Capacity", known(row => size(row.capacity_bytes))),
+  ]);
+  drawNote("disks-note", "The figures are those of the whole file system.", truncated && `Truncated: showing ${rows.length} of ${disks.total}.`);
+}
+
 // --- polling ---
 
 async function load(path, okStatuses = [200]) {
@@ -273,6 +286,7 @@ async function refresh(scans) {
   if (scans) {
     drawLag(await load("status/lag"));
     drawTopics(await load("status/topics"));
+    drawDisks(await load("status/disks"));
   }
   drawHealth(health);
   updatedMs = Date.now();
