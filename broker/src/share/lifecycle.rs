@@ -59,13 +59,13 @@ impl Initialization {
     /// Returns the partitions that have failed.
     pub(crate) async fn run(
         self,
-        start_offset: impl Fn(PartitionId) -> i64,
+        start_offset: impl Fn(&StateChange, PartitionId) -> i64,
     ) -> Result<BTreeMap<PartitionId, ErrorCode>, Refusal> {
         let (group_id, partitions) = (&self.group_id, &self.change.partitions);
         let outcomes = self
             .states
             .call_all(group_id, partitions, |id| {
-                StateCommand::Initialize(self.change.state_epoch, start_offset(id))
+                StateCommand::Initialize(self.change.state_epoch, start_offset(&self.change, id))
             })
             .await;
         let failed: BTreeMap<_, _> =

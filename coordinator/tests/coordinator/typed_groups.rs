@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use weir_coordinator::{
-    ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects, Shard, StreamsSettings, Token,
-    TopicCatalog,
+    Assignment, ConsumerEnvironment, ConsumerSettings, CoordinatorRecord, Effects, Shard, StreamsSettings,
+    Token, TopicCatalog,
 };
 use weir_protocol::messages::*;
 use weir_protocol::wire::Uuid;
 
 const PARTITIONS: usize = 7;
 
-/// One topic, `t`.
+/// The topics `t` and `wide`. The second has more partitions than one heartbeat initializes.
 #[derive(Debug)]
 struct Cluster;
 
@@ -22,11 +22,15 @@ impl TopicCatalog for Cluster {
     }
 
     fn by_name(&self, name: &str) -> Option<(Uuid, i32)> {
-        (name == "t").then_some((Uuid([1; 16]), PARTITIONS as i32))
+        match name {
+            "t" => Some((Uuid([1; 16]), PARTITIONS as i32)),
+            "wide" => Some((Uuid([2; 16]), 2_500)),
+            _ => None,
+        }
     }
 
-    fn name_of(&self, _: Uuid) -> Option<&str> {
-        Some("t")
+    fn name_of(&self, id: Uuid) -> Option<&str> {
+        Some(if id == Uuid([2; 16]) { "wide" } else { "t" })
     }
 }
 
@@ -128,6 +132,26 @@ fn share_members_cover_all_partitions() {
         world.restart();
     }
     world.expire_sessions();
+}
+
+#[test]
+fn all_partitions_of_a_new_topic_follow_the_offset_reset_however_many_attempts_they_take() {
+    let (mut world, mut initialized) = (World::load(Vec::new(), 0), 0);
+    let request = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "a".into(),
+        subscribed_topic_names: Some(vec!["t".into(), "wide".into()]),
+        ..Default::default()
+    };
+    while let (_, Some(change)) =
+        world.run(|shard, now_ms| shard.share_heartbeat(now_ms, Token(0), &request, ("c", "h"))).unwrap()
+    {
+        assert!(change.partitions.iter().all(|it| change.start_offset(*it) == -1));
+        let done: Assignment = change.partitions.iter().copied().step_by(2).collect();
+        world.run(|shard, now_ms| shard.share_state_initialized(now_ms, Token(0), "g", &done)).unwrap();
+        initialized += done.len();
+    }
+    assert_eq!(initialized, 2_500 + PARTITIONS);
 }
 
 fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_coordinator::ConsumerHeartbeatReply;
+use weir_coordinator::{ConsumerHeartbeatReply, StateChange};
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
@@ -48,7 +48,7 @@ async fn beat(
         && let Ok(initialization) =
             Box::pin(Initialization::prepare(&broker, slot, &asked.group_id, change)).await
     {
-        tokio::spawn(initialization.run(|_| -1));
+        tokio::spawn(initialization.run(StateChange::start_offset));
     }
     Ok(reply)
 }

@@ -69,7 +69,7 @@ async fn alter(
         .change(&slot, |shard, now_ms, token| shard.reset_share_state(now_ms, token, group_id, partitions))
         .await?;
     let failed =
-        Initialization::prepare(broker, slot, group_id, change).await?.run(|id| offsets[&id]).await?;
+        Initialization::prepare(broker, slot, group_id, change).await?.run(|_, id| offsets[&id]).await?;
     for topic in &mut results {
         for it in &mut topic.partitions {
             it.error_code =

@@ -249,7 +249,11 @@ impl ShareTurn<'_, '_> {
         }
         match self.begin_initialization(missing) {
             Err(error) if error.is_retriable() => Ok(None),
-            begun => begun.map(Some),
+            Err(error) => Err(error),
+            Ok(change) => Ok(Some(StateChange {
+                added: self.group.added_among(&change.partitions, self.topics),
+                ..change
+            })),
         }
     }
 
@@ -275,7 +279,7 @@ impl ShareTurn<'_, '_> {
 
     fn begin(&mut self, partitions: Assignment) -> StateChange {
         self.group.busy_until_ms = self.turn.after(self.settings.initialize_retry_ms);
-        StateChange { state_epoch: self.group.roster.epoch, partitions }
+        StateChange { state_epoch: self.group.roster.epoch, partitions, added: Assignment::default() }
     }
 
     /// Also forgets deleted topics, whose state the share coordinator removes by itself. Only growth can be refused.

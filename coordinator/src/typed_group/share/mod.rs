@@ -51,6 +51,15 @@ pub struct StateChange {
     pub state_epoch: i32,
     /// The partitions.
     pub partitions: Assignment,
+    pub(crate) added: Assignment,
+}
+
+impl StateChange {
+    /// Where a partition that a heartbeat initializes begins. One that was added to a topic of the group begins at offset 0,
+    /// so that no record is skipped (KAFKA-20742). The others get -1, and follow `share.auto.offset.reset`.
+    pub fn start_offset(&self, partition: (Uuid, i32)) -> i64 {
+        if self.added.has(&partition) { 0 } else { -1 }
+    }
 }
 
 /// A partition is recorded here before its state is created and until that is deleted, so no state is orphaned.
@@ -106,6 +115,10 @@ impl StatePartitions {
     }
 }
 
+fn has_topic(partitions: &Assignment, topic_id: Uuid) -> bool {
+    partitions.binary_search_by_key(&topic_id, |it| it.0).is_ok()
+}
+
 #[derive(Debug)]
 pub(crate) struct ShareGroup {
     pub(crate) roster: Roster<Share>,
@@ -114,6 +127,8 @@ pub(crate) struct ShareGroup {
     pub(crate) lacks_state: bool,
     /// Until then a [`StateChange`] may be under way, which no other one must overtake.
     pub(crate) busy_until_ms: i64,
+    /// The partition counts of the topics that are new to the group, until that many are initialized.
+    first_counts: Vec<(Uuid, i32)>,
     metadata_hash: i64,
 }
 
@@ -124,12 +139,15 @@ impl ShareGroup {
             partitions: StatePartitions::default(),
             lacks_state: false,
             busy_until_ms: i64::MIN,
+            first_counts: Vec::new(),
             metadata_hash: 0,
         }
     }
 
     pub(super) fn charge_bytes(&self) -> usize {
-        self.roster.charge_bytes() + self.partitions.charge_bytes()
+        self.roster.charge_bytes()
+            + self.partitions.charge_bytes()
+            + charge::block(size_of_val(&*self.first_counts))
     }
 
     pub(super) fn state(&self) -> &'static str {
@@ -156,9 +174,32 @@ impl ShareGroup {
     }
 
     pub(crate) fn set_partitions(&mut self, partitions: StatePartitions, record: CoordinatorRecord) {
+        self.first_counts.retain(|&(id, count)| {
+            (has_topic(&partitions.initializing, id) || has_topic(&partitions.initialized, id))
+                && !(0..count).all(|index| partitions.initialized.has(&(id, index)))
+        });
+        self.first_counts.shrink_to_fit();
         self.partitions = partitions;
         self.roster.journal.push(record);
         self.roster.topics_version = None;
+    }
+
+    /// Those of `missing` that were added to their topics after the group began to initialize these. A new topic can take
+    /// several attempts, and more partitions than one has.
+    pub(crate) fn added_among(&mut self, missing: &Assignment, topics: &dyn TopicCatalog) -> Assignment {
+        let mut added = Vec::new();
+        for (id, partitions) in missing.by_topic() {
+            let mut first_count = self.first_counts.iter().find(|it| it.0 == id).copied();
+            if first_count.is_none() && !has_topic(&self.partitions.initialized, id) {
+                first_count = topics.name_of(id).and_then(|name| topics.by_name(name));
+                self.first_counts.extend(first_count);
+            }
+            added.extend(
+                partitions.iter().filter(|it| first_count.is_none_or(|(_, count)| it.1 >= count)).copied(),
+            );
+        }
+        self.first_counts.shrink_to_fit();
+        added.into()
     }
 
     pub(crate) fn subscribed_partitions(
