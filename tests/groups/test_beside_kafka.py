@@ -69,7 +69,10 @@ def share_state(server, client, chance):
         spans = [{"first_offset": (first := start + chance.randrange(20)), "last_offset": first + chance.randrange(8),
                   "delivery_state": chance.choice([0, 2, 3, 4]), "delivery_count": chance.randint(1, 3)} for _ in range(3)]
         yield ask("WriteShareGroupState", state_epoch=chance.choice([2, 3, 3, 3]), leader_epoch=step // 5 + (chance.random() < 0.9),
-                  start_offset=start, state_batches=spans, delivery_complete_count=step), ask("ReadShareGroupStateSummary")
+                  start_offset=chance.choice([start, start, max(start - 3, 0), -1]), state_batches=spans,
+                  delivery_complete_count=chance.randrange(20)), ask("ReadShareGroupStateSummary")
+    yield (ask("InitializeShareGroupState", state_epoch=-1), ask("ReadShareGroupState", leader_epoch=-1)["results"][0]["partitions"][0]["error_code"],
+           ask("WriteShareGroupState", state_epoch=-1, leader_epoch=9), ask("WriteShareGroupState", state_epoch=3, leader_epoch=-1))
     yield ask("DeleteShareGroupState"), ask("ReadShareGroupStateSummary")
 
 

@@ -32,7 +32,14 @@ pub(super) async fn run(
     };
     let call = |index: usize| {
         let (states, key) = (&broker.share_states, ShareKey::new(&group_id, commands[index].0));
-        async move { states.run_here(&key, &commands[index].1).await }
+        async move {
+            let command = &commands[index].1;
+            if has_negative_epoch(command) {
+                Err(ErrorCode::INVALID_REQUEST)
+            } else {
+                states.run_here(&key, command).await
+            }
+        }
     };
     let charge = |outcome: Result<ShareState, ErrorCode>| match outcome {
         Ok(state) if lease.try_grow(3 * size_of_val(&*state.batches) as u64).is_ok() => {
@@ -43,6 +50,15 @@ pub(super) async fn run(
     let results =
         stream::iter(0..commands.len()).map(call).buffered(CONCURRENT_CALLS).map(charge).collect().await;
     (results, Some(lease))
+}
+
+/// Such a command would escape fencing. Kafka refuses it since 4.4.
+fn has_negative_epoch(command: &StateCommand) -> bool {
+    match command {
+        StateCommand::Initialize(epoch, _) | StateCommand::Read(epoch) => *epoch < 0,
+        StateCommand::Write(state) => state.state_epoch.min(state.leader_epoch) < 0,
+        _ => false,
+    }
 }
 
 /// Defines `handle` from the types of request, response and topic result, and two functions: one makes a partition's

@@ -219,8 +219,9 @@ impl ShareShard {
                 if sent.state_epoch > known.state_epoch {
                     return Err(ErrorCode::FENCED_STATE_EPOCH);
                 }
-                // An update that was overtaken must not move the start offset back.
-                let newer = if (0..known.start_offset).contains(&sent.start_offset) { known } else { sent };
+                // An update that was overtaken must not move the start offset or the count of finished records back.
+                let progress = |it: &ShareState| (it.start_offset, it.delivery_complete_count);
+                let newer = if progress(sent) < progress(known) { known } else { sent };
                 let batches = combine(&sent.batches, newer.start_offset);
                 merged(
                     known,
