@@ -26,6 +26,8 @@ use crate::share::lifecycle::lease_calls;
 const NAMED_BYTES: usize = 448;
 const PARTITION_BYTES: usize = 96;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// No partition of the state topic has this lane, so stalled writes do not delay the request.
+const LAG_LANE: u64 = u64::MAX;
 const LATEST_TIMESTAMP: i64 = -1;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
@@ -160,7 +162,10 @@ async fn high_watermarks(broker: &Broker, topic: &TopicResult) -> BTreeMap<i32, 
         let topics =
             vec![ListOffsetsTopic { name: topic.topic_name.clone(), partitions, ..Default::default() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        if let Ok(response) = Box::pin(peers.call(node_id, &request, LEADER_TIMEOUT)).await {
+        let call = async {
+            peers.turn(node_id, LAG_LANE, LEADER_TIMEOUT).await?.call(&request, LEADER_TIMEOUT).await
+        };
+        if let Ok(response) = Box::pin(call).await {
             let found =
                 response.topics.iter().flat_map(|it| &it.partitions).filter(|it| it.error_code.is_ok());
             ends.extend(found.map(|it| (it.partition_index, it.offset)));

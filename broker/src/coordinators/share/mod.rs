@@ -29,6 +29,7 @@ pub(crate) struct ShareCoordinator {
     services: Services,
     node_id: i32,
     peers: Option<Peers>,
+    dead_letter_peers: Option<Peers>,
     updates_per_snapshot: u32,
     snapshot_interval_ms: i64,
 }
@@ -42,15 +43,21 @@ impl ShareStates {
             services: groups.services.clone(),
             node_id: config.node_id(),
             peers: peers.map(Peers::for_share_groups),
+            dead_letter_peers: peers.map(Peers::for_dead_letters),
             updates_per_snapshot: config.get(keys::SHARE_UPDATES_PER_SNAPSHOT).unsigned_abs(),
             snapshot_interval_ms: config.get(keys::SHARE_SNAPSHOT_INTERVAL_MS).into(),
         };
         Runtime::new(coordinator, groups.services.clone())
     }
 
-    /// The connections for share groups, in a cluster.
+    /// The connections for share state, in a cluster.
     pub(crate) fn peers(&self) -> Option<&Peers> {
         self.coordinator.peers.as_ref()
+    }
+
+    /// The connections for dead letters, in a cluster.
+    pub(crate) fn dead_letter_peers(&self) -> Option<&Peers> {
+        self.coordinator.dead_letter_peers.as_ref()
     }
 
     /// Runs a command for a key that this broker coordinates.

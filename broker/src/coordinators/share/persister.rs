@@ -4,16 +4,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
+use weir_budget::Holder;
+use weir_coordinator::partition_for;
 use weir_coordinator::share::{ShareKey, ShareState, StateCommand};
 use weir_protocol::messages::*;
 
 use super::{SHARE_STATE_TOPIC, ShareStates};
 use crate::coordinators::runtime::coordinator_of;
-use crate::net::peer::{PeerError, Peers};
+use crate::net::peer::{PeerError, Peers, Turn};
 use crate::replica::share::PartitionId;
 
 /// How many commands of one request are under way at a time.
 pub(crate) const CONCURRENT_CALLS: usize = 8;
+/// A call to another broker while it waits for a connection.
+const WAITING_CALL_BYTES: usize = 1024;
+/// What it takes in addition once it has one.
 const REMOTE_CALL_BYTES: usize = 6 * 1024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
@@ -24,7 +29,7 @@ type Outcome = Result<ShareState, ErrorCode>;
 impl ShareStates {
     /// The memory of one call, without its batches.
     pub(crate) fn call_bytes(&self, group_id: &str) -> usize {
-        768 + 3 * group_id.len() + self.peers().map_or(0, |_| REMOTE_CALL_BYTES)
+        768 + 3 * group_id.len() + self.peers().map_or(0, |_| WAITING_CALL_BYTES)
     }
 
     /// Runs a command, and repeats it until `deadline` while the coordinator is moving or unavailable.
@@ -73,8 +78,10 @@ impl ShareStates {
         let Some(node_id) = node_id.filter(|id| *id != self.coordinator.node_id) else {
             return self.run_here(key, command).await;
         };
-        let call = Box::pin(call_remote(peers, node_id, key, command));
-        debug_assert!(size_of_val(&*call) <= REMOTE_CALL_BYTES, "{}", size_of_val(&*call));
+        // Writes to one partition of the state topic stall together.
+        let lane = partition_for(&key.to_string(), self.partition_count().map_or(1, |it| it.max(1) as i32));
+        let call = Box::pin(call_in_turn(peers, (node_id, lane as u64), key, command));
+        debug_assert!(size_of_val(&*call) <= WAITING_CALL_BYTES, "{}", size_of_val(&*call));
         call.await.unwrap_or_else(|error| {
             if let Some(suppressed) = self.services.telemetry.group_log.allow() {
                 tracing::warn!(
@@ -88,19 +95,28 @@ impl ShareStates {
     }
 }
 
-async fn call_remote(
+async fn call_in_turn(
     peers: &Peers,
-    node_id: i32,
+    (node_id, lane): (i32, u64),
     key: &ShareKey,
     command: &StateCommand,
 ) -> Result<Outcome, PeerError> {
+    let turn = peers.turn(node_id, lane, CALL_TIMEOUT).await?;
+    let holder = Holder::new("share state request", node_id as u64);
+    let _lease = peers.dialer().messages().try_lease(REMOTE_CALL_BYTES as u64, holder)?;
+    let call = Box::pin(call_remote(&turn, key, command));
+    debug_assert!(size_of_val(&*call) <= REMOTE_CALL_BYTES, "{}", size_of_val(&*call));
+    call.await
+}
+
+async fn call_remote(turn: &Turn<'_>, key: &ShareKey, command: &StateCommand) -> Result<Outcome, PeerError> {
     // The five APIs nest one partition in the same way.
     macro_rules! exchange {
         ($request:ident, $topic:ident, $partition:expr) => {{
             let topics =
                 vec![$topic { topic_id: key.topic_id, partitions: vec![$partition], ..Default::default() }];
             let request = $request { group_id: key.group_id.to_string(), topics, ..Default::default() };
-            let mut response = peers.call(node_id, &request, CALL_TIMEOUT).await?;
+            let mut response = turn.call(&request, CALL_TIMEOUT).await?;
             let result = response.results.pop().and_then(|mut topic| topic.partitions.pop());
             result.ok_or_else(|| PeerError::Protocol("the response has no partition".to_owned()))?
         }};

@@ -150,7 +150,7 @@ impl Dialer {
         }
     }
 
-    pub(super) fn messages(&self) -> &Budget {
+    pub(crate) fn messages(&self) -> &Budget {
         &self.messages
     }
 }

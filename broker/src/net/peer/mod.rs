@@ -14,7 +14,7 @@ pub(crate) use weir_rpc::Request as PeerRequest;
 
 pub(crate) use self::connection::{PeerConnection, PeerResponse};
 pub(crate) use self::dialer::Dialer;
-pub(crate) use self::peers::Peers;
+pub(crate) use self::peers::{Peers, Turn};
 
 /// Where a broker or a controller listens.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,16 +1,18 @@
 //! The other brokers' endpoints, and shared connections for requests to them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerResponse, within};
 
 /// Further requests to a broker wait for one of its connections. Stalled transactions can occupy ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
+/// How many lanes to a broker can have a further connection at a time; see [`Peers::turn`].
+const LANES_PER_BROKER: usize = 64;
 
 /// Each has its own connections, so that its requests never wait for those of another.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +20,7 @@ enum Purpose {
     General,
     Fetchers,
     ShareGroups,
+    DeadLetters,
 }
 
 /// Clones share the endpoints and the connections.
@@ -31,13 +34,33 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 struct Peer {
     endpoint: Endpoint,
-    by_purpose: [Connections; 3],
+    by_purpose: [Connections; 4],
 }
 
 #[derive(Debug)]
 struct Connections {
-    slots: Semaphore,
+    slots: Arc<Semaphore>,
+    /// The one slot of each lane that has a request.
+    lanes: Mutex<Vec<(u64, Weak<Semaphore>)>>,
     idle: Mutex<Vec<PeerConnection>>,
+}
+
+/// The right to use one connection to a broker.
+pub(crate) struct Turn<'a> {
+    peers: &'a Peers,
+    peer: Arc<Peer>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Turn<'_> {
+    /// As [`Peers::call`].
+    pub(crate) async fn call<R: PeerRequest>(
+        &self,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        within(timeout, self.peers.exchange(&self.peer, |_| request)).await
+    }
 }
 
 impl Peers {
@@ -55,11 +78,20 @@ impl Peers {
         }
     }
 
-    /// The same brokers, for share state and dead letters.
+    /// The same brokers, for share state.
     pub(crate) fn for_share_groups(&self) -> Self {
         Self {
             dialer: self.dialer.named("share-groups"),
             purpose: Purpose::ShareGroups,
+            brokers: Arc::clone(&self.brokers),
+        }
+    }
+
+    /// The same brokers, for the dead letters of share groups.
+    pub(crate) fn for_dead_letters(&self) -> Self {
+        Self {
+            dialer: self.dialer.named("dead-letters"),
+            purpose: Purpose::DeadLetters,
             brokers: Arc::clone(&self.brokers),
         }
     }
@@ -101,30 +133,95 @@ impl Peers {
         build: impl FnOnce(i16) -> R,
         timeout: Duration,
     ) -> Result<PeerResponse<R::Response>, PeerError> {
-        let peer = self.brokers.read().get(&node_id).cloned().ok_or(PeerError::UnknownBroker(node_id))?;
-        let connections = &peer.by_purpose[self.purpose as usize];
+        let peer = self.peer(node_id)?;
         let call = async {
-            let _slot = connections.slots.acquire().await;
-            let mut connection = match connections.take_idle() {
-                Some(connection) => connection,
-                None => self.dialer.connect(&peer.endpoint).await?,
-            };
-            let version = connection.version::<R>()?;
-            let response = connection.exchange(&build(version), version).await?;
-            connections.idle.lock().push(connection);
-            Ok(response)
+            let _slot = peer.by_purpose[self.purpose as usize].slots.acquire().await;
+            self.exchange(&peer, build).await
         };
         within(timeout, call).await
+    }
+
+    /// Waits for a connection, for a request whose response can stall. Requests that stall together have the same `lane`.
+    /// Each lane has one connection beside the shared ones, so it goes on while other lanes occupy all of those.
+    pub(crate) async fn turn(
+        &self,
+        node_id: i32,
+        lane: u64,
+        timeout: Duration,
+    ) -> Result<Turn<'_>, PeerError> {
+        let peer = self.peer(node_id)?;
+        let connections = &peer.by_purpose[self.purpose as usize];
+        let slot = tokio::select! {
+            biased;
+            Ok(slot) = connections.lane(lane).acquire_owned() => slot,
+            Ok(slot) = Arc::clone(&connections.slots).acquire_owned() => slot,
+            () = tokio::time::sleep(timeout) => return Err(PeerError::Timeout(timeout)),
+        };
+        Ok(Turn { peers: self, peer, _slot: slot })
+    }
+
+    fn peer(&self, node_id: i32) -> Result<Arc<Peer>, PeerError> {
+        self.brokers.read().get(&node_id).cloned().ok_or(PeerError::UnknownBroker(node_id))
+    }
+
+    async fn exchange<R: PeerRequest>(
+        &self,
+        peer: &Peer,
+        build: impl FnOnce(i16) -> R,
+    ) -> Result<PeerResponse<R::Response>, PeerError> {
+        let connections = &peer.by_purpose[self.purpose as usize];
+        let mut connection = match connections.take_idle() {
+            Some(connection) => connection,
+            None => self.dialer.connect(&peer.endpoint).await?,
+        };
+        let version = connection.version::<R>()?;
+        let response = connection.exchange(&build(version), version).await?;
+        let mut idle = connections.idle.lock();
+        if idle.len() <= CONNECTIONS_PER_BROKER {
+            idle.push(connection);
+        }
+        Ok(response)
     }
 }
 
 impl Connections {
     fn new() -> Self {
-        Self { slots: Semaphore::new(CONNECTIONS_PER_BROKER), idle: Mutex::default() }
+        let slots = Arc::new(Semaphore::new(CONNECTIONS_PER_BROKER));
+        Self { slots, lanes: Mutex::default(), idle: Mutex::default() }
+    }
+
+    /// A lane beyond [`LANES_PER_BROKER`] has no slot.
+    fn lane(&self, id: u64) -> Arc<Semaphore> {
+        let mut lanes = self.lanes.lock();
+        lanes.retain(|(_, lane)| lane.strong_count() > 0);
+        lanes.iter().filter(|it| it.0 == id).find_map(|it| it.1.upgrade()).unwrap_or_else(|| {
+            let has_slot = lanes.len() < LANES_PER_BROKER;
+            let lane = Arc::new(Semaphore::new(has_slot.into()));
+            if has_slot {
+                lanes.push((id, Arc::downgrade(&lane)));
+            }
+            lane
+        })
     }
 
     fn take_idle(&self) -> Option<PeerConnection> {
         let mut idle = self.idle.lock();
         std::iter::from_fn(|| idle.pop()).find_map(|mut it| it.is_usable().then_some(it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limited_number_of_lanes_have_one_slot_each() {
+        let connections = Connections::new();
+        let take = |id| connections.lane(id).try_acquire_owned().ok();
+        let mut slots: Vec<_> = (0..100).filter_map(take).collect();
+        assert_eq!(slots.len(), LANES_PER_BROKER);
+        assert!(take(0).is_none());
+        slots.pop();
+        assert!(take(100).is_some());
     }
 }
