@@ -76,7 +76,17 @@ impl SessionRequest {
         }
         let session = match known {
             _ if epoch == INITIAL_EPOCH => {
-                opening.and_then(|()| sessions.open(group_id, member_id, request.connection.id))
+                let open = || sessions.open(group_id, member_id, request.connection.id);
+                opening?;
+                open().or_else(|_| {
+                    // A member that has restarted takes the place of its former session.
+                    for ended in
+                        sessions.select(|it| **it.group_id() == *group_id && is_disconnected(broker, it))
+                    {
+                        sessions.close(&ended, &settings);
+                    }
+                    open()
+                })
             }
             Some(session) => session.advance(epoch).map(|()| session),
             None => Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
@@ -97,9 +107,16 @@ impl SessionRequest {
             if !SharePartition::are_valid(batches.clone(), may_renew) {
                 return Err(ErrorCode::INVALID_REQUEST);
             }
-            led_partition(broker, &request.access(), id)?;
             let leader = broker.share_leaders.get(&ShareKey::new(self.session.group_id(), id));
-            let leader = leader.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+            match led_partition(broker, &request.access(), id) {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) if leader.as_ref().is_some_and(|it| it.is_led()) => {}
+                led => drop(led?),
+            }
+            // A share partition that was evicted had no locks.
+            let leader = leader.ok_or_else(|| match self.session.is_evicted(id) {
+                true => ErrorCode::INVALID_RECORD_STATE,
+                false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            })?;
             let applied = leader.change(settings, |records, context| {
                 records
                     .acknowledge(context.now_ms, self.session.owner, batches.clone(), settings, context.grow)

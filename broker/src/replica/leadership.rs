@@ -1,6 +1,6 @@
 //! This broker's role for a partition. A change waits for the appends in progress, but a reader waits for nothing.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,6 +19,8 @@ pub(crate) struct Leadership {
 pub(super) struct LeadershipCell {
     /// The epoch, and in the lowest bit whether this broker leads.
     value: AtomicI64,
+    /// While this broker leads, the first of the consecutive epochs in which it has.
+    led_since: AtomicI32,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
     appends: RwLock<()>,
 }
@@ -37,7 +39,17 @@ impl LeadershipCell {
 
     /// Call it after [`LeadershipCell::fence`].
     pub(super) fn set(&self, role: Leadership) {
+        let former = self.get();
+        // Another broker may have led in an epoch that this one has not seen.
+        if !former.is_leader || role.epoch > former.epoch.saturating_add(1) {
+            self.led_since.store(role.epoch, Ordering::Release);
+        }
         self.value.store(i64::from(role.epoch) << 1 | i64::from(role.is_leader), Ordering::Release);
+    }
+
+    /// Whether this broker has led without interruption from `epoch` until now.
+    pub(super) fn has_led_since(&self, epoch: i32) -> bool {
+        self.get().is_leader && self.led_since.load(Ordering::Acquire) <= epoch
     }
 
     /// The role, which stays while the guard lives, unless the log directory fails.
@@ -55,5 +67,21 @@ impl LeadershipCell {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_epochs_continue_a_leadership() {
+        let cell = LeadershipCell::new(Leadership { is_leader: true, epoch: 3 });
+        for (is_leader, epoch, since) in
+            [(true, 4, Some(3)), (true, 5, Some(3)), (true, 7, Some(7)), (false, 8, None), (true, 9, Some(9))]
+        {
+            cell.set(Leadership { is_leader, epoch });
+            assert_eq!((0..=epoch).find(|it| cell.has_led_since(*it)), since);
+        }
     }
 }

@@ -360,12 +360,14 @@ impl Broker {
         let (image, topic, name) = (self.image(), self.topics.by_id(log.topic_id()?)?, log.topic_partition());
         let state = image.topics().partition(topic.id, name.partition())?;
         let partition = topic.partition(name.partition())?;
+        self.share_leaders.begin_move(&partition);
         let leader = partition.hand_over();
         self.on_partition_change(&topic, &partition, None);
         let outcome = replace();
         if let Err(error) = self.open_successor(&image, &topic, state, false, leader) {
             tracing::error!("cannot open the log of {name}, will retry: {error}");
         }
+        self.share_leaders.end_move(&partition, topic.partition(name.partition()).as_ref());
         self.report_directory(&image, &topic, state);
         self.start_loading();
         Some(outcome)

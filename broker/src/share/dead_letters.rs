@@ -3,6 +3,8 @@
 //! As in Kafka, a dead letter may be written twice, and its record is archived also if it cannot be written.
 
 use std::convert::Infallible;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_budget::{Holder, Lease};
@@ -11,13 +13,15 @@ use weir_metadata::properties::keys;
 use weir_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, ErrorCode, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use weir_protocol::records::{BatchBuilder, Codec, HEADER_SIZE_BYTES, NewRecord};
+use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, NewRecord};
 use weir_tier::segment::read_ranges;
 
 use crate::broker::Broker;
+use crate::net::peer::Turn;
+use crate::replica::append::{PendingBatch, Uncommitted};
 use crate::replica::replay::for_each_batch_in;
 use crate::replica::share::ShareLeader;
-use crate::replica::{COMMIT_TIMEOUT, RecordSource};
+use crate::replica::{COMMIT_TIMEOUT, Partition, RecordSource, Topic, Watch};
 use crate::runtime::now_ms;
 use crate::runtime::task::block_in_place;
 
@@ -27,8 +31,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A batch takes no further record at this size.
 const BATCH_BYTES: usize = 64 * 1024;
-/// The future of one attempt, with its request.
-const ATTEMPT_BYTES: u64 = 16 * 1024;
+/// An attempt while it waits for a connection or for replication. A slow topic can make one wait in each partition.
+const WAITING_BYTES: u64 = 1536;
+/// The future that builds and sends a batch, with its request.
+const WRITING_BYTES: u64 = 16 * 1024;
 
 enum Failure {
     Retriable(String),
@@ -53,8 +59,12 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
         };
         let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
         let may_copy = !is_retry || elapsed < COPY_TIMEOUT;
-        let result = match broker.budgets.receive.try_lease(ATTEMPT_BYTES, Holder::new("dead letters", 0)) {
-            Ok(lease) => Box::pin(write(broker, leader, range, may_copy, lease)).await,
+        let result = match broker.budgets.receive.try_lease(WAITING_BYTES, Holder::new("dead letters", 0)) {
+            Ok(lease) => {
+                let attempt = Box::pin(attempt(broker, leader, range, may_copy, lease));
+                debug_assert!(size_of_val(&*attempt) as u64 <= WAITING_BYTES, "{}", size_of_val(&*attempt));
+                attempt.await
+            }
             Err(error) => Err(error.into()),
         };
         let (first, group_id) = (range.first_offset, &leader.key.group_id);
@@ -68,15 +78,7 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
                 continue;
             }
             Err(Failure::Retriable(why) | Failure::Misconfigured(why)) => {
-                if let Some(suppressed) = broker.telemetry.group_log.allow() {
-                    let (group, partition, last) =
-                        (format!("{group_id:.256}"), leader.partition.name(), range.last_offset);
-                    tracing::warn!(
-                        ?group,
-                        suppressed,
-                        "offsets {first} to {last} of {partition} get no dead letters: {why}"
-                    );
-                }
+                give_up(broker, leader, (first, range.last_offset), &why);
                 range.last_offset
             }
         };
@@ -86,43 +88,112 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
     }
 }
 
-/// Writes one batch for the first offsets of `range`, and returns the last of them.
-async fn write(
+fn give_up(broker: &Broker, leader: &ShareLeader, (first, last): (i64, i64), why: &str) {
+    if let Some(suppressed) = broker.telemetry.group_log.allow() {
+        let (group, partition) = (format!("{:.256}", leader.key.group_id), leader.partition());
+        let name = partition.name();
+        tracing::warn!(?group, suppressed, "offsets {first} to {last} of {name} get no dead letters: {why}");
+    }
+}
+
+/// Writes one batch for the first offsets of `range` with `acks=all`, and returns the last of them.
+async fn attempt(
     broker: &Broker,
     leader: &ShareLeader,
     range: StateBatch,
     may_copy: bool,
-    lease: Lease,
+    mut lease: Lease,
 ) -> Result<i64, Failure> {
-    let (configs, group_id) = (broker.groups.configs(), &leader.key.group_id);
-    let name = destination(broker, group_id).await?;
+    lease.try_grow(WRITING_BYTES)?;
+    let name = Box::pin(destination(broker, &leader.key.group_id)).await?;
+    lease.shrink_to(WAITING_BYTES);
     let topic = broker.topics.by_name(&name).ok_or("the topic is being created")?;
-    let cause = match range.delivery_count >= configs.delivery(group_id).delivery_limit {
-        true => "Offset delivery count exceeded the threshold.",
-        false => "Offset rejected by client.",
+    let index = leader.key.partition.checked_rem(topic.partition_count() as i32).unwrap_or_default();
+    let node_id = broker.image().topics().partition(topic.id, index).map(|it| it.leader);
+    let node_id = node_id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let turn = match broker.share_states.dead_letter_peers().filter(|_| node_id != broker.node_id) {
+        Some(peers) => {
+            let lane = BuildHasherDefault::<DefaultHasher>::default().hash_one(&name);
+            Some(peers.turn(node_id, lane, COMMIT_TIMEOUT).await?)
+        }
+        None => None,
     };
-    let max_bytes = topic.settings.load().config.max_message_bytes.max(0) as usize;
+    lease.try_grow(WRITING_BYTES)?;
+    let (target, writing) = ((&*topic, index, turn), lease.split(WRITING_BYTES));
+    let (last, uncommitted) = Box::pin(write(broker, leader, (range, may_copy), target, writing)).await?;
+    if let Some(uncommitted) = uncommitted {
+        committed(&uncommitted).await?;
+    }
+    Ok(last)
+}
+
+async fn committed(uncommitted: &Uncommitted) -> Result<(), ErrorCode> {
+    let (mut watch, deadline) = (Watch::default(), Instant::now() + COMMIT_TIMEOUT);
+    watch.add(Arc::clone(&uncommitted.partition));
+    loop {
+        if let Some(code) = uncommitted.outcome() {
+            return if code.is_ok() { Ok(()) } else { Err(code) };
+        }
+        let changed = tokio::time::timeout_at(deadline.into(), watch.changed()).await;
+        changed.map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+    }
+}
+
+/// Builds the batch, and sends it in its `turn` or appends it here. Returns the last offset that it covers.
+async fn write(
+    broker: &Broker,
+    leader: &ShareLeader,
+    (range, may_copy): (StateBatch, bool),
+    (topic, index, turn): (&Topic, i32, Option<Turn<'_>>),
+    lease: Lease,
+) -> Result<(i64, Option<Uncommitted>), Failure> {
+    let (configs, group_id, source) = (broker.groups.configs(), &leader.key.group_id, leader.partition());
+    let (delivery, settings) = (configs.delivery(group_id), topic.settings.load_full());
+    let cause = match leader.look(|records| records.is_rejected(range.first_offset, &delivery))? {
+        Some(true) => "Offset rejected by client.",
+        _ => "Offset delivery count exceeded the threshold.",
+    };
     let mut letters = Letters {
         leader,
+        source: &source,
         rest: range,
         cause,
         batch: BatchBuilder::new(Codec::None),
         size_bytes: HEADER_SIZE_BYTES,
-        max_bytes,
+        max_bytes: settings.config.max_message_bytes.max(0) as usize,
+        needs_keys: settings.config.compact,
+        keyless: None,
         lease,
     };
     if may_copy
         && configs.copies_dead_letters(group_id)
-        && range.first_offset >= leader.partition.log_start_offset().get()
+        && range.first_offset >= source.log_start_offset().get()
     {
         let records =
             leader.batch_at(broker.sources(), range.first_offset).await?.ok_or("the records are remote")?;
-        leader.partition.disk.reads.run(|| block_in_place(|| letters.copy(&records))).await?;
+        source.disk.reads.run(|| block_in_place(|| letters.copy(&records))).await?;
     } else {
         while letters.add(None, None)? {}
     }
-    produce(broker, name, leader.key.partition, letters.batch.build()?).await?;
-    Ok(letters.rest.first_offset - 1)
+    if let Some(offsets) = letters.keyless {
+        let why = format!("the topic {:?} is compacted, and takes only those that have a key", topic.name);
+        give_up(broker, leader, offsets, &why);
+    }
+    let last = letters.rest.first_offset - 1;
+    if letters.batch.record_count() == 0 {
+        return Ok((last, None));
+    }
+    let batch = letters.batch.build()?;
+    if batch.len() > letters.max_bytes {
+        let (name, limit) = (&topic.name, letters.max_bytes);
+        return Err(Failure::Misconfigured(format!(
+            "their headers exceed max.message.bytes={limit} of {name:?}"
+        )));
+    }
+    match turn {
+        Some(turn) => send(&turn, topic, index, batch).await.map(|()| (last, None)),
+        None => Ok((last, append(broker, topic, index, &batch).await?)),
+    }
 }
 
 /// The group's dead-letter topic, if the operator allows it. A missing one is created.
@@ -166,12 +237,17 @@ async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure>
 /// A batch of dead letters in the making.
 struct Letters<'a> {
     leader: &'a ShareLeader,
+    source: &'a Partition,
     /// The offsets that have none yet.
     rest: StateBatch,
     cause: &'static str,
     batch: BatchBuilder,
     size_bytes: usize,
     max_bytes: usize,
+    /// The topic is compacted.
+    needs_keys: bool,
+    /// The first and the last offset that were skipped for lack of a key.
+    keyless: Option<(i64, i64)>,
     lease: Lease,
 }
 
@@ -182,12 +258,16 @@ impl Letters<'_> {
         let (leader, rest) = (self.leader, self.rest);
         if rest.first_offset > rest.last_offset || self.size_bytes >= BATCH_BYTES {
             return Ok(false);
+        } else if self.needs_keys && key.is_none() {
+            self.keyless.get_or_insert((rest.first_offset, 0)).1 = rest.first_offset;
+            self.rest.first_offset += 1;
+            return Ok(true);
         }
         let [partition, offset, count] =
             [leader.key.partition.into(), rest.first_offset, rest.delivery_count.into()]
                 .map(|it: i64| it.to_string());
         let headers = [
-            ("__dlq.errors.topic", leader.partition.name().topic()),
+            ("__dlq.errors.topic", self.source.name().topic()),
             ("__dlq.errors.partition", &partition),
             ("__dlq.errors.offset", &offset),
             ("__dlq.errors.group", &leader.key.group_id),
@@ -211,9 +291,9 @@ impl Letters<'_> {
 
     /// Adds the dead letters of a batch's records, with key and value.
     fn copy(&mut self, records: &RecordSource) -> Result<(), Failure> {
-        let mut lease = self.lease.split(0);
+        let (mut lease, first_offset) = (self.lease.split(0), self.rest.first_offset);
         let source = |out: &mut [u8], position| read_ranges(records.ranges(), out, position);
-        let what = self.leader.partition.name().to_string();
+        let what = self.source.name().to_string();
         for_each_batch_in(
             &source,
             records.size_bytes(),
@@ -233,38 +313,45 @@ impl Letters<'_> {
                 })
             },
         )?;
-        if self.batch.record_count() == 0 { self.add(None, None).map(drop) } else { Ok(()) }
+        if self.rest.first_offset == first_offset { self.add(None, None).map(drop) } else { Ok(()) }
     }
 }
 
-/// Appends with `acks=all` to the partition that corresponds to the source partition.
-async fn produce(broker: &Broker, name: String, source_index: i32, batch: Vec<u8>) -> Result<(), Failure> {
-    let found = broker.image().topics().by_name(&name).and_then(|topic| {
-        let index = source_index.checked_rem(topic.partitions().len() as i32)?;
-        Some((index, topic.partition(index)?.leader))
-    });
-    let (index, node_id) = found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    if let Some(peers) = broker.share_states.peers().filter(|_| node_id != broker.node_id) {
-        let partition_data = vec![PartitionProduceData { index, records: Some(batch), ..Default::default() }];
-        let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: COMMIT_TIMEOUT.as_millis() as i32,
-            topic_data,
-            ..Default::default()
-        };
-        let response = peers.call(node_id, &request, COMMIT_TIMEOUT).await?;
-        let result = response
-            .responses
-            .first()
-            .and_then(|it| it.partition_responses.first())
-            .ok_or("the response has no partition")?;
-        return if result.error_code.is_ok() { Ok(()) } else { Err(result.error_code.into()) };
+async fn send(turn: &Turn<'_>, topic: &Topic, index: i32, batch: Vec<u8>) -> Result<(), Failure> {
+    let partition_data = vec![PartitionProduceData { index, records: Some(batch), ..Default::default() }];
+    let topic_data =
+        vec![TopicProduceData { name: topic.name.to_string(), partition_data, ..Default::default() }];
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: COMMIT_TIMEOUT.as_millis() as i32,
+        topic_data,
+        ..Default::default()
+    };
+    let response = turn.call(&request, COMMIT_TIMEOUT).await?;
+    let result = response
+        .responses
+        .first()
+        .and_then(|it| it.partition_responses.first())
+        .ok_or("the response has no partition")?;
+    if result.error_code.is_ok() { Ok(()) } else { Err(result.error_code.into()) }
+}
+
+/// Takes the path of a producer's batch, so that all configs of the topic apply.
+async fn append(
+    broker: &Broker,
+    topic: &Topic,
+    index: i32,
+    batch: &[u8],
+) -> Result<Option<Uncommitted>, Failure> {
+    let partition = topic.served(index)?;
+    partition.check_leader(-1)?;
+    partition.check_min_isr(topic.settings.load().config.min_insync_replicas)?;
+    let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
+    let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
+    let pending = PendingBatch::new(&broker.appender, topic, partition, header, None, is_replicated);
+    let response = pending.append_own(body).await;
+    match response.error_code {
+        ErrorCode::NONE => Ok(response.uncommitted),
+        code => Err(Failure::Retriable(response.message.unwrap_or_else(|| code.to_string()))),
     }
-    let partition = broker.topics.led_partition(&name, index, -1)?;
-    let epoch = partition.leading_epoch(-1)?;
-    partition.check_min_isr(partition.replication_status().min_isr as i32)?;
-    let appended = partition.disk.write(|| partition.append_built(Ok(batch), None, epoch, now_ms())).await?;
-    partition.sync_if_needed(&appended, now_ms()).await?;
-    Ok(partition.committed(appended.last_offset, epoch).await?)
 }

@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_budget::Holder;
 use weir_coordinator::share::{ShareKey, SharePartition, StateCommand};
 use weir_metadata::properties::OffsetReset;
 use weir_protocol::messages::ErrorCode;
@@ -15,7 +14,7 @@ use super::dead_letters;
 use crate::broker::Broker;
 use crate::replica::Partition;
 use crate::replica::remote::find_timestamp;
-use crate::replica::share::{ShareLeader, ShareLeaders};
+use crate::replica::share::{PartitionId, Session, ShareLeader, ShareLeaders};
 use crate::runtime::now_ms;
 
 /// No lock is shorter, so the timer need not hear of new ones.
@@ -27,7 +26,8 @@ const TASK_BYTES: usize = 512;
 /// The share partition of a partition that is led here under an epoch; `None` without memory.
 pub(crate) fn open(
     broker: &Arc<Broker>,
-    key: ShareKey,
+    session: &Session,
+    id: PartitionId,
     led: (Arc<Partition>, i32),
 ) -> Option<Arc<ShareLeader>> {
     fn size_of_future<A, B, C, F>(_: fn(A, B, C) -> F) -> usize {
@@ -36,15 +36,10 @@ pub(crate) fn open(
     let bytes = ShareLeaders::ENTRY_BYTES
         + TASK_BYTES
         + size_of_future(drive)
-        + broker.share_states.call_bytes(&key.group_id);
-    let (budget, leaders) = (&broker.budgets.shares, &broker.share_leaders);
-    // The last eighth is for the records of the share partitions that are open.
-    let lease = || {
-        let lease = budget.try_lease(bytes as u64, Holder::new("share partition", 0));
-        lease.ok().filter(|_| budget.used() <= budget.limit() / 8 * 7)
-    };
+        + broker.share_states.call_bytes(session.group_id());
+    let leaders = &broker.share_leaders;
     let start = |leader| drop(tokio::spawn(drive(Arc::clone(broker), leader, Arc::clone(&leaders.tasks))));
-    let leader = leaders.open(key, led, lease, start);
+    let leader = leaders.open(ShareKey::new(session.group_id(), id), led, (session, bytes as u64), start);
     if leader.is_none() {
         lacks_memory(broker);
     }
@@ -68,8 +63,13 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::FENCED_STATE_EPOCH | ErrorCode::NOT_LEADER_OR_FOLLOWER
     );
     if !is_fenced && let Some(suppressed) = broker.telemetry.group_log.allow() {
-        let (group, partition) = (format!("{:.256}", leader.key.group_id), leader.partition.name());
-        tracing::warn!(?group, suppressed, "cannot read or write the share state of {partition}: {code}");
+        let (group, partition) = (format!("{:.256}", leader.key.group_id), leader.partition());
+        tracing::warn!(
+            ?group,
+            suppressed,
+            "cannot read or write the share state of {}: {code}",
+            partition.name()
+        );
     }
     let code = if is_fenced { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { ErrorCode::UNKNOWN_SERVER_ERROR };
     broker.share_leaders.review(&leader, Some(code));
@@ -136,7 +136,8 @@ async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
 
 /// Applies `share.auto.offset.reset`.
 async fn first_offset(broker: &Broker, leader: &ShareLeader) -> Result<i64, ErrorCode> {
-    let (partition, latest) = (&leader.partition, leader.partition.high_watermark().get());
+    let partition = &leader.partition();
+    let latest = partition.high_watermark().get();
     match broker.groups.configs().offset_reset(&leader.key.group_id) {
         OffsetReset::Earliest => Ok(partition.log_start_offset().get()),
         OffsetReset::ByDuration(age_ms) => {

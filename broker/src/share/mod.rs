@@ -16,11 +16,11 @@ use weir_metadata::properties::keys;
 
 pub(crate) use self::driver::open;
 use crate::broker::Broker;
-use crate::replica::share::Session;
+use crate::replica::share::{ACCOUNT_PERIOD, Session};
 use crate::runtime::delaying_interval;
 
-/// How soon the records of a closed connection are released.
-const SESSION_CHECK_EVERY: Duration = Duration::from_millis(500);
+/// How soon the records of a closed connection are released, and idle share partitions give up their memory.
+pub(crate) const SESSION_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) fn is_disconnected(broker: &Broker, session: &Session) -> bool {
     broker.registry.peer(session.connection_id).is_none()
@@ -35,6 +35,15 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             for session in broker.share_sessions.select(|it| is_disconnected(&broker, it)) {
                 broker.share_sessions.close(&session, &broker.groups.configs().delivery(session.group_id()));
             }
+            if broker.share_leaders.evict_idle(broker.share_sessions.accounts.excess_bytes()) {
+                broker.share_sessions.drop_evicted();
+            }
+        }
+    };
+    let age_accounts = async {
+        loop {
+            tokio::time::sleep(ACCOUNT_PERIOD).await;
+            broker.share_sessions.accounts.age();
         }
     };
     let prune = async {
@@ -44,5 +53,5 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             broker.share_states.prune().await;
         }
     };
-    tokio::join!(close_sessions, prune, broker.share_states.tick());
+    tokio::join!(close_sessions, age_accounts, prune, broker.share_states.tick());
 }

@@ -84,8 +84,10 @@ enum State {
         deadline_ms: i64,
     },
     Acknowledged,
-    /// Waits for its dead letter.
-    Archiving,
+    /// Waits for its dead letter. Whether a member has rejected it is not stored, and so unknown after a read.
+    Archiving {
+        is_rejected: Option<bool>,
+    },
     Archived,
 }
 
@@ -128,7 +130,9 @@ impl Run {
         self.state = match kind {
             ACCEPT => State::Acknowledged,
             RELEASE if self.deliveries < settings.delivery_limit => State::Available,
-            RELEASE | REJECT if settings.has_dead_letter_topic => State::Archiving,
+            RELEASE | REJECT if settings.has_dead_letter_topic => {
+                State::Archiving { is_rejected: Some(kind == REJECT) }
+            }
             _ => State::Archived,
         };
         if self.state != State::Available {
@@ -154,7 +158,7 @@ impl Run {
             State::Available => 0,
             State::Acquired { .. } => 1,
             State::Acknowledged => 2,
-            State::Archiving => 3,
+            State::Archiving { .. } => 3,
             State::Archived => 4,
         };
         StateBatch {
@@ -188,7 +192,7 @@ impl SharePartition {
             };
             match batch.delivery_state {
                 2 => run.state = State::Acknowledged,
-                3 => run.state = State::Archiving,
+                3 => run.state = State::Archiving { is_rejected: None },
                 4 => run.state = State::Archived,
                 _ => run.delivered_with = run.len().try_into().unwrap_or(i32::MAX),
             }
@@ -424,18 +428,34 @@ impl SharePartition {
     pub fn next_dead_letters(&self) -> Option<StateBatch> {
         self.runs
             .iter()
-            .find(|run| run.state == State::Archiving && run.unwritten == 0)
+            .find(|run| matches!(run.state, State::Archiving { .. }) && run.unwritten == 0)
             .map(|run| run.to_batch())
+    }
+
+    /// Whether a member has rejected the record at `offset`, which is due for the dead-letter topic. If an earlier leader
+    /// has decided that, only the delivery count tells.
+    pub fn is_rejected(&self, offset: i64, settings: &DeliverySettings) -> bool {
+        self.runs.get(self.index_of(offset)).is_some_and(|run| match run.state {
+            State::Archiving { is_rejected } => {
+                is_rejected.unwrap_or(run.deliveries < settings.delivery_limit)
+            }
+            _ => false,
+        })
     }
 
     /// The dead letters from offset `first` to `last` are written, or given up.
     pub fn archive(&mut self, first: i64, last: i64) {
         for index in self.split(first, last.saturating_add(1)) {
-            if self.runs[index].state == State::Archiving {
+            if matches!(self.runs[index].state, State::Archiving { .. }) {
                 self.runs[index].settle(GAP, &DeliverySettings::default(), &mut self.version);
             }
         }
         self.tidy();
+    }
+
+    /// All records before it are done.
+    pub fn start_offset(&self) -> i64 {
+        self.start_offset
     }
 
     /// The version of the last change.

@@ -6,10 +6,11 @@
 mod response;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use weir_budget::{Holder, Lease};
-use weir_coordinator::share::{Acquisition, ShareKey};
+use weir_coordinator::share::Acquisition;
 use weir_metadata::properties::keys;
 use weir_protocol::messages::{ErrorCode, ShareFetchRequest, ShareFetchResponse};
 
@@ -18,7 +19,7 @@ use crate::api::request::Request;
 use crate::api::share_session::{PartitionResult, SessionRequest, led_partition};
 use crate::coordinators::errors::Refusal;
 use crate::replica::Watch;
-use crate::replica::share::{FINAL_EPOCH, PartitionId, SCAN_BYTES, ShareLeader};
+use crate::replica::share::{FINAL_EPOCH, PartitionId, SCAN_BYTES, ShareLeader, Slot};
 use crate::runtime::lease_or_retry;
 use crate::security::authorizer::Access;
 use crate::share;
@@ -49,6 +50,8 @@ struct Fetch {
     awaits_state: bool,
     /// The request has added partitions to its session.
     has_grown: bool,
+    /// A share partition could not be opened.
+    lacks_memory: AtomicBool,
 }
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
@@ -104,10 +107,10 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         drop(lease);
         match &watch {
             // Registered first, then tried once more, so that no change in between is missed.
-            None => watch = Some(fetch.watch()),
+            None => watch = Some(fetch.watch(&request)),
             Some(watch) => {
                 let began = Instant::now();
-                let _expired = tokio::time::timeout_at(fetch.deadline.into(), watch.changed()).await;
+                let _expired = tokio::time::timeout_at(fetch.next_attempt().into(), watch.changed()).await;
                 request.connection.waited(began);
             }
         }
@@ -194,35 +197,56 @@ impl Fetch {
             max_bytes,
             deadline,
             awaits_state: false,
+            lacks_memory: false.into(),
         })
     }
 
-    fn watch(&self) -> Watch {
+    /// No partition signals that memory has become free.
+    fn next_attempt(&self) -> Instant {
+        if self.lacks_memory.load(Ordering::Relaxed) {
+            self.deadline.min(Instant::now() + share::SESSION_CHECK_EVERY)
+        } else {
+            self.deadline
+        }
+    }
+
+    fn watch(&self, request: &Request) -> Watch {
         let (session, mut watch) = (&self.share.session, Watch::default());
-        for leader in (0..session.partition_count()).filter_map(|index| session.partition(index)?.1) {
-            watch.add(Arc::clone(&leader.partition));
+        for ((topic_id, index), _) in
+            (0..session.partition_count()).filter_map(|index| session.partition(index))
+        {
+            if let Some(partition) = request.broker.topics.by_id(topic_id).and_then(|it| it.partition(index))
+            {
+                watch.add(partition);
+            }
         }
         watch
     }
 
-    /// A session's share partition, which is opened if necessary; `None` without memory.
+    /// A session's share partition, which is opened if necessary; `None` without memory, or if it is evicted and has no records.
     fn leader(
         &self,
         request: &Request,
         access: &Access,
         id: PartitionId,
-        known: Option<Arc<ShareLeader>>,
+        slot: Slot,
     ) -> Result<Option<Arc<ShareLeader>>, ErrorCode> {
-        let (session, known) = (&self.share.session, known.filter(|it| it.is_led()));
+        let (known, evicted_at) = match slot {
+            Slot::Open(leader) if leader.is_led() => (Some(leader), None),
+            Slot::Evicted(offset) => (None, Some(offset)),
+            _ => (None, None),
+        };
         if known.is_some() && access.is_unrestricted() {
             return Ok(known);
         }
         let led = led_partition(&request.broker, access, id)?;
-        Ok(known.or_else(|| {
-            let opened = share::open(&request.broker, ShareKey::new(session.group_id(), id), led);
-            session.set_leader(id, opened.clone());
-            opened
-        }))
+        if known.is_some() || evicted_at.is_some_and(|offset| offset >= led.0.high_watermark().get()) {
+            return Ok(known);
+        }
+        let opened = share::open(&request.broker, &self.share.session, id, led);
+        self.share.session.set_slot(id, opened.clone().map_or(Slot::Closed, Slot::Open));
+        self.lacks_memory.fetch_or(opened.is_none(), Ordering::Relaxed);
+        Ok(opened)
     }
 
     /// Also true if a partition has an error to report.
@@ -231,7 +255,7 @@ impl Fetch {
         for index in 0..session.partition_count() {
             let readable = match session
                 .partition(index)
-                .map_or(Ok(None), |(id, known)| self.leader(request, access, id, known))
+                .map_or(Ok(None), |(id, slot)| self.leader(request, access, id, slot))
             {
                 Ok(Some(leader)) => {
                     leader
@@ -258,30 +282,40 @@ impl Fetch {
             return false;
         }
         let (sources, mut is_first) = (broker.sources(), true);
-        for index in (self.share.epoch.max(0) as usize..).take(count) {
-            let Some((id, known)) = self.share.session.partition(index) else { break };
+        for index in (self.share.session.next_index()..).take(count) {
+            let Some((id, slot)) = self.share.session.partition(index) else { break };
             let left = &self.acquisition;
             let is_full = left.max_records <= 0
                 || (!is_first && (self.awaits_state || self.max_bytes == 0 || sources.lacks_descriptors()));
             if is_full || left.max_ranges == 0 {
-                break;
+                if !self.has_grown {
+                    break;
+                }
+                // `share.auto.offset.reset=latest` refers to the first fetch. An error recurs in the partition's turn.
+                let _ = self.leader(request, &access, id, slot);
+                continue;
             }
-            let is_new = known.is_none();
-            let leader = self.leader(request, &access, id, known);
+            let is_new = !matches!(slot, Slot::Open(_));
+            let leader = self.leader(request, &access, id, slot);
             self.awaits_state |= is_new && matches!(&leader, Ok(Some(it)) if it.look(|_| ()) == Ok(None));
             let acquire = async {
                 let Some(leader) = leader? else { return Ok(None) };
                 let delivery =
-                    leader.acquire(sources, (self.max_bytes, is_first), left, &self.share.settings).await?;
+                    leader.acquire(sources, (self.max_bytes, is_first), left, &self.share.settings).await;
+                let delivery = delivery.or_else(|code| leader.evicted_at().map(|_| None).ok_or(code))?;
                 Ok(delivery.inspect(|it| {
                     broker.telemetry.metrics.fetched(
-                        Some(&leader.partition.traffic),
+                        Some(&leader.partition().traffic),
                         it.records.size_bytes(),
                         false,
                     )
                 }))
             };
-            match acquire.await {
+            let outcome = acquire.await;
+            if self.acquisition.max_ranges == MAX_ENTRIES && !matches!(outcome, Ok(None)) {
+                self.share.session.served_first(id);
+            }
+            match outcome {
                 Ok(None) => {}
                 Ok(Some(delivery)) => {
                     is_first = false;
@@ -293,7 +327,7 @@ impl Fetch {
                     self.result(id).delivery = Some(Box::new(delivery));
                 }
                 Err(code) => {
-                    self.share.session.set_leader(id, None);
+                    self.share.session.set_slot(id, Slot::Closed);
                     self.acquisition.max_ranges -= 1;
                     self.result(id).fetch_code = code;
                 }

@@ -153,6 +153,25 @@ impl<'a> PendingBatch<'a> {
         Ok(self.move_to_spool(&validator, chain, holder).await)
     }
 
+    /// Validates, recompresses and appends a body that the broker has built.
+    pub(super) async fn append_from_memory(&self, body: &[u8]) -> Result<Appended, JobError> {
+        let mut validator = self.validator()?;
+        validator.update(body);
+        let turn = self.appender.in_memory_jobs.acquire().await.ok();
+        let (chain_bytes, holder) = (ChunkChain::lease_bytes(body.len()), Holder::new("own batch", 0));
+        let mut lease = self.appender.receive.try_lease(chain_bytes + FUTURE_BYTES, holder)?;
+        let mut chain = ChunkChain::new(&self.appender.chunks, lease.split(chain_bytes), body.len());
+        chain.extend(body);
+        match self.prepare(&validator, &[IoSlice::new(body)], Some(&mut lease), turn) {
+            Ok((header, output)) => self.append_in_turn(&header, output.as_ref().unwrap_or(&chain)).await,
+            Err(Stopped::Failed(error)) => Err(error),
+            Err(Stopped::NeedsMemory | Stopped::NeedsTurn) => {
+                lease.shrink_to(FUTURE_BYTES);
+                self.move_to_spool(&validator, chain, holder).await
+            }
+        }
+    }
+
     async fn append_in_turn(&self, header: &BatchHeader, body: &ChunkChain) -> Result<Appended, JobError> {
         let _no_copy = self.partition.wait_for_copy().await?;
         self.partition.disk.write_bulk(|| self.append(header, &body.slices(0))).await

@@ -82,6 +82,16 @@ impl<'a> PendingBatch<'a> {
         Ok(self.acknowledge(&appended))
     }
 
+    /// As [`PendingBatch::receive`], for the body of a batch that the broker has built.
+    pub(crate) async fn append_own(&self, body: &[u8]) -> PartitionResponse {
+        let appended = async {
+            let appended = self.append_from_memory(body).await?;
+            self.partition.sync_if_needed(&appended.info, now_ms()).await?;
+            Ok::<_, JobError>(appended)
+        };
+        appended.await.map_or_else(|error| self.reject(&error), |appended| self.acknowledge(&appended))
+    }
+
     async fn read_and_append(&self, frame: &mut Frame<'_>) -> Result<Result<Appended, JobError>, FrameError> {
         let size = self.header.size_bytes();
         if frame.arrived(size).is_some()

@@ -1,20 +1,28 @@
-//! A share partition under one leader epoch: its state machine behind a lock, its lease, and who is woken by a change.
+//! A share partition while this broker leads: its state machine behind a lock, its memory, and who is woken by a change.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use weir_budget::Lease;
 use weir_coordinator::share::{DeliverySettings, ShareKey, SharePartition};
 use weir_protocol::messages::ErrorCode;
 
+use super::Session;
+use super::memory::{Account, Charge, Purpose};
 use crate::replica::Partition;
 
 /// The owners of a share partition that no session uses: the table and its task.
 const OWNERS_WHEN_UNUSED: usize = 2;
+/// A share partition that was changed within this time is not evicted for other groups.
+const QUIET_MS: i64 = 1_000;
+/// A share partition with records to deliver stays open at least this long, so that a fetch can get them.
+const TURN_MS: i64 = 5_000;
+/// The most share partitions that a group gives up at a time for others of its own.
+const MAX_RECYCLED: usize = 32;
 
 /// What a change of the state machine needs besides its own arguments.
 pub(crate) struct Context<'a> {
@@ -25,13 +33,21 @@ pub(crate) struct Context<'a> {
 struct State {
     /// `None` while it is being read, and an error once it is closed.
     records: Result<Option<SharePartition>, ErrorCode>,
-    lease: Lease,
+    charge: Charge,
+    changed_ms: i64,
 }
 
 pub(crate) struct ShareLeader {
     pub(crate) key: ShareKey,
-    pub(crate) partition: Arc<Partition>,
+    /// A move between log directories replaces it.
+    partition: ArcSwap<Partition>,
+    /// The leader epoch under which the state was read. As in Kafka, all writes carry it.
     pub(crate) epoch: i32,
+    /// A leader epoch in which `partition` was led here.
+    led_epoch: AtomicI32,
+    is_moving: AtomicBool,
+    /// Its start offset, once it is closed to free memory.
+    evicted_at: OnceLock<i64>,
     /// There is something to write.
     pub(crate) dirty: Notify,
     /// An update was written, or it was closed.
@@ -44,6 +60,10 @@ pub(crate) struct ShareLeader {
 }
 
 impl ShareLeader {
+    pub(crate) fn partition(&self) -> Arc<Partition> {
+        self.partition.load_full()
+    }
+
     pub(crate) fn now_ms(&self) -> i64 {
         self.began.elapsed().as_millis() as i64
     }
@@ -51,10 +71,10 @@ impl ShareLeader {
     /// Installs the state that was read. False without memory.
     pub(crate) fn loaded(&self, records: SharePartition) -> bool {
         let mut state = self.state.lock();
-        let fits = state.lease.try_cover(self.fixed_bytes + records.memory_bytes() as u64).is_ok();
+        let fits = state.charge.cover(Purpose::Records, self.fixed_bytes + records.memory_bytes() as u64);
         if fits && let Ok(slot) = &mut state.records {
             *slot = Some(records);
-            self.partition.watchers.wake();
+            self.partition().watchers.wake();
         }
         fits
     }
@@ -70,21 +90,23 @@ impl ShareLeader {
         settings: &DeliverySettings,
         change: impl FnOnce(&mut SharePartition, Context<'_>) -> R,
     ) -> Result<Option<R>, ErrorCode> {
-        let State { records, lease } = &mut *self.state.lock();
+        let State { records, charge, changed_ms } = &mut *self.state.lock();
         let Some(records) = records.as_mut().map_err(|code| *code)? else { return Ok(None) };
-        let end = self.partition.high_watermark().get();
+        let partition = self.partition.load();
+        let end = partition.high_watermark().get();
+        *changed_ms = self.now_ms();
         let next_offset =
             |records: &SharePartition| records.wanted(1, settings).map_or(end, |(first, _)| first.min(end));
         let (version, offset) = (records.version(), next_offset(records));
-        records.skip_to(self.partition.log_start_offset().get());
-        let grow = &mut |bytes| lease.try_cover(self.fixed_bytes + bytes as u64).is_ok();
-        let result = change(records, Context { now_ms: self.now_ms(), grow });
-        lease.shrink_to(self.fixed_bytes + records.memory_bytes() as u64);
+        records.skip_to(partition.log_start_offset().get());
+        let grow = &mut |bytes| charge.cover(Purpose::Records, self.fixed_bytes + bytes as u64);
+        let result = change(records, Context { now_ms: *changed_ms, grow });
+        charge.shrink_to(self.fixed_bytes + records.memory_bytes() as u64);
         if records.version() != version {
             self.dirty.notify_one();
         }
         if next_offset(records) < offset {
-            self.partition.watchers.wake();
+            partition.watchers.wake();
         }
         Ok(Some(result))
     }
@@ -93,15 +115,50 @@ impl ShareLeader {
     pub(crate) async fn written(&self, version: u64) -> Result<(), ErrorCode> {
         loop {
             let progress = self.progress.notified();
-            if self.look(|records| records.is_written(version))? == Some(true) {
-                return Ok(());
+            match self.look(|records| records.is_written(version)) {
+                Ok(Some(true)) => return Ok(()),
+                // Only a share partition without unwritten changes is evicted.
+                Err(code) => return self.evicted_at().map(drop).ok_or(code),
+                Ok(_) => progress.await,
             }
-            progress.await;
         }
     }
 
+    /// Whether this broker has led the partition ever since the state was read, so that the locks are valid.
     pub(crate) fn is_led(&self) -> bool {
-        self.partition.check_leader(self.epoch).is_ok() && !self.partition.is_out_of_service()
+        self.is_moving() || {
+            let partition = self.partition.load();
+            partition.leadership.has_led_since(self.led_epoch.load(Ordering::Acquire))
+                && !partition.is_out_of_service()
+        }
+    }
+
+    /// Whether its log is being reopened in another directory. It takes acknowledgements meanwhile, but has no records.
+    pub(crate) fn is_moving(&self) -> bool {
+        self.is_moving.load(Ordering::Acquire)
+    }
+
+    /// If it was closed to free memory, the offset before which it has nothing to deliver.
+    pub(crate) fn evicted_at(&self) -> Option<i64> {
+        self.evicted_at.get().copied()
+    }
+
+    /// Closes it if that loses nothing and it has not changed for `quiet_ms`. Returns the bytes that it held.
+    fn evict(&self, quiet_ms: i64) -> Option<u64> {
+        let (mut state, now_ms) = (self.state.lock(), self.now_ms());
+        let start_offset = state.records.as_ref().ok()?.as_ref().filter(|it| it.is_idle())?.start_offset();
+        let has_records = start_offset < self.partition.load().high_watermark().get();
+        if now_ms - state.changed_ms < quiet_ms || (has_records && now_ms < TURN_MS) {
+            return None;
+        }
+        self.evicted_at.get_or_init(|| start_offset);
+        state.records = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.progress.notify_waiters();
+        Some(state.charge.bytes())
+    }
+
+    fn account(&self) -> Arc<Account> {
+        Arc::clone(&self.state.lock().charge.account)
     }
 
     fn is_unused(self: &Arc<Self>) -> bool {
@@ -111,7 +168,7 @@ impl ShareLeader {
     fn close(&self, code: ErrorCode) {
         self.state.lock().records = Err(code);
         self.progress.notify_waiters();
-        self.partition.watchers.wake();
+        self.partition().watchers.wake();
     }
 }
 
@@ -136,32 +193,34 @@ impl ShareLeaders {
         self.table.lock().get(key).cloned()
     }
 
-    /// Finds or opens a share partition. `lease` pays for a new one, and `start` starts its task.
+    /// Finds or opens a share partition. A new one takes `fixed_bytes` beside its records, and `start` starts its task.
     pub(crate) fn open(
         &self,
         key: ShareKey,
         (partition, epoch): (Arc<Partition>, i32),
-        lease: impl FnOnce() -> Option<Lease>,
+        (session, fixed_bytes): (&Session, u64),
         start: impl FnOnce(Arc<ShareLeader>),
     ) -> Option<Arc<ShareLeader>> {
         let mut table = self.table.lock();
         if let Some(known) = table.get(&key).filter(|it| it.is_led() && !it.is_unused()) {
             return Some(Arc::clone(known));
         }
-        let mut lease = lease()?;
-        let fixed_bytes = lease.bytes();
         // Otherwise share partitions that wait for this could fill the budget.
-        lease.try_grow(SharePartition::new(&Default::default(), 0).memory_bytes() as u64).ok()?;
+        let first_bytes = SharePartition::new(&Default::default(), 0).memory_bytes() as u64;
+        let charge = Charge::new(&session.account, Purpose::Partition, fixed_bytes + first_bytes)?;
         let leader = Arc::new(ShareLeader {
             key: key.clone(),
-            partition,
+            partition: ArcSwap::new(partition),
             epoch,
+            led_epoch: epoch.into(),
+            is_moving: false.into(),
+            evicted_at: OnceLock::new(),
             dirty: Notify::new(),
             progress: Notify::new(),
             reader_id: u64::MAX - 1 - 2 * self.opened.fetch_add(1, Ordering::Relaxed),
             began: Instant::now(),
             fixed_bytes,
-            state: Mutex::new(State { records: Ok(None), lease }),
+            state: Mutex::new(State { records: Ok(None), charge, changed_ms: 0 }),
         });
         if let Some(former) = table.insert(key, Arc::clone(&leader)) {
             former.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -177,6 +236,52 @@ impl ShareLeaders {
         if is_over && table.get(&leader.key).is_some_and(|it| Arc::ptr_eq(it, leader)) {
             table.remove(&leader.key);
             leader.close(failure.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+
+    /// Closes idle share partitions: some of each group that lacks memory, for its others, and then `excess_bytes` of any
+    /// group, large ones first. Returns whether it has closed any.
+    pub(crate) fn evict_idle(&self, mut excess_bytes: u64) -> bool {
+        let mut table = self.table.lock();
+        let count = table.len();
+        let (mut group_id, mut allowance) = (None, 0);
+        table.retain(|key, leader| {
+            if group_id.as_ref() != Some(&key.group_id) {
+                let is_short = leader.account().is_short.swap(false, Ordering::Relaxed);
+                (group_id, allowance) =
+                    (Some(Arc::clone(&key.group_id)), usize::from(is_short) * MAX_RECYCLED);
+            }
+            let is_evicted = allowance > 0 && leader.evict(0).is_some();
+            allowance -= usize::from(is_evicted);
+            !is_evicted
+        });
+        for only_large in [true, false] {
+            table.retain(|_, leader| {
+                let is_candidate = excess_bytes > 0 && (!only_large || leader.account().is_large());
+                let Some(bytes) = is_candidate.then(|| leader.evict(QUIET_MS)).flatten() else { return true };
+                leader.account().forget_partitions();
+                excess_bytes = excess_bytes.saturating_sub(bytes);
+                false
+            });
+        }
+        table.len() < count
+    }
+
+    /// Keeps the locks of `partition` while its log is reopened in another directory, until [`Self::end_move`].
+    pub(crate) fn begin_move(&self, partition: &Arc<Partition>) {
+        for leader in self.table.lock().values().filter(|it| Arc::ptr_eq(&it.partition(), partition)) {
+            leader.is_moving.store(leader.is_led(), Ordering::Release);
+        }
+    }
+
+    /// `successor` is `None` if the log could not be reopened.
+    pub(crate) fn end_move(&self, former: &Arc<Partition>, successor: Option<&Arc<Partition>>) {
+        for leader in self.table.lock().values().filter(|it| Arc::ptr_eq(&it.partition(), former)) {
+            if let Some(successor) = successor.filter(|_| leader.is_moving()) {
+                leader.partition.store(Arc::clone(successor));
+                leader.led_epoch.store(successor.leader_epoch(), Ordering::Release);
+            }
+            leader.is_moving.store(false, Ordering::Release);
         }
     }
 

@@ -33,13 +33,13 @@ type Located = Option<(RecordSource, Vec<AbortedTxn>)>;
 
 impl ShareLeader {
     fn failed(&self, sources: Sources<'_>, error: &StorageError) -> ErrorCode {
-        sources.telemetry.storage_failed("read", self.partition.name(), error);
+        sources.telemetry.storage_failed("read", self.partition().name(), error);
         storage_code(error)
     }
 
     /// `None` also while remote records are being downloaded, which then wakes the partition's watchers.
     async fn locate(&self, sources: Sources<'_>, fetch: RemoteFetch) -> Result<Located, ErrorCode> {
-        let (partition, offset) = (&self.partition, fetch.offset);
+        let (partition, offset) = (&self.partition(), fetch.offset);
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
         let local = partition
             .look_up(|| partition.read(offset, fetch.max_bytes, fetch.min_one_batch, isolation))
@@ -70,7 +70,10 @@ impl ShareLeader {
 
     /// The offsets to read, unless the log has none of them yet.
     fn wanted(&self, max_records: i64, settings: &DeliverySettings) -> Result<Option<(i64, i64)>, ErrorCode> {
-        let partition = &self.partition;
+        if self.is_moving() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let partition = self.partition();
         let mut wanted = self.look(|records| records.wanted(max_records, settings))?.flatten();
         if wanted.is_some_and(|(first, _)| first < partition.log_start_offset().get()) {
             wanted = self.change(settings, |records, _| records.wanted(max_records, settings))?.flatten();
@@ -92,7 +95,7 @@ impl ShareLeader {
         settings: &DeliverySettings,
     ) -> Result<u64, ErrorCode> {
         let Some((offset, _)) = self.wanted(1, settings)? else { return Ok(0) };
-        if offset < self.partition.active_base_offset() {
+        if offset < self.partition().active_base_offset() {
             return Ok(min_bytes.into());
         }
         let fetch = RemoteFetch {
@@ -125,7 +128,8 @@ impl ShareLeader {
                 read_committed: settings.read_committed,
             };
             let Some((mut records, aborted)) = self.locate(sources, fetch).await? else { continue };
-            let scanned = self.partition.disk.reads.run(|| {
+            let partition = self.partition();
+            let scanned = partition.disk.reads.run(|| {
                 let path = || records.ranges()[0].file.path().to_owned();
                 scan(&records, last, &aborted).map_err(|source| StorageError::Io {
                     action: "read",

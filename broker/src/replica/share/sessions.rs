@@ -5,11 +5,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_budget::{Budget, Holder, Lease};
+use weir_budget::Budget;
 use weir_coordinator::share::DeliverySettings;
 use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 
+use super::memory::{Account, Accounts, Charge, Purpose};
 use super::{PartitionId, ShareLeader};
 use crate::telemetry::Telemetry;
 
@@ -23,21 +24,44 @@ const SESSION_BYTES: usize = 512;
 
 /// Group id and member id.
 type SessionKey = (Arc<str>, Arc<str>);
-type Entry = (PartitionId, Option<Arc<ShareLeader>>);
+type Entry = (PartitionId, Slot);
+
+/// What a session knows of one of its share partitions.
+#[derive(Clone)]
+pub(crate) enum Slot {
+    /// The next fetch that reaches it opens it.
+    Closed,
+    Open(Arc<ShareLeader>),
+    /// It was closed to free memory, and is opened again when the partition has a record at this offset.
+    Evicted(i64),
+}
+
+impl Slot {
+    fn refresh(&mut self) {
+        if let Slot::Open(leader) = self
+            && let Some(offset) = leader.evicted_at()
+        {
+            *self = Slot::Evicted(offset);
+        }
+    }
+}
 
 pub(crate) struct Session {
     key: SessionKey,
     /// The owner of the member's record locks, in this session and in its next one.
     pub(crate) owner: u64,
     pub(crate) connection_id: u64,
+    pub(super) account: Arc<Account>,
     state: Mutex<State>,
 }
 
 struct State {
     next_epoch: i32,
-    /// Sorted. A share partition is opened by the first fetch that needs it.
+    /// Sorted.
     partitions: Vec<Entry>,
-    lease: Lease,
+    /// The first partition that the last response had records or an error for.
+    last_served: Option<PartitionId>,
+    charge: Charge,
 }
 
 impl Session {
@@ -51,15 +75,39 @@ impl Session {
 
     /// The partition at `index`, which wraps around.
     pub(crate) fn partition(&self, index: usize) -> Option<Entry> {
-        let partitions = &self.state.lock().partitions;
-        partitions.get(index.checked_rem(partitions.len())?).cloned()
+        let partitions = &mut self.state.lock().partitions;
+        let index = index.checked_rem(partitions.len())?;
+        partitions[index].1.refresh();
+        Some(partitions[index].clone())
     }
 
-    pub(crate) fn set_leader(&self, id: PartitionId, leader: Option<Arc<ShareLeader>>) {
+    /// The index of the partition that a fetch begins with. Each one with records comes first in its turn.
+    pub(crate) fn next_index(&self) -> usize {
+        let state = self.state.lock();
+        state.partitions.partition_point(|entry| Some(entry.0) <= state.last_served)
+    }
+
+    pub(crate) fn served_first(&self, id: PartitionId) {
+        self.state.lock().last_served = Some(id);
+    }
+
+    pub(crate) fn is_evicted(&self, id: PartitionId) -> bool {
+        let index = self.state.lock().partitions.binary_search_by_key(&id, |entry| entry.0);
+        matches!(index.ok().and_then(|index| self.partition(index)), Some((_, Slot::Evicted(_))))
+    }
+
+    pub(crate) fn set_slot(&self, id: PartitionId, slot: Slot) {
         let partitions = &mut self.state.lock().partitions;
         if let Ok(index) = partitions.binary_search_by_key(&id, |entry| entry.0) {
-            partitions[index].1 = leader;
+            partitions[index].1 = slot;
         }
+    }
+
+    /// Frees its memory at once, although a request may still refer to it, and returns its partitions.
+    fn clear(&self) -> Vec<Entry> {
+        let mut state = self.state.lock();
+        state.charge.shrink_to(0);
+        std::mem::take(&mut state.partitions)
     }
 
     /// Checks a request's epoch.
@@ -73,11 +121,15 @@ impl Session {
     }
 }
 
+fn session_bytes(group_id: &str, partitions: usize) -> u64 {
+    (SESSION_BYTES + (group_id.len() + partitions * size_of::<Entry>()) * 5 / 4) as u64
+}
+
 pub(crate) struct ShareSessions {
     table: Mutex<BTreeMap<SessionKey, Arc<Session>>>,
     max_sessions: usize,
     hasher: RandomState,
-    budget: Budget,
+    pub(crate) accounts: Accounts,
     telemetry: Arc<Telemetry>,
 }
 
@@ -87,7 +139,7 @@ impl ShareSessions {
             table: Mutex::default(),
             max_sessions,
             hasher: RandomState::new(),
-            budget: budget.clone(),
+            accounts: Accounts::new(budget),
             telemetry: Arc::clone(telemetry),
         }
     }
@@ -105,28 +157,35 @@ impl ShareSessions {
     }
 
     /// Opens a session without partitions. It replaces the member's earlier one, whose records stay locked.
+    /// A group may exceed the limit of sessions to regain those that it had recently.
     pub(crate) fn open(
         &self,
         group_id: &str,
         member_id: &str,
         connection_id: u64,
     ) -> Result<Arc<Session>, ErrorCode> {
-        let (key, mut table) = ((group_id.into(), member_id.into()), self.table.lock());
-        if let Some(former) = table.remove(&key) {
-            former.state.lock().partitions = Vec::new();
-        }
-        if table.len() >= self.max_sessions {
+        let key: SessionKey = (group_id.into(), member_id.into());
+        let mut table = self.table.lock();
+        let last_served = table.remove(&key).and_then(|former| {
+            former.clear();
+            former.state.lock().last_served
+        });
+        if table.len() >= self.max_sessions
+            && !self.accounts.find(group_id).is_some_and(|it| it.lacks_a_session())
+        {
             let what = format_args!("cannot open more than {} share sessions", self.max_sessions);
             self.telemetry.limit_reached(keys::GROUP_SHARE_MAX_SHARE_SESSIONS.name, &what);
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
-        let mut lease = self.budget.empty_lease(Holder::new("share session", connection_id));
-        self.resize(&mut lease, group_id, 0)?;
-        let state = Mutex::new(State { next_epoch: 1, partitions: Vec::new(), lease });
+        let bytes = session_bytes(group_id, 0);
+        let charge = self.accounts.charge_session(&key.0, bytes).ok_or_else(|| self.refuse(bytes))?;
+        let account = Arc::clone(&charge.account);
+        let state = Mutex::new(State { next_epoch: 1, partitions: Vec::new(), last_served, charge });
         let session = Arc::new(Session {
             key: key.clone(),
             owner: self.hasher.hash_one(member_id),
             connection_id,
+            account,
             state,
         });
         table.insert(key, Arc::clone(&session));
@@ -140,36 +199,40 @@ impl ShareSessions {
         added: impl Iterator<Item = PartitionId>,
         mut forgotten: Vec<PartitionId>,
     ) -> Result<(), ErrorCode> {
-        let State { partitions, lease, .. } = &mut *session.state.lock();
+        let State { partitions, charge, .. } = &mut *session.state.lock();
         let new: Vec<PartitionId> =
             added.filter(|id| partitions.binary_search_by_key(id, |it| it.0).is_err()).collect();
         if new.is_empty() && forgotten.is_empty() {
             return Ok(());
         }
-        self.resize(lease, session.group_id(), partitions.len() + new.len())?;
+        let bytes = session_bytes(session.group_id(), partitions.len() + new.len());
+        if !charge.cover(Purpose::Session, bytes) {
+            return Err(self.refuse(bytes));
+        }
         forgotten.sort_unstable();
         partitions.reserve_exact(new.len());
-        partitions.extend(new.into_iter().map(|id| (id, None)));
+        partitions.extend(new.into_iter().map(|id| (id, Slot::Closed)));
         partitions.sort_unstable_by_key(|entry| entry.0);
         partitions.dedup_by_key(|entry| entry.0);
         partitions.retain(|entry| forgotten.binary_search(&entry.0).is_err());
         partitions.shrink_to_fit();
-        self.resize(lease, session.group_id(), partitions.len())
+        charge.shrink_to(session_bytes(session.group_id(), partitions.len()));
+        Ok(())
     }
 
-    /// Sessions leave a quarter of the budget to the share partitions that they need.
-    fn resize(&self, lease: &mut Lease, group_id: &str, partitions: usize) -> Result<(), ErrorCode> {
-        let bytes = (SESSION_BYTES + (group_id.len() + partitions * size_of::<Entry>()) * 5 / 4) as u64;
-        let fits = bytes <= lease.bytes()
-            || self.budget.used() + bytes - lease.bytes() <= self.budget.limit() / 4 * 3;
-        if fits && lease.try_resize(bytes).is_ok() {
-            return Ok(());
-        }
+    fn refuse(&self, bytes: u64) -> ErrorCode {
         self.telemetry.state_refused(
             "memory.budget.bytes",
             &format_args!("no memory for a share session of {bytes} bytes"),
         );
-        Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED)
+        ErrorCode::SHARE_SESSION_LIMIT_REACHED
+    }
+
+    /// Lets go of the share partitions that were evicted, which frees their memory.
+    pub(crate) fn drop_evicted(&self) {
+        for session in self.select(|_| true) {
+            session.state.lock().partitions.iter_mut().for_each(|entry| entry.1.refresh());
+        }
     }
 
     /// Ends a session and releases its member's records.
@@ -178,8 +241,8 @@ impl ShareSessions {
         if table.get(&session.key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             table.remove(&session.key);
         }
-        let partitions = std::mem::take(&mut session.state.lock().partitions);
-        for leader in partitions.into_iter().filter_map(|entry| entry.1) {
+        for (_, slot) in session.clear() {
+            let Slot::Open(leader) = slot else { continue };
             // One that is closed has no locks.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));
         }

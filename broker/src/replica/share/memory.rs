@@ -1,0 +1,270 @@
+//! Divides the `shares` budget among share groups, so that no group can keep another one out.
+//!
+//! Each group has one lease for its sessions and share partitions. The lease keeps what the group's sessions and its first
+//! share partitions took within the last [`PERIOD`], so a member that restarts needs no new memory. A large group stops
+//! growing before a small one does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use weir_budget::{Budget, Holder, Lease};
+
+/// Memory is kept for one to two of these after its last use.
+pub(crate) const PERIOD: Duration = Duration::from_secs(65);
+/// An account and its entry in the table.
+const ACCOUNT_BYTES: u64 = 384;
+/// The most that is kept for share partitions that are closed.
+const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
+/// A group is large if it holds more than this fraction of the budget.
+const LARGE_FRACTION: u64 = 64;
+/// Above this many sixteenths of the budget, idle share partitions are closed.
+const PRESSURE_SIXTEENTHS: u64 = 9;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Session,
+    Partition,
+    /// The records of a share partition that is open.
+    Records,
+}
+
+impl Purpose {
+    /// How many sixteenths of the budget may be in use after a group has grown for this.
+    fn sixteenths(self, is_large: bool) -> u64 {
+        let small = match self {
+            Purpose::Partition => 14,
+            Purpose::Session => 15,
+            Purpose::Records => 16,
+        };
+        if is_large { small - 3 } else { small }
+    }
+}
+
+/// A value with its maxima of this period and of the one before.
+#[derive(Clone, Copy, Default)]
+struct Recent {
+    now: u64,
+    peaks: [u64; 2],
+}
+
+impl Recent {
+    fn shift(&mut self, before: u64, after: u64) {
+        self.now = self.now + after - before;
+        if after > before {
+            self.peaks[0] = self.peaks[0].max(self.now);
+        }
+    }
+
+    fn peak(&self) -> u64 {
+        self.peaks[0].max(self.peaks[1]).max(self.now)
+    }
+
+    fn age(&mut self) {
+        self.peaks = [self.now, self.peaks[0]];
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    fixed_bytes: u64,
+    sessions: Recent,
+    session_bytes: Recent,
+    partition_bytes: Recent,
+    /// Once a group has opened a share partition, it always has the memory for one.
+    one_partition_bytes: u64,
+}
+
+impl Usage {
+    fn bytes(&self) -> u64 {
+        let kept = self.partition_bytes.peak().min(KEPT_PARTITION_BYTES).max(self.one_partition_bytes);
+        self.fixed_bytes + self.session_bytes.peak() + self.partition_bytes.now.max(kept)
+    }
+}
+
+/// The memory of one share group on this broker.
+pub(super) struct Account {
+    state: Mutex<(Usage, Lease)>,
+    /// A session or a share partition was refused, and none of the group's share partitions has been closed since.
+    pub(super) is_short: AtomicBool,
+}
+
+impl Account {
+    /// Whether the group has fewer sessions than it had recently.
+    pub(super) fn lacks_a_session(&self) -> bool {
+        let sessions = self.state.lock().0.sessions;
+        sessions.now < sessions.peak()
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        let lease = &self.state.lock().1;
+        lease.bytes() > lease.budget().limit() / LARGE_FRACTION
+    }
+
+    /// Stops keeping the memory of the share partitions that have been closed, or are about to be.
+    pub(super) fn forget_partitions(&self) {
+        self.update(|usage| usage.partition_bytes.peaks = [0; 2]);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Usage)) {
+        let (usage, lease) = &mut *self.state.lock();
+        change(usage);
+        lease.shrink_to(usage.bytes());
+    }
+}
+
+/// What one session or one share partition takes of its group's account.
+pub(super) struct Charge {
+    pub(super) account: Arc<Account>,
+    is_session: bool,
+    bytes: u64,
+}
+
+impl Charge {
+    /// `None` without memory.
+    pub(super) fn new(account: &Arc<Account>, purpose: Purpose, bytes: u64) -> Option<Self> {
+        let is_session = purpose == Purpose::Session;
+        let mut charge = Charge { account: Arc::clone(account), is_session, bytes: 0 };
+        charge.cover(purpose, bytes).then_some(charge)
+    }
+
+    /// Grows to at least `bytes`; false without memory.
+    pub(super) fn cover(&mut self, purpose: Purpose, bytes: u64) -> bool {
+        if bytes <= self.bytes {
+            return true;
+        }
+        let (usage, lease) = &mut *self.account.state.lock();
+        let mut grown = *usage;
+        self.apply(&mut grown, bytes);
+        if purpose == Purpose::Partition {
+            grown.one_partition_bytes = bytes;
+        }
+        let fits = grown.bytes() <= lease.bytes() || {
+            let budget = lease.budget();
+            let is_large = grown.bytes() > budget.limit() / LARGE_FRACTION;
+            let ceiling = budget.attainable() / 16 * purpose.sixteenths(is_large);
+            budget.used() + grown.bytes() - lease.bytes() <= ceiling && lease.try_cover(grown.bytes()).is_ok()
+        };
+        if fits {
+            (*usage, self.bytes) = (grown, bytes);
+        } else if purpose != Purpose::Records {
+            self.account.is_short.store(true, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    pub(super) fn shrink_to(&mut self, bytes: u64) {
+        if bytes < self.bytes {
+            self.account.update(|usage| self.apply(usage, bytes));
+            self.bytes = bytes;
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn apply(&self, usage: &mut Usage, bytes: u64) {
+        if self.is_session {
+            usage.sessions.shift(self.bytes.min(1), bytes.min(1));
+            usage.session_bytes.shift(self.bytes, bytes);
+        } else {
+            usage.partition_bytes.shift(self.bytes, bytes);
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+/// The accounts of the groups that have a session or a share partition, or had one recently.
+pub(crate) struct Accounts {
+    table: Mutex<BTreeMap<Arc<str>, Arc<Account>>>,
+    budget: Budget,
+}
+
+impl Accounts {
+    pub(super) fn new(budget: &Budget) -> Self {
+        Accounts { table: Mutex::default(), budget: budget.clone() }
+    }
+
+    pub(super) fn find(&self, group_id: &str) -> Option<Arc<Account>> {
+        self.table.lock().get(group_id).cloned()
+    }
+
+    /// The charge of a new session; `None` without memory.
+    pub(super) fn charge_session(&self, group_id: &Arc<str>, bytes: u64) -> Option<Charge> {
+        let mut table = self.table.lock();
+        if let Some(account) = table.get(group_id) {
+            return Charge::new(account, Purpose::Session, bytes);
+        }
+        let usage = Usage { fixed_bytes: ACCOUNT_BYTES + group_id.len() as u64 * 5 / 4, ..Usage::default() };
+        let lease = self.budget.empty_lease(Holder::new("share group", 0));
+        let account = Arc::new(Account { state: Mutex::new((usage, lease)), is_short: false.into() });
+        let charge = Charge::new(&account, Purpose::Session, bytes)?;
+        table.insert(Arc::clone(group_id), account);
+        Some(charge)
+    }
+
+    /// How much idle share partitions should give back.
+    pub(crate) fn excess_bytes(&self) -> u64 {
+        self.budget.used().saturating_sub(self.budget.attainable() / 16 * PRESSURE_SIXTEENTHS)
+    }
+
+    /// Frees what no group has used for a whole [`PERIOD`]. Call it at that interval.
+    pub(crate) fn age(&self) {
+        self.table.lock().retain(|_, account| {
+            account.update(|usage| {
+                usage.sessions.age();
+                usage.session_bytes.age();
+                usage.partition_bytes.age();
+            });
+            Arc::strong_count(account) > 1 || account.lacks_a_session()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTITION_BYTES: u64 = 5_000;
+
+    /// A session and as many of `partitions` as fit.
+    fn join(accounts: &Accounts, group_id: &str, partitions: usize) -> Vec<Charge> {
+        let Some(session) = accounts.charge_session(&group_id.into(), 600) else { return Vec::new() };
+        let account = Arc::clone(&session.account);
+        let open = || Charge::new(&account, Purpose::Partition, PARTITION_BYTES);
+        std::iter::once(session).chain(std::iter::from_fn(open).take(partitions)).collect()
+    }
+
+    #[test]
+    fn a_large_group_leaves_memory_to_small_ones() {
+        let accounts = Accounts::new(&Budget::root("shares", 16 << 20));
+        let mut large = join(&accounts, "large", usize::MAX);
+        assert!(large.len() > 2_000 && accounts.excess_bytes() > 0);
+        let charge = large.last_mut().unwrap();
+        while charge.cover(Purpose::Records, charge.bytes() + 1_000) {}
+        assert_eq!(join(&accounts, "small", 20).len(), 21);
+    }
+
+    #[test]
+    fn a_group_can_return_for_a_whole_period_and_is_then_forgotten() {
+        let budget = Budget::root("shares", 1 << 20);
+        let accounts = Accounts::new(&budget);
+        drop(join(&accounts, "returning", 3));
+        accounts.age();
+        let others: Vec<_> = (0..1_000).map(|number| join(&accounts, &number.to_string(), 2)).collect();
+        assert!(others[999].is_empty());
+        assert_eq!(join(&accounts, "returning", 3).len(), 4);
+        drop(others);
+        accounts.age();
+        accounts.age();
+        assert_eq!((budget.used(), accounts.table.lock().len()), (0, 0));
+    }
+}
