@@ -13,6 +13,10 @@ pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
 pub(crate) const START_ID: u64 = 0;
 /// The id of the response that a child sends once a second without a request.
 pub(crate) const HEARTBEAT_ID: u64 = u64::MAX;
+/// The id of the controller's [`crate::Metrics`], which it sends once a second.
+pub(crate) const METRICS_ID: u64 = u64::MAX - 1;
+/// The id of a [`crate::Denial`].
+pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 
 /// How a call ended. The payload of a failure is its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +77,7 @@ pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response
 pub fn fuzz_child_response(mut data: &[u8]) {
     while let Ok((_, response)) = read_response(&mut data) {
         assert!(response.payload.len() <= MAX_PAYLOAD_BYTES);
+        crate::report::fuzz(&response.payload);
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a child runs, and the command that starts it.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,19 +11,20 @@ use std::{env, fmt, io};
 use rustix::fs::{Access, access};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
+use crate::{Denial, options};
+
 /// Built from `java/` by `build-jar.sh` and committed, so that building weir needs no JDK.
 const JAR: &[u8] = include_bytes!("../host.jar");
 const MIB: u64 = 1 << 20;
-/// Classes, compiled code, thread stacks and the compiler's arenas.
-const OVERHEAD_BYTES: u64 = 128 * MIB;
+/// Classes, compiled code, thread stacks and the compilers' arenas.
+const OVERHEAD_BYTES: u64 = 192 * MIB;
 /// Shorter values would be found in most messages by chance.
 const MIN_SECRET_BYTES: usize = 4;
 
-const OPTIONS: [&str; 11] = [
-    "-XX:+UseSerialGC",
+/// Both compilers stay enabled: only C2 uses the processor's instructions for AES, which TLS needs.
+const OPTIONS: [&str; 9] = [
     "-Xms16m",
-    "-Xss512k",
-    "-XX:TieredStopAtLevel=1",
+    "-XX:CICompilerCount=2",
     "-XX:-UsePerfData",
     "-XX:+ExitOnOutOfMemoryError",
     "-Djdk.nio.maxCachedBufferSize=1048576",
@@ -32,8 +33,9 @@ const OPTIONS: [&str; 11] = [
     "-Dlog4j2.configurationFile=classpath:weir/host/log4j2.properties",
     "-Dlog4j2.disable.jmx=true",
 ];
-/// Options of `KAFKA_OPTS` that size a broker's JVM, open its ports or name its log files.
-const BROKER_OPTIONS: [&str; 5] = ["-X", "-javaagent", "-agent", "-Dcom.sun.management", "-Dlog4j"];
+/// Endings of the files that Kafka's scripts leave out of the class path.
+const AUXILIARY_JARS: [&str; 6] =
+    ["-test.jar", "-test-sources.jar", "-src.jar", "-scaladoc.jar", "-javadoc.jar", "jar.asc"];
 
 /// The most anonymous memory of a child with this heap. A child that exceeds it is restarted.
 pub fn memory_bytes(heap_bytes: u64) -> u64 {
@@ -132,6 +134,10 @@ pub struct Launch {
     pub heap: (u64, &'static str),
     /// Further options of the JVM.
     pub options: Vec<String>,
+    /// Whether it gets the agents and JMX settings of variables such as `JAVA_TOOL_OPTIONS`.
+    pub inherits_agents: bool,
+    /// Is called for each operation that a controller denies.
+    pub on_denial: fn(&Denial<'_>),
     /// The program's arguments. They go over the socket.
     pub arguments: Vec<String>,
     /// The program's properties. They go over the socket.
@@ -150,6 +156,8 @@ impl Launch {
             program,
             heap,
             options: Vec::new(),
+            inherits_agents: true,
+            on_denial: |_| {},
             arguments: Vec::new(),
             properties: BTreeMap::new(),
             secrets: Vec::new(),
@@ -174,17 +182,25 @@ impl Launch {
     pub(crate) fn command(&self, dir: &Path) -> io::Result<Command> {
         let jar = dir.join("host.jar");
         std::fs::write(&jar, JAR)?;
-        let libs = self.installation.libs.join("*");
-        let class_path = [Some(jar.into()), variable("CLASSPATH"), Some(libs.into())];
+        let mut class_path = Vec::from_iter([Some(jar.into()), variable("CLASSPATH")].into_iter().flatten());
+        class_path.extend(class_path_of(&self.installation.libs)?.into_iter().map(OsString::from));
         let mut command = Command::new(&self.installation.java);
+        for name in options::JVM_VARIABLES {
+            match env::var(name).map(|text| options::of_jvm_variable(&text, self.inherits_agents)) {
+                Ok(kept) if kept.is_empty() => command.env_remove(name),
+                Ok(kept) => command.env(name, kept),
+                Err(_) => continue,
+            };
+        }
         command
             .args(OPTIONS)
-            .args(inherited_options(&env::var("KAFKA_OPTS").unwrap_or_default()))
-            .args(&self.options)
+            .args((self.program == Program::StorageTool).then_some("-XX:TieredStopAtLevel=1"))
+            .args(options::of_kafka_opts(&env::var("KAFKA_OPTS").unwrap_or_default()))
+            .args(options::with_one_collector(&self.options))
             .arg(format!("-Xmx{}m", self.heap.0 / MIB))
             .arg(format!("-XX:MaxDirectMemorySize={}", direct_bytes(self.heap.0)))
             .arg("-cp")
-            .arg(class_path.into_iter().flatten().collect::<Vec<OsString>>().join(":".as_ref()))
+            .arg(class_path.join(OsStr::new(":")))
             .args(["weir.host.Main", self.program.id()])
             .env("MALLOC_ARENA_MAX", "1")
             // Ctrl-C must reach only weir, whose controlled shutdown needs the controller.
@@ -194,8 +210,19 @@ impl Launch {
     }
 }
 
-fn inherited_options(kafka_opts: &str) -> impl Iterator<Item = &str> {
-    kafka_opts.split_whitespace().filter(|option| !BROKER_OPTIONS.iter().any(|it| option.starts_with(it)))
+/// The files of `libs` by name, as Kafka's scripts list them; a JVM expands `*` in the directory's order. Those that the
+/// scripts leave out come last, where they hide no class.
+fn class_path_of(libs: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut names = Vec::new();
+    for entry in libs.read_dir()? {
+        let name = entry?.file_name();
+        let text = name.to_string_lossy().into_owned();
+        let is_auxiliary =
+            AUXILIARY_JARS.iter().any(|it| text.ends_with(it)) || text.contains("connect-file");
+        names.extend((!text.starts_with('.')).then_some((is_auxiliary, name)));
+    }
+    names.sort();
+    Ok(names.into_iter().map(|(_, name)| libs.join(name)).collect())
 }
 
 /// A child also halts at the end of its socket, but not while it is stopped or collects garbage.
@@ -222,11 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_child_inherits_kerberos_options_but_no_sizes_or_ports() {
-        let options =
-            "-Xmx16g -Djava.security.krb5.conf=/k  -javaagent:jmx.jar=7071 -XX:+UseG1GC --add-opens a/b=c";
-        let kept: Vec<_> = inherited_options(options).collect();
-        assert_eq!(kept, ["-Djava.security.krb5.conf=/k", "--add-opens", "a/b=c"]);
+    fn jars_are_searched_in_the_order_of_kafkas_scripts() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["b.jar", "a-test.jar", "kafka-1.jar", ".hidden.jar", "B.jar", "a.jar"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        let expected = ["B.jar", "a.jar", "b.jar", "kafka-1.jar", "a-test.jar"].map(|it| dir.path().join(it));
+        assert_eq!(class_path_of(dir.path()).unwrap(), expected);
     }
 
     #[test]

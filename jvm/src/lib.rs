@@ -5,11 +5,15 @@
 
 mod frame;
 mod launch;
+mod options;
 mod output;
+mod report;
 mod session;
 mod supervisor;
 
 pub use frame::{MAX_PAYLOAD_BYTES, Response, Status, fuzz_child_response, put_bytes};
 pub use launch::{Installation, Launch, Program, memory_bytes};
+pub use options::is_agent_option;
+pub use report::{Denial, Metrics};
 pub use session::Session;
 pub use supervisor::{Health, Supervisor};

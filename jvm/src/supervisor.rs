@@ -15,8 +15,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_pro
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::frame::{HEARTBEAT_ID, START_ID, Status, put_bytes, read_response};
-use crate::{Launch, Session, memory_bytes, output};
+use crate::frame::{DENIAL_ID, HEARTBEAT_ID, METRICS_ID, START_ID, Status, put_bytes, read_response};
+use crate::{Denial, Launch, Metrics, Session, memory_bytes, output};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -26,6 +26,10 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a child that has closed its socket gets to exit, and its last output to arrive.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The exit code of `-XX:+ExitOnOutOfMemoryError` and of `Parent.java`. Another thread may print after the error.
+const OUT_OF_MEMORY_CODE: i32 = 3;
+/// Older metrics are those of a child that hangs.
+const METRICS_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Keeps a child running until it is stopped or dropped.
 pub struct Supervisor {
@@ -41,6 +45,10 @@ pub struct Health {
     pub problem: Option<String>,
     /// How often it has ended without being stopped.
     pub failures: u64,
+    /// How often that was for lack of memory.
+    pub memory_failures: u64,
+    /// How many operations a controller has denied.
+    pub denials: u64,
     /// Its anonymous memory, at most a second ago.
     pub memory_bytes: u64,
 }
@@ -57,6 +65,9 @@ struct State {
     ready_since: Option<Instant>,
     last_failure: Option<String>,
     failures: u64,
+    memory_failures: u64,
+    denials: u64,
+    metrics: Option<(Instant, Metrics)>,
     memory_bytes: u64,
     is_stopping: bool,
 }
@@ -107,8 +118,16 @@ impl Supervisor {
         Health {
             problem: failure.map(|reason| format!("{reason}; it {outcome}")),
             failures: state.failures,
+            memory_failures: state.memory_failures,
+            denials: state.denials,
             memory_bytes: state.memory_bytes,
         }
+    }
+
+    /// The metrics of a controller, about a second old. There are none while it is down or hangs.
+    pub fn metrics(&self) -> Metrics {
+        let latest = self.shared.state.borrow().metrics.clone();
+        latest.filter(|(at, _)| at.elapsed() < METRICS_LIFETIME).map(|(_, it)| it).unwrap_or_default()
     }
 
     /// Lets the child shut down, and blocks until it is gone.
@@ -149,7 +168,7 @@ impl Shared {
                 if let Some(session) = state.session.take() {
                     session.fail_calls(&reason);
                 }
-                (state.ready_since, state.memory_bytes) = (None, 0);
+                (state.ready_since, state.metrics, state.memory_bytes) = (None, None, 0);
                 (state.last_failure, state.failures) = (Some(reason), state.failures + 1);
             });
             if !self.is_stopping() {
@@ -179,7 +198,11 @@ impl Shared {
         let verdict = self.serve(&session, &child, jar_dir).err().or_else(|| session.verdict.get().cloned());
         let status = self.end(&mut child, verdict.is_some())?;
         wait_until(EXIT_TIMEOUT, || forwarder.is_finished());
-        Ok(verdict.unwrap_or_else(|| self.describe_exit(status, &last_line.lock())))
+        Ok(verdict.unwrap_or_else(|| self.explain_exit(status, &last_line.lock())))
+    }
+
+    fn count_memory_failure(&self) {
+        self.state.send_modify(|state| state.memory_failures += 1);
     }
 
     /// Delivers responses until the socket ends. An error is a reason to kill the child.
@@ -211,6 +234,16 @@ impl Shared {
                     return Err(format!("did not start within {} ms", timeout.as_millis()));
                 }
                 HEARTBEAT_ID => self.check_memory(child)?,
+                METRICS_ID => {
+                    let latest = (Instant::now(), Metrics::new(&response.payload));
+                    self.state.send_modify(|state| state.metrics = Some(latest));
+                }
+                DENIAL_ID => {
+                    let denial =
+                        Denial::parse(&response.payload).ok_or("is broken: a denial is malformed")?;
+                    self.state.send_modify(|state| state.denials += 1);
+                    (self.launch.on_denial)(&denial);
+                }
                 _ => session.deliver(id, response),
             }
         }
@@ -236,6 +269,7 @@ impl Shared {
         if bytes <= limit {
             return Ok(());
         }
+        self.count_memory_failure();
         Err(format!(
             "took {} MiB of memory, above the {} MiB that {property} allows",
             bytes >> 20,
@@ -259,8 +293,9 @@ impl Shared {
         child.wait()
     }
 
-    fn describe_exit(&self, status: ExitStatus, last_line: &str) -> String {
-        if last_line.contains("OutOfMemoryError") {
+    fn explain_exit(&self, status: ExitStatus, last_line: &str) -> String {
+        if last_line.contains("OutOfMemoryError") || status.code() == Some(OUT_OF_MEMORY_CODE) {
+            self.count_memory_failure();
             format!("ran out of memory ({last_line}); unless it leaks, raise {}", self.launch.heap.1)
         } else if last_line.is_empty() || status.code().is_none() {
             format!("ended with {status}")

@@ -43,7 +43,7 @@ public final class Main {
         LoggerFactory.getLogger(Main.class);
         PluginHost plugin = null;
         if (program.equals("controller_process")) {
-            Controller.start(properties);
+            Controller.start(parent, properties);
         } else if (program.equals("storage_tool")) {
             Controller.format(arguments, properties);
         } else {

@@ -10,14 +10,18 @@ import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.ByteBuffer;
+import java.util.Arrays;
 
 /** The socket to weir, which is standard input. jvm/src/frame.rs describes the frames. */
 final class Parent {
     static final long START_ID = 0;
     static final long HEARTBEAT_ID = -1;
+    static final long METRICS_ID = -2;
+    static final long DENIAL_ID = -3;
 
     private static final int MAX_CAUSES = 8;
     private static final int MAX_MESSAGE_CHARS = 4000;
+    private static final int MAX_FIELD_CHARS = 256;
 
     /** In the order of their codes. */
     enum Status { DONE, FAILED, NOT_FOUND, TOO_LARGE, LOCAL_FAILURE }
@@ -61,6 +65,16 @@ final class Parent {
         } catch (IOException closed) {
             // weir has stopped reading, and is ending this process.
         }
+    }
+
+    /** Sends strings without a request. Long ones are cut. */
+    void announce(long id, String... fields) {
+        ByteBuffer payload = ByteBuffer.allocate(fields.length * (Integer.BYTES + 3 * MAX_FIELD_CHARS));
+        for (String field : fields) {
+            byte[] bytes = field.substring(0, Math.min(field.length(), MAX_FIELD_CHARS)).getBytes(UTF_8);
+            payload.putInt(bytes.length).put(bytes);
+        }
+        respond(id, Status.DONE, Arrays.copyOf(payload.array(), payload.position()));
     }
 
     /** Responds with the messages of an exception and its causes. After an OutOfMemoryError it halts instead. */

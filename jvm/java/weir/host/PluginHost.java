@@ -34,6 +34,7 @@ final class PluginHost {
 
     private final Parent parent;
     private final RemoteStorageManager plugin;
+    private final BatchPositions positions;
     private final ClassLoader loader;
     private final ExecutorService threads = Executors.newCachedThreadPool();
 
@@ -52,6 +53,7 @@ final class PluginHost {
         ClassLoader own = getClass().getClassLoader();
         loader = arguments.get(1).trim().isEmpty() ? own : childFirst(arguments.get(1), own);
         plugin = (RemoteStorageManager) loader.loadClass(arguments.get(0)).getDeclaredConstructor().newInstance();
+        positions = new BatchPositions(plugin);
         Thread.currentThread().setContextClassLoader(loader);
         Map<String, Object> configs = new HashMap<>(settings);
         configs.put("broker.id", Integer.valueOf(arguments.get(2)));
@@ -104,6 +106,7 @@ final class PluginHost {
         } else if (method.equals("read")) {
             parent.respond(request.id, Status.DONE, ByteBuffer.allocate(Long.BYTES).putLong(read(request, segment)).array());
         } else {
+            positions.forget(segment);
             plugin.deleteLogSegmentData(segment);
             parent.respond(request.id, Status.DONE);
         }
@@ -136,10 +139,14 @@ final class PluginHost {
         int position = request.body.getInt();
         long maxBytes = request.body.getLong();
         Path target = Segments.path(request);
+        int start = positions.floor(segment, position);
         // Kafka never calls the form of fetchLogSegment that has an end position, so a plug-in may lack it.
-        InputStream in = index.isEmpty() ? plugin.fetchLogSegment(segment, position) : plugin.fetchIndex(segment, IndexType.valueOf(index));
+        InputStream in = index.isEmpty() ? plugin.fetchLogSegment(segment, start) : plugin.fetchIndex(segment, IndexType.valueOf(index));
         try (FileChannel out = target == null ? null : FileChannel.open(target, StandardOpenOption.WRITE)) {
             byte[] window = WINDOW.get();
+            if (!discard(in, window, position - start, target)) {
+                return 0;
+            }
             long total = 0;
             while (total < maxBytes) {
                 int count = fill(in, window, (int) Math.min(window.length, maxBytes - total));
@@ -155,6 +162,20 @@ final class PluginHost {
         } finally {
             Utils.closeQuietly(in, "a remote stream");
         }
+    }
+
+    /** Returns false if the stream ends first. Kafka never calls skip(). weir sees the progress in the time of `target`. */
+    private static boolean discard(InputStream in, byte[] window, int bytes, Path target) throws IOException {
+        for (int left = bytes; left > 0; left -= window.length) {
+            int length = Math.min(window.length, left);
+            if (fill(in, window, length) < length) {
+                return false;
+            }
+            if (target != null) {
+                target.toFile().setLastModified(System.currentTimeMillis());
+            }
+        }
+        return true;
     }
 
     private static void write(FileChannel out, ByteBuffer bytes) throws CacheException {

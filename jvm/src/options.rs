@@ -1,0 +1,97 @@
+//! Decides which of the options that were written for one Kafka JVM a child gets.
+
+const COLLECTORS: [&str; 9] =
+    ["Serial", "Parallel", "ParallelOld", "ParNew", "ConcMarkSweep", "G1", "Z", "Shenandoah", "Epsilon"];
+/// Beginnings of the options that load an agent or configure JMX.
+const AGENTS: [&str; 4] = ["-javaagent", "-agent", "-Xrun", "-Dcom.sun.management"];
+/// Beginnings of the options that size a JVM.
+const SIZES: [&str; 10] = [
+    "-Xmx",
+    "-Xms",
+    "-Xmn",
+    "-XX:MaxHeapSize",
+    "-XX:SoftMaxHeapSize",
+    "-XX:MinHeapSize",
+    "-XX:InitialHeapSize",
+    "-XX:NewSize",
+    "-XX:MaxNewSize",
+    "-XX:MaxDirectMemorySize",
+];
+/// The variables from which a JVM takes options by itself.
+pub(crate) const JVM_VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
+
+fn starts_with_any(option: &str, beginnings: &[&str]) -> bool {
+    beginnings.iter().any(|it| option.starts_with(it))
+}
+
+fn is_collector(option: &str) -> bool {
+    option
+        .strip_prefix("-XX:+Use")
+        .and_then(|it| it.strip_suffix("GC"))
+        .is_some_and(|it| COLLECTORS.contains(&it))
+}
+
+/// Whether a JVM option loads an agent or configures JMX. Either may open a port, so only one process can have it.
+pub fn is_agent_option(option: &str) -> bool {
+    starts_with_any(option, &AGENTS)
+}
+
+/// `options` with exactly one collector, since a JVM refuses two: their last one, or the one that takes the least memory.
+pub(crate) fn with_one_collector(options: &[String]) -> impl Iterator<Item = &str> {
+    let options = options.iter().map(String::as_str);
+    let collector = options.clone().rfind(|it| is_collector(it)).unwrap_or("-XX:+UseSerialGC");
+    std::iter::once(collector).chain(options.filter(|it| !is_collector(it)))
+}
+
+/// `KAFKA_OPTS` without the options that size a broker's JVM, open its ports or name its log files.
+pub(crate) fn of_kafka_opts(text: &str) -> impl Iterator<Item = &str> {
+    text.split_whitespace().filter(|it| !is_agent_option(it) && !starts_with_any(it, &["-X", "-Dlog4j"]))
+}
+
+/// One of [`JVM_VARIABLES`] without a collector and sizes. It stays a variable, because it may hold secrets.
+pub(crate) fn of_jvm_variable(text: &str, keeps_agents: bool) -> String {
+    // White space between quotes belongs to the option.
+    let mut quote = None;
+    let is_separator = |char: char| {
+        match quote {
+            None if matches!(char, '"' | '\'') => quote = Some(char),
+            Some(open) if open == char => quote = None,
+            _ => {}
+        }
+        quote.is_none() && char.is_ascii_whitespace()
+    };
+    let is_kept = |written: &&str| {
+        let option = written.replace(['"', '\''], "");
+        let is_dropped = written.is_empty() || is_collector(&option) || starts_with_any(&option, &SIZES);
+        !is_dropped && (keeps_agents || !is_agent_option(&option))
+    };
+    text.split(is_separator).filter(is_kept).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_inherits_kerberos_options_but_no_sizes_or_ports() {
+        let options =
+            "-Xmx16g -Djava.security.krb5.conf=/k  -javaagent:jmx.jar=7071 -XX:+UseG1GC --add-opens a/b=c";
+        let kept: Vec<_> = of_kafka_opts(options).collect();
+        assert_eq!(kept, ["-Djava.security.krb5.conf=/k", "--add-opens", "a/b=c"]);
+    }
+
+    #[test]
+    fn the_jvms_own_variables_lose_collectors_and_sizes_but_keep_their_quotes() {
+        let text = " '-XX:+UseZGC' -Xmn2g\t-Da=\"b  -Xmx1g it's\" -javaagent:a.jar -XX:+UseMaximumCompactionOnSystemGC";
+        let (property, flag) = ("-Da=\"b  -Xmx1g it's\"", "-XX:+UseMaximumCompactionOnSystemGC");
+        assert_eq!(of_jvm_variable(text, true), format!("{property} -javaagent:a.jar {flag}"));
+        assert_eq!(of_jvm_variable(text, false), format!("{property} {flag}"));
+    }
+
+    #[test]
+    fn the_last_collector_is_the_only_one() {
+        let options = ["-XX:+UseG1GC", "-Da=b", "-XX:+UseParallelGC"].map(str::to_owned);
+        assert_eq!(Vec::from_iter(with_one_collector(&options)), ["-XX:+UseParallelGC", "-Da=b"]);
+        assert_eq!(Vec::from_iter(with_one_collector(&[])), ["-XX:+UseSerialGC"]);
+    }
+}
