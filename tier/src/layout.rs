@@ -1,9 +1,12 @@
 //! The keys of a segment's objects. Native stores use the layout of Kafka's LocalTieredStorage. A plug-in has its own,
-//! so its keys only name objects in the cache and in messages.
+//! so its keys only name objects in the cache.
 
 use weir_protocol::wire::Uuid;
 
 use crate::metadata::{PartitionId, RemoteSegment};
+
+/// An id may contain dashes.
+const ID_LENGTH: usize = 22;
 
 /// One of the objects of a remote segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +80,6 @@ pub struct Named {
 
 /// The inverse of [`key`].
 pub(crate) fn named_by(key: &str) -> Option<Named> {
-    /// An id may contain dashes.
-    const ID_LENGTH: usize = 22;
     let (dir, file) = key.rsplit_once('/')?;
     let (name, topic_id) = dir.split_at_checked(dir.len().checked_sub(ID_LENGTH)?)?;
     let (start_offset, rest) = file.split_once('-')?;
@@ -89,6 +90,19 @@ pub(crate) fn named_by(key: &str) -> Option<Named> {
         id: id.parse().ok()?,
         part: Part::ALL.into_iter().find(|part| part.suffix() == suffix)?,
     })
+}
+
+/// How a message names the object `key`. A plug-in knows its segments by partition, offset and id.
+pub(crate) fn subject(key: &str, is_of_plugin: bool) -> String {
+    let dir = key.split('/').nth(1).filter(|_| is_of_plugin);
+    let partition = dir.and_then(|dir| dir.get(..dir.len().checked_sub(ID_LENGTH + 1)?));
+    match (partition, named_by(key)) {
+        (Some(partition), Some(Named { start_offset, id, part, .. })) => {
+            format!("the {} of remote segment {id} of {partition} at offset {start_offset}", part.suffix())
+        }
+        (Some(partition), None) => format!("a remote segment of {partition}"),
+        (None, _) => format!("remote object {key}"),
+    }
 }
 
 #[cfg(test)]
@@ -116,6 +130,10 @@ mod tests {
         assert_eq!(
             key(&partition, &segment, Part::LeaderEpochs),
             "kafka-tiered-storage/a-b-3-UyOmXdhNQm-dAlMjFnnRfA/00000000000000000200-AAAAAAAAAAAAAAAAAAAAAQ.leader_epoch_checkpoint"
+        );
+        assert_eq!(
+            subject(&key(&partition, &segment, Part::OffsetIndex), true),
+            "the index of remote segment AAAAAAAAAAAAAAAAAAAAAQ of a-b-3 at offset 200"
         );
     }
 }

@@ -28,7 +28,7 @@ const WARM_FOR: Duration = Duration::from_secs(30);
 const IDLE_RATIO_WINDOW: Duration = Duration::from_secs(30);
 
 pub(super) struct Shared {
-    store: Store,
+    pub(super) store: Store,
     dir: Arc<Path>,
     capacity_bytes: u64,
     state: Mutex<State>,
@@ -90,7 +90,7 @@ impl Shared {
         let in_chunks =
             self.state.lock().lanes[RECORDS].cached(&ask.key, &ask.need, ask.need.end, Instant::now());
         then(in_chunks.map_or_else(|| self.ask(HEADERS, &ask), Lookup::Ready), |ranges| {
-            let failed = |why: String| StoreError::new(ErrorKind::Local, object.key, why);
+            let failed = |why: String| self.store.error(ErrorKind::Local, object.key, why);
             let mut filled = 0;
             for range in ranges {
                 filled +=
@@ -227,7 +227,7 @@ impl Shared {
         let Some(size_bytes) = download.size_bytes else {
             return match self.store.size(key).await? {
                 size if size < u64::from(u32::MAX) => Ok(Outcome::Size(size)),
-                size => Err(StoreError::new(
+                size => Err(self.store.error(
                     ErrorKind::Corrupt,
                     key,
                     format!("it has {size} bytes; the limit is 4 GiB"),

@@ -171,6 +171,11 @@ impl Cache {
         self.0.is_contended()
     }
 
+    /// The store that it caches.
+    pub fn store(&self) -> &Store {
+        &self.0.store
+    }
+
     /// Figures for metrics.
     pub fn stats(&self) -> CacheStats {
         self.0.stats()

@@ -136,7 +136,7 @@ impl SegmentReader<'_> {
     /// The cached bytes are dropped, so that a repaired object is read again.
     fn corrupt(&self, key: &str, reason: impl std::fmt::Display) -> StoreError {
         self.segments.cache.invalidate(&layout::segment_prefix(self.partition, &self.found.segment));
-        StoreError::new(ErrorKind::Corrupt, key, reason)
+        self.segments.cache.store().error(ErrorKind::Corrupt, key, reason)
     }
 
     /// Runs `work` on cached bytes of the object `key`, on a thread that may wait for the disk.
@@ -158,9 +158,9 @@ impl SegmentReader<'_> {
             Ok(Err(Unusable::Corrupt(reason))) => Err(self.corrupt(key, reason)),
             Ok(Err(Unusable::Io(error))) => {
                 self.segments.cache.invalidate(key);
-                Err(StoreError::new(ErrorKind::Local, key, error))
+                Err(self.segments.cache.store().error(ErrorKind::Local, key, error))
             }
-            Err(error) => Err(StoreError::new(ErrorKind::Local, key, error)),
+            Err(error) => Err(self.segments.cache.store().error(ErrorKind::Local, key, error)),
         }
     }
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::layout;
+
 /// Longer messages, such as a proxy's error page, are cut.
 const MAX_DETAIL_BYTES: usize = 400;
 
@@ -31,7 +33,7 @@ pub enum ErrorKind {
 
 /// A failed request. It names the object and holds no secret. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("remote object {key} {}: {detail}", match .kind {
+#[error("{} {}: {detail}", layout::subject(.key, *.is_of_plugin), match .kind {
     ErrorKind::NotFound => "is missing",
     ErrorKind::Corrupt => "is corrupt",
     ErrorKind::Unavailable => "is unavailable",
@@ -42,6 +44,8 @@ pub enum ErrorKind {
 pub struct StoreError {
     kind: ErrorKind,
     key: Arc<str>,
+    /// A plug-in has no object with that key.
+    pub(super) is_of_plugin: bool,
     detail: Arc<str>,
 }
 
@@ -50,7 +54,7 @@ impl StoreError {
     pub fn new(kind: ErrorKind, key: &str, detail: impl fmt::Display) -> Self {
         let detail = detail.to_string().replace(char::is_control, " ");
         let detail = &detail[..detail.floor_char_boundary(MAX_DETAIL_BYTES)];
-        StoreError { kind, key: key.into(), detail: detail.into() }
+        StoreError { kind, key: key.into(), is_of_plugin: false, detail: detail.into() }
     }
 
     /// What the failure means.

@@ -91,6 +91,11 @@ impl StoreKind {
         self.limits().uploads
     }
 
+    /// How many downloads run at once.
+    pub fn download_slots(self) -> usize {
+        self.limits().downloads
+    }
+
     /// What an [`super::UploadSlot`] leases.
     pub(super) fn upload_slot_bytes(self) -> u64 {
         /// For the task that uses it.

@@ -176,6 +176,13 @@ impl Store {
         self.0.config.kind()
     }
 
+    /// As [`StoreError::new`], but the message names a plug-in's segment as the plug-in knows it.
+    pub fn error(&self, kind: ErrorKind, key: &str, detail: impl fmt::Display) -> StoreError {
+        let mut error = StoreError::new(kind, key, detail);
+        error.is_of_plugin = self.plugin().is_some();
+        error
+    }
+
     /// Writes an object. It is durable when this returns, and is never visible in part. After a failure or a crash,
     /// [`Store::delete`] of the key removes all that the upload left.
     pub async fn upload(&self, key: &str, source: Source) -> Result<(), StoreError> {
@@ -238,7 +245,7 @@ impl Store {
 
     /// How many downloads run at once.
     pub(crate) fn download_slots(&self) -> usize {
-        self.kind().limits().downloads
+        self.kind().download_slots()
     }
 
     async fn run(&self, key: &str, request: Request) -> Result<(u64, Option<Fetched>), StoreError> {
@@ -250,7 +257,7 @@ impl Store {
             AbortOnDrop(self.threads().spawn(async move { shared.retry(&owned_key, &request).await }));
         // A library that panics on a peer's bytes fails one request.
         let result = (&mut task.0).await.unwrap_or_else(|error| Err(Failure::unavailable(error)));
-        result.map_err(|failure| StoreError::new(failure.kind, key, self.0.config.redact(&failure.detail)))
+        result.map_err(|failure| self.error(failure.kind, key, self.0.config.redact(&failure.detail)))
     }
 }
 

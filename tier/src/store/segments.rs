@@ -93,6 +93,6 @@ impl Store {
     ) -> Result<T, StoreError> {
         let outcome = async { call(class.begin(&self.0.budget, self.0.config.timeout).await?).await }.await;
         let key = layout::key(&described.partition, &described.segment, Part::Log);
-        outcome.map_err(|failure| StoreError::new(failure.kind, &key, failure.detail))
+        outcome.map_err(|failure| self.error(failure.kind, &key, failure.detail))
     }
 }

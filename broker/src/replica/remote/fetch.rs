@@ -399,12 +399,12 @@ impl RemoteReads {
         while offset < log.local_start_offset() {
             let Some(found) = remote.find(log, offset) else {
                 let reason = format!("no remote segment holds offset {offset}");
-                return Err(StoreError::new(
-                    ErrorKind::NotFound,
-                    &layout::partition_prefix(&remote.id),
-                    reason,
-                )
-                .into());
+                return Err(self
+                    .segments
+                    .cache()
+                    .store()
+                    .error(ErrorKind::NotFound, &layout::partition_prefix(&remote.id), reason)
+                    .into());
             };
             let segment = self.segments.open(&remote.id, found);
             let first = match cursor.filter(|cursor| cursor.segment == found.segment.id) {

@@ -143,7 +143,11 @@ impl Search<'_> {
                 Ok(None) => drop(ranges),
                 Err(JobError::Batch(error)) => {
                     let key = layout::key(&self.remote.id, &found.segment, Part::Log);
-                    return Err(failed(StoreError::new(ErrorKind::Corrupt, &key, error)));
+                    return Err(failed(reads.segments.cache().store().error(
+                        ErrorKind::Corrupt,
+                        &key,
+                        error,
+                    )));
                 }
                 Err(error) => return Err(LookupError::Job(error)),
             }

@@ -9,7 +9,7 @@ use weir_storage::{RemoteStart, StorageError};
 use weir_tier::cache::until_ready;
 use weir_tier::layout::{self, Part};
 use weir_tier::metadata::RemoteSegment;
-use weir_tier::store::{ErrorKind, StoreError};
+use weir_tier::store::ErrorKind;
 
 use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
@@ -61,12 +61,12 @@ impl RemoteLogManager {
             let key = layout::key(&remote.id, &segment, Part::LeaderEpochs);
             let range = until_ready(|| self.reads.segments.cache().whole(&key)).await?;
             lease.try_cover(EPOCHS_FACTOR * u64::from(range.length))?;
+            let store = self.store.clone();
             let mut epochs = blocking(move || {
                 let mut text = vec![0; range.length as usize];
-                read_exact_at(&range, &mut text, 0)
-                    .map_err(|it| StoreError::new(ErrorKind::Local, &key, it))?;
+                read_exact_at(&range, &mut text, 0).map_err(|it| store.error(ErrorKind::Local, &key, it))?;
                 LeaderEpochs::parse(&text, Path::new("it"))
-                    .map_err(|it| StoreError::new(ErrorKind::Corrupt, &key, it))
+                    .map_err(|it| store.error(ErrorKind::Corrupt, &key, it))
             })
             .await
             .inspect_err(|_| self.forget_cached(remote, &segment))?;
@@ -114,7 +114,7 @@ impl RemoteLogManager {
             None => Err(TaskError::Restore("its leader has changed".to_owned())),
             Some(Err(StorageError::CorruptFile { reason, .. })) => {
                 self.forget_cached(remote, &segment);
-                Err(StoreError::new(ErrorKind::Corrupt, &key, reason).into())
+                Err(self.store.error(ErrorKind::Corrupt, &key, reason).into())
             }
             Some(restored) => Ok(restored?),
         }

@@ -2,8 +2,10 @@
 //!
 //! The child writes what it reads into the cache's files, so no record passes through this process. A call cannot be
 //! cancelled: it keeps its slot until the child responds or is gone, and one that takes too long has the child restarted.
+//! A read may name any byte: the child begins the stream at a position from the offset index, as Kafka does.
 
 mod request;
+mod turns;
 
 use std::fs::File;
 use std::io;
@@ -19,6 +21,7 @@ use tokio::runtime::Handle;
 use weir_jvm::{Launch, MAX_PAYLOAD_BYTES, Session, Status, Supervisor};
 use weir_storage::SealedSegment;
 
+use self::turns::Turns;
 use super::attempt::Attempt;
 use super::error::Failure;
 use super::{ErrorKind, Fetched, Request};
@@ -66,6 +69,8 @@ pub(super) struct Plugin {
     /// When the current run of failed calls began, and its length.
     failures: Mutex<Option<(Instant, u32)>>,
     running_copies: AtomicUsize,
+    /// Of copies and of reads.
+    turns: [Turns; 2],
     threads: Handle,
 }
 
@@ -73,7 +78,7 @@ enum Call {
     Copy {
         size_bytes: u64,
     },
-    /// Its progress is the growth of `target`. Any count of bytes but `expected` is a failure.
+    /// Its progress is any change of `target`. Any count of bytes but `expected` is a failure.
     Read {
         target: Option<File>,
         expected: Option<u64>,
@@ -104,6 +109,7 @@ impl Plugin {
             download_prefix,
             failures: Mutex::default(),
             running_copies: AtomicUsize::new(0),
+            turns: Turns::of_copies_and_reads(),
             threads: Handle::current(),
         }))
     }
@@ -195,6 +201,12 @@ impl Plugin {
         let plugin = Arc::clone(self);
         let task = self.threads.spawn(async move {
             let _slot = attempt;
+            let failures = plugin.child.health().memory_failures;
+            let _turn = match call {
+                Call::Copy { .. } => plugin.turns[0].take(failures).await,
+                Call::Read { .. } => plugin.turns[1].take(failures).await,
+                Call::Delete => None,
+            };
             let session = plugin.child.session().await.map_err(Failure::unavailable)?;
             let copies = usize::from(matches!(call, Call::Copy { .. }));
             plugin.running_copies.fetch_add(copies, Ordering::Relaxed);
@@ -213,13 +225,14 @@ impl Plugin {
             Call::Delete => ("deletion", 0, None),
         };
         let timeout = self.timeout.saturating_add(Duration::from_secs(extra_seconds));
-        let (mut pending, mut written) = (pin!(session.call(body)), 0);
+        let progress =
+            || target.and_then(|file| file.metadata().ok()).map(|it| (it.len(), it.modified().ok()));
+        let (mut pending, mut written) = (pin!(session.call(body)), progress());
         let response = loop {
             if let Ok(response) = tokio::time::timeout(timeout, &mut pending).await {
                 break response.map_err(Failure::unavailable)?;
             }
-            let length = target.and_then(|file| file.metadata().ok()).map_or(0, |it| it.len());
-            if std::mem::replace(&mut written, length) == length {
+            if std::mem::replace(&mut written, progress()) == written {
                 let ms = timeout.as_millis();
                 session
                     .restart(format!("hung in a {what} for {ms} ms (remote.log.storage.plugin.timeout.ms)"));

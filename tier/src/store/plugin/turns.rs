@@ -1,0 +1,88 @@
+//! Lets fewer calls run at once after the child has run out of memory. The calls that failed together are retried together,
+//! and would otherwise exhaust its heap again.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::store::StoreKind;
+
+/// One halving is undone after this long without a failure.
+const RECOVER_AFTER: Duration = Duration::from_secs(3600);
+
+/// How often the number of calls is halved. Pure.
+#[derive(Default)]
+struct Halvings {
+    seen_failures: u64,
+    /// Their number at the last failure, and its time.
+    latest: Option<(u32, Instant)>,
+}
+
+impl Halvings {
+    /// `failures` is the child's total. The result is at most `most`.
+    fn update(&mut self, failures: u64, most: u32, now: Instant) -> u32 {
+        let left = self.latest.map_or(0, |(count, at)| {
+            u64::from(count).saturating_sub((now - at).as_secs() / RECOVER_AFTER.as_secs())
+        });
+        let new = failures.saturating_sub(self.seen_failures);
+        let count = (left + new).min(most.into()) as u32;
+        if new > 0 {
+            *self = Self { seen_failures: failures, latest: Some((count, now)) };
+        }
+        count
+    }
+}
+
+/// The slots of one kind of call. Each halving doubles the number that a call takes.
+pub(super) struct Turns {
+    what: &'static str,
+    count: u32,
+    slots: Semaphore,
+    halvings: Mutex<Halvings>,
+}
+
+impl Turns {
+    /// Those of copies and of reads. They are separate, so that a long copy delays no reader.
+    pub(super) fn of_copies_and_reads() -> [Self; 2] {
+        let limits = StoreKind::Plugin.limits();
+        [("copies", limits.uploads), ("reads", limits.downloads)].map(|(what, count)| Self {
+            what,
+            count: count as u32,
+            slots: Semaphore::new(count),
+            halvings: Mutex::default(),
+        })
+    }
+
+    /// Waits for a turn in a child that has run out of memory `failures` times.
+    pub(super) async fn take(&self, failures: u64) -> Option<SemaphorePermit<'_>> {
+        let (is_new, halved) = {
+            let mut halvings = self.halvings.lock();
+            (failures > halvings.seen_failures, halvings.update(failures, self.count.ilog2(), Instant::now()))
+        };
+        if is_new {
+            tracing::warn!(
+                "the storage plug-in ran out of memory, so its concurrent {} are limited to {} for an hour; raise \
+                 remote.log.storage.plugin.heap.bytes",
+                self.what,
+                self.count >> halved
+            );
+        }
+        // The semaphore is never closed.
+        self.slots.acquire_many(1 << halved).await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_failure_halves_the_calls_and_each_quiet_hour_doubles_them() {
+        let (mut halvings, start) = (Halvings::default(), Instant::now());
+        let counts = [(0, 0), (1, 0), (1, 59), (5, 59), (5, 119), (6, 120), (6, 240), (6, 900)].map(
+            |(failures, minutes)| halvings.update(failures, 2, start + Duration::from_secs(60 * minutes)),
+        );
+        assert_eq!(counts, [0, 1, 1, 2, 1, 2, 0, 0]);
+    }
+}
