@@ -11,6 +11,7 @@ use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
 use weir_tier::store::{ErrorKind, UploadSlot};
 
 use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
+use crate::replica::remote_log::UncheckedCopy;
 use crate::runtime::now_ms;
 
 impl RemoteLogManager {
@@ -47,6 +48,10 @@ impl RemoteLogManager {
             return Err(error.clone().into());
         }
         let log = Arc::clone(lead.partition.log());
+        if self.check_again(remote, &lead).await? {
+            remote.state.lock().waiting_since = None;
+            return Ok(true);
+        }
         self.copy_quota.wait().await;
         self.verify_before_copy(remote).await?;
         let (own, from) = (Arc::clone(&log), remote.copied_end(&log));
@@ -86,6 +91,39 @@ impl RemoteLogManager {
         copied?;
         remote.state.lock().waiting_since = None;
         Ok(remote.copied_end(&log) > from)
+    }
+
+    /// Repeats the check of a plug-in's last copy, if that has failed. Returns true once the copy has passed, and false if
+    /// a new copy is due.
+    async fn check_again(&self, remote: &Arc<RemoteLog>, lead: &Lead) -> Result<bool, TaskError> {
+        let found = {
+            let state = &mut *remote.state.lock();
+            let unchecked =
+                state.unchecked_copy.as_deref().filter(|it| it.is_stored && it.place.0 == lead.epoch);
+            let is_open = |it: &&RemoteSegment| it.state == SegmentState::CopyStarted && !it.is_deleting();
+            let found =
+                unchecked.and_then(|it| Some((*it, *state.table.get(it.place.1, it.id).filter(is_open)?)));
+            state.uploading = found.map(|(it, _)| it.id);
+            found
+        };
+        let Some((unchecked, segment)) = found else { return Ok(false) };
+        let described = remote.describe(&segment);
+        let outcome = match self.verify_copy(remote, &segment).await {
+            // The next leader deletes it.
+            _ if lead.is_deposed() => Ok(true),
+            Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
+            // Its successor has other custom metadata, so this is the last chance to delete it.
+            Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
+                self.delete_objects(remote, &described).await.map(|()| false)
+            }
+            Err(error) => Err(error),
+        };
+        let state = &mut *remote.state.lock();
+        state.uploading = None;
+        if let (Ok(_), Some(unchecked)) = (&outcome, &mut state.unchecked_copy) {
+            unchecked.is_stored = false;
+        }
+        outcome
     }
 
     async fn copy(
@@ -128,30 +166,47 @@ impl RemoteLogManager {
             self.discard_copy(&remote.describe(&segment)).await;
         }
         let mut described = remote.describe(&segment);
-        let size_bytes = sealed.size_bytes;
         let uploaded = self.upload(remote, lead, &mut described, sealed, slot).await;
-        if lead.is_deposed() {
-            self.discard_copy(&described).await;
-            self.metadata.refresh(remote).await?;
-        } else {
+        if !lead.is_deposed() {
             uploaded?;
-            self.verify_copy(remote, &segment).await?;
             if self.has_plugin() {
-                // The record may be committed although its write fails. A repeated copy would then delete a finished one.
-                remote.state.lock().own_copy = None;
+                let (place, mut state) = ((lead.epoch, segment.start_offset), remote.state.lock());
+                let earlier = state.unchecked_copy.take().map(|it| *it).filter(|it| it.place == place);
+                state.unchecked_copy =
+                    Some(Box::new(UncheckedCopy::new(segment.id, place, earlier, Instant::now())));
             }
-            let finished = [Change::Moved(segment.id, SegmentState::CopyFinished)];
-            self.in_turn(self.metadata.write(remote, &finished)).await?;
+            self.verify_copy(remote, &segment).await?;
+            return self.finish_copy(remote, &described).await;
         }
+        self.discard_copy(&described).await;
+        self.metadata.refresh(remote).await?;
+        self.conclude_copy(remote, &described).await
+    }
+
+    /// Records a copy that has passed its check.
+    async fn finish_copy(&self, remote: &Arc<RemoteLog>, described: &Described) -> Result<(), TaskError> {
+        if self.has_plugin() {
+            // The record may be committed although its write fails. A repeated copy would then delete a finished one.
+            let mut state = remote.state.lock();
+            (state.own_copy, state.unchecked_copy) = (None, None);
+        }
+        let finished = [Change::Moved(described.segment.id, SegmentState::CopyFinished)];
+        self.in_turn(self.metadata.write(remote, &finished)).await?;
+        self.conclude_copy(remote, described).await
+    }
+
+    /// Counts a copy or deletes it, as the metadata has decided.
+    async fn conclude_copy(&self, remote: &RemoteLog, described: &Described) -> Result<(), TaskError> {
+        let segment = described.segment;
         let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
         match state {
             Some(SegmentState::CopyFinished) => {}
             // The next leader deletes it.
             Some(SegmentState::CopyStarted) => return Ok(()),
             // The next leader has deleted it, perhaps before the last object was written.
-            _ => return self.delete_objects(remote, &described).await,
+            _ => return self.delete_objects(remote, described).await,
         }
-        self.reads.counters.copy_bytes.inc_by(size_bytes);
+        self.reads.counters.copy_bytes.inc_by(segment.size_bytes.into());
         tracing::info!(
             partition = %remote.id,
             base_offset = segment.start_offset,

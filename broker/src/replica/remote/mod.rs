@@ -167,6 +167,7 @@ pub(crate) struct RemoteLogManager {
     copy_turns: Semaphore,
     copy_quota: Quota,
     task_interval: std::time::Duration,
+    plugin_timeout: std::time::Duration,
     idle: tasks::IdleMeter,
 }
 
@@ -209,6 +210,7 @@ impl RemoteLogManager {
             }
         };
         let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).max(1) as u64;
+        let plugin_timeout_ms = config.get(keys::REMOTE_LOG_STORAGE_PLUGIN_TIMEOUT_MS).max(0) as u64;
         let manager = Self {
             logs: Mutex::new(logs.collect()),
             reads,
@@ -224,6 +226,7 @@ impl RemoteLogManager {
             copy_turns: Semaphore::new(tasks::CONCURRENCY),
             copy_quota: Quota::default(),
             task_interval: std::time::Duration::from_millis(interval_ms),
+            plugin_timeout: std::time::Duration::from_millis(plugin_timeout_ms),
             idle: tasks::IdleMeter::default(),
         };
         manager.set_quotas(config);

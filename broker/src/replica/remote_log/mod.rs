@@ -3,6 +3,7 @@
 
 mod error;
 mod replay;
+mod unchecked_copy;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,7 @@ use weir_tier::store::StoreError;
 pub(super) use self::error::CONFIRMATION_KEY;
 pub(crate) use self::error::TaskError;
 use self::replay::Replay;
+pub(super) use self::unchecked_copy::UncheckedCopy;
 use crate::runtime::now_ms;
 
 /// How long a read waits for its table to catch up before the client gets a retriable error.
@@ -54,6 +56,7 @@ pub(super) struct State {
     pub(super) uploading: Option<Uuid>,
     /// The last copy that this process started, while it may be repeated under its id.
     pub(super) own_copy: Option<Uuid>,
+    pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why nothing more is copied in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
     /// Unused by a standalone server.
@@ -86,6 +89,7 @@ impl RemoteLog {
                 table,
                 uploading: None,
                 own_copy: None,
+                unchecked_copy: None,
                 copy_refusal: None,
                 replay: Replay::default(),
                 waiting_since: None,

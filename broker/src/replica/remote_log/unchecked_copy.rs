@@ -1,0 +1,54 @@
+//! Decides when a plug-in's copy that cannot be read back is replaced. Pure.
+//!
+//! A plug-in may add every copy to a table, and delete nothing. A failed check is therefore repeated without the copy, and a
+//! segment is handed over only a few times in one leader epoch.
+
+use std::time::{Duration, Instant};
+
+use weir_protocol::wire::Uuid;
+
+/// Copies of one segment that the plug-in has completed.
+const MAX_COPIES: u32 = 5;
+
+/// A copy that the plug-in has completed, and that has not passed its check.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct UncheckedCopy {
+    pub(in crate::replica) id: Uuid,
+    /// The leader epoch and the segment's base offset.
+    pub(in crate::replica) place: (i32, i64),
+    /// False once it was deleted to be replaced.
+    pub(in crate::replica) is_stored: bool,
+    copies: u32,
+    since: Instant,
+}
+
+impl UncheckedCopy {
+    /// `earlier` is the copy of the same segment that this one replaces.
+    pub(in crate::replica) fn new(id: Uuid, place: (i32, i64), earlier: Option<Self>, now: Instant) -> Self {
+        Self { id, place, is_stored: true, copies: earlier.map_or(0, |it| it.copies) + 1, since: now }
+    }
+
+    /// The first copy is given up after `timeout`, and each further one after four times as long. The last one is kept.
+    pub(in crate::replica) fn is_given_up(&self, timeout: Duration, now: Instant) -> bool {
+        self.copies < MAX_COPIES && now - self.since >= timeout.saturating_mul(4_u32.pow(self.copies - 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_is_copied_five_times_at_growing_intervals() {
+        let start = Instant::now();
+        let (mut copy, mut repeated) = (UncheckedCopy::new(Uuid::ZERO, (0, 0), None, start), Vec::new());
+        for seconds in 0..10_000 {
+            let now = start + Duration::from_secs(seconds);
+            if copy.is_given_up(Duration::from_secs(2), now) {
+                copy = UncheckedCopy::new(Uuid::ZERO, (0, 0), Some(copy), now);
+                repeated.push(seconds);
+            }
+        }
+        assert_eq!(repeated, [2, 10, 42, 170]);
+    }
+}
