@@ -190,7 +190,7 @@ class Replay:
         for node in cluster.brokers.values():
             node.properties |= deployment.weir_properties(node)
             node.write_properties()
-            checked = weir("plan", "--takeover", node.file, *["--try-plugin"] * (node.id == 1))
+            checked = weir("plan", "--takeover", node.file, *["--try-plugin", "--while-running"] * (node.id == 1))
             check(node.id != 1 or "read offsets" in checked, checked)
         self.report("weir plan --takeover", "accepts all three brokers while Kafka runs, and reads a segment through the plug-in")
         self.roll(cluster, WEIR, list(cluster.brokers.values()))

@@ -123,6 +123,16 @@ def test_kafka_3_9_2(test):
     test.prove("no write, lock or connection while Kafka runs; blockers are named; weir then serves the data within the minimum budget")
 
 
+def test_stored_throttles_are_not_called_unknown(test):
+    server = Weir(test)
+    throttles = ["replica.alter.log.dirs.io.max.bytes.per.second", "leader.replication.throttled.rate", "follower.replication.throttled.rate"]
+    equal(server.wire().alter("1", dict.fromkeys(throttles, MIB), 4)[0], 0, "the error of IncrementalAlterConfigs")
+    server.stop()
+    warnings = report(test, server.dir / "server.properties")["warnings"]
+    equal([it for it in warnings if any(name in it["text"] for name in throttles)], [], "the warnings about throttles")
+    test.prove("the plan does not warn of the three throttles, which are applied")
+
+
 @pytest.mark.seconds(5)
 def test_the_minimum_budget_is_what_startup_needs(test):
     server = Weir(test, overrides=brokers.NO_RETENTION)

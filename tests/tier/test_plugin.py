@@ -13,12 +13,13 @@ from tier.partition import await_offset, check_history, first_result, health, of
 from tier.test_committed import interleaved
 from weirtest import jvm, measure, plugins, records
 from weirtest.kit import check, equal, wait_until
-from weirtest.tiered import EARLIEST_LOCAL, Tiered, await_offloaded
+from weirtest.tiered import EARLIEST_LOCAL, Tiered, await_offloaded, tiered_topic
 from weirtest.wire import TIME
 
 pytestmark = pytest.mark.jvm
 
 MIB = 1 << 20
+HEAP = "remote.log.storage.plugin.heap.bytes"
 
 
 def hosting(test, properties=None, version="3.9.2"):
@@ -80,7 +81,7 @@ def test_a_plugin_serves_transaction_indexes(test):
     ("hang", "hung in a"), ("crash", "exit status: 42"), ("short", "calls in a row"), ("throw", "calls in a row"), ("leak heap", "ran out of memory"),
     ("leak native", "MiB of memory"), pytest.param("leak direct", "ran out of memory", marks=pytest.mark.full)])
 def test_a_faulty_plugin_costs_only_remote_reads_and_copies(test, fault, reason):
-    with hosting(test, {} if "leak" in fault else {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
+    with hosting(test, {HEAP: 64 * MIB} if "leak" in fault else {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
         client = with_history(server, "t", 33)
         server.store.set_fault(fault)
         write(client, "t", 33, 93)
@@ -114,21 +115,104 @@ def test_too_much_custom_metadata_stops_copying(test):
         test.prove("the copy is deleted and not repeated, and the local segments stay")
 
 
-def test_the_plan_lists_and_tries_the_plugin(test):
+def test_streams_begin_only_at_positions_from_the_offset_index(test):
+    # The smallest cache downloads chunks of 256 KiB.
+    with hosting(test, {"remote.log.cache.bytes": 4 * MIB}) as server:
+        client = server.wire()
+        tiered_topic(client, "t")
+        write(client, "t", 0, 1200)
+        check(await_offloaded(server, "t") > 900, "the segment is too small")
+        equal(offset_of(client, "t", TIME + 700), 700, "the offset of a remote timestamp")
+        check_history(client, "t", 0, 1200)
+        equal((total(server, "copyrequests_total"), total(server, "fetcherrors_total")), (1, 0), "copies and failed reads")
+        test.prove("a plug-in that refuses other positions serves the check of a copy, batch headers and chunks")
+
+
+def test_a_copy_that_cannot_be_read_back_is_checked_again_and_not_repeated(test):
     with hosting(test) as server:
+        server.store.set_fault("unreadable")
+        client = server.wire()
+        small_topic(client, "t")
+        write(client, "t", 0, 33)
+        wait_until(lambda: total(server, "copyerrors_total") > 5, "several rounds of the copy task")
+        shown = json.dumps(health(server))
+        contains(shown, "reads are refused", "of t-0 at offset 0")
+        check("kafka-tiered-storage" not in shown, f"a key that the plug-in does not have is named: {shown}")
+        equal(len(server.segments("t")), 2, "the local segments")
+        server.store.set_fault("")
+        await_offloaded(server, "t")
+        check_history(client, "t", 0, 33)
+        equal((total(server, "copyrequests_total"), server.store.base_offsets("t")), (1, [0]), "copies and stored segments")
+        test.prove("the plug-in gets the segment once, and the copy counts as soon as it can be read")
+
+
+@pytest.mark.seconds(10)
+@pytest.mark.parametrize("heap", [None, 64 * MIB])
+def test_four_partitions_are_copied_through_upload_buffers_of_25_mib(test, heap):
+    with hosting(test, {HEAP: heap} if heap else {}) as server:
+        server.store.set_fault("throw")
+        client = server.wire()
+        small_topic(client, "t", 4)
+        for partition in range(4):
+            write(client, "t", 0, 33, partition)
+        server.store.set_fault("buffers")
+        for partition in range(4):
+            await_offloaded(server, "t", partition)
+        restarts = server.metric("weir_child_restarts_total")
+        check(restarts in ((1, 2) if heap else (0,)), f"{restarts} restarts")
+        equal(server.said("its concurrent copies are limited"), bool(heap), "whether fewer copies are announced")
+        test.prove(f"with {'a heap that is too small' if heap else 'the default heap'}, the child is restarted {restarts:.0f} times")
+
+
+def test_the_default_heap_grows_with_the_plugins_buffers_and_memory_cache(test):
+    def heap_mib(**settings):
+        properties = {"remote.log.storage.system.enable": "true", **plugins.Faulty(test.scratch / "store").properties(), **settings}
+        overrides = [part for name, value in properties.items() for part in ("--override", f"{name}={value}")]
+        return json.loads(run(test, "plan", *overrides, "--format", "json").stdout)["children"][0]["heap_bytes"] // MIB
+
+    def cache(kind):
+        return {"rsm.config.fetch.chunk.cache.class": f"io.aiven.kafka.tieredstorage.fetch.cache.{kind}ChunkCache",
+                "rsm.config.fetch.chunk.cache.size": 128 * MIB}
+    equal([heap_mib(), heap_mib(**cache("Disk")), heap_mib(**cache("Memory")), heap_mib(**cache("Memory"), **{HEAP: 100 * MIB}),
+           heap_mib(**{"rsm.config.storage.s3.multipart.upload.part.size": 50 * MIB})], [424, 424, 616, 100, 624], "the heaps in MiB")
+    test.prove("a memory cache and larger upload buffers raise the heap, unless the property is set")
+
+
+def test_a_child_gets_one_collector_both_compilers_and_sorted_jars(test):
+    os.environ |= {"JAVA_TOOL_OPTIONS": "-XX:+UseG1GC -Dkept='a b'", "JDK_JAVA_OPTIONS": "-XX:+UseZGC", "_JAVA_OPTIONS": "-Xms64g"}
+    with hosting(test, {"kafka.jvm.options": "-XX:+UseParallelGC"}) as server:
+        (child,) = jvm.children(server.pid)
+        command, variables = (Path(f"/proc/{child}/{name}").read_text().split("\0") for name in ("cmdline", "environ"))
+        equal([it for it in command if it.endswith("GC") or "Tiered" in it], ["-XX:+UseParallelGC"], "the options for collector and compilers")
+        equal([it for it in variables if it.split("=")[0].endswith(("JAVA_OPTIONS", "JAVA_TOOL_OPTIONS"))], ["JAVA_TOOL_OPTIONS=-Dkept='a b'"],
+              "the JVM's variables")
+        jars = [it for it in command[command.index("-cp") + 1].split(":") if it.startswith(str(jvm.libs("3.9.2"))) and "-test" not in it]
+        check(len(jars) > 20 and jars == sorted(jars), jars)
+        test.prove("collectors and sizes in the environment do not keep the child from starting")
+
+
+def test_the_plan_lists_and_tries_the_plugin(test):
+    cache, spare = test.scratch / "cache", test.scratch / "spare"
+    cache.mkdir()
+    spare.mkdir()
+    with hosting(test, {"rsm.config.cache": cache}) as server:
         with_history(server, "t")
         file = server.dir / "server.properties"
         plan = json.loads(run(test, "plan", file, "--format", "json").stdout)
         (child,) = plan["children"]
         equal(plan["container_bytes"], plan["limit_bytes"] + plan["socket_buffer_bytes"] + child["bytes"], "the container limit")
         contains(run(test, "plan", "--takeover", file).stdout, "--try-plugin")
-        contains(run(test, "plan", "--takeover", "--try-plugin", file).stdout, "read offsets 60 to 89 of t-0")
-        for override, words in (("remote.log.storage.manager.class.name=a.Typo", "ClassNotFoundException: a.Typo"),
-                                (f"rsm.config.root={test.scratch}", "NoSuchFileException"), (f"kafka.libs={test.scratch}", "no kafka-storage-api jar")):
-            contains(run(test, "plan", "--takeover", "--try-plugin", file, "--override", override, code=3).stdout, words)
+        (cache / "chunk").touch()
+        contains(run(test, "plan", "--takeover", "--try-plugin", file).stdout, "was not tried", "--while-running", "rsm.config.cache")
+        contains(run(test, "plan", "--takeover", "--try-plugin", "--while-running", file, "--override", f"rsm.config.cache={spare}").stdout,
+                 "read offsets 60 to 89 of t-0")
+        check((cache / "chunk").exists(), "the running node's cache was emptied")
     server.stop()
+    for override, words in (("remote.log.storage.manager.class.name=a.Typo", "ClassNotFoundException: a.Typo"),
+                            (f"rsm.config.root={test.scratch}", "NoSuchFileException"), (f"kafka.libs={test.scratch}", "no kafka-storage-api jar")):
+        contains(run(test, "plan", "--takeover", "--try-plugin", file, "--override", override, code=3).stdout, words)
     contains(run(test, "server", file, "--override", "remote.log.storage.manager.class.name=a.Typo", code=1).stderr, "a.Typo", "Tiered topics: t")
-    test.prove("the takeover check reads a segment, and names a wrong class, store or directory of jars; a wrong class refuses startup")
+    test.prove("the takeover check spares a running node's cache, reads a segment, and names a wrong class, store or directory of jars; a wrong class refuses startup")
 
 
 @pytest.mark.seconds(10)

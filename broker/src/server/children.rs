@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use weir_jvm::{Installation, Launch, Program};
+use weir_jvm::{Installation, Launch, Program, is_agent_option};
 use weir_metadata::properties::tiering::{StoreLocation, store_location, store_settings};
 use weir_metadata::properties::{BrokerConfig, keys};
-use weir_tier::store::PluginConfig;
+use weir_tier::store::{PluginConfig, StoreKind};
 
 use crate::plan::ChildPlan;
+
+const MIB: u64 = 1 << 20;
 
 /// A plug-in's settings have no types, so secrets are recognized by their names.
 const SECRET_WORDS: [&str; 15] = [
@@ -34,7 +36,39 @@ fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
         Program::Plugin => keys::REMOTE_LOG_STORAGE_PLUGIN_HEAP_BYTES,
         _ => keys::KAFKA_CONTROLLER_HEAP_BYTES,
     };
-    (config.get(key).max(0) as u64, key.name)
+    let is_derived = program == Program::Plugin && !config.is_set(key.name);
+    (
+        if is_derived { plugin_heap_bytes(&store_settings(config)) } else { config.get(key).max(0) as u64 },
+        key.name,
+    )
+}
+
+/// The heap for the buffers of all concurrent calls. The sizes and the settings that raise them are those of Aiven's
+/// plug-in; without such settings the result is the property's default.
+fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
+    /// Classes' data, the store's client, and caches of manifests and indexes.
+    const BASE_BYTES: u64 = 64 * MIB;
+    const UPLOAD_BUFFERS: [&str; 3] = [
+        "storage.s3.multipart.upload.part.size",
+        "storage.gcs.resumable.upload.chunk.size",
+        "storage.azure.upload.block.size",
+    ];
+    // The limit keeps the sum from overflowing.
+    let size = |name: &str| {
+        settings.get(name).and_then(|it| it.trim().parse::<u64>().ok()).unwrap_or(0).min(1 << 40)
+    };
+    let chunk = size("chunk.size").max(4 * MIB);
+    let upload_buffer = UPLOAD_BUFFERS.into_iter().map(size).fold(25 * MIB, u64::max);
+    // A client may copy its buffer, and compression and encryption each copy a chunk.
+    let copy = 2 * (upload_buffer + chunk);
+    let read = size("fetch.chunk.cache.prefetch.max.size").max(4 * chunk);
+    let is_on_heap = settings.get("fetch.chunk.cache.class").is_some_and(|it| it.contains("Memory"));
+    let caches =
+        size("fetch.indexes.cache.size") + if is_on_heap { size("fetch.chunk.cache.size") } else { 0 };
+    let (copies, reads) =
+        (StoreKind::Plugin.reserved_uploads() as u64, StoreKind::Plugin.download_slots() as u64);
+    // Long-lived objects must fit in the old generation, which is two thirds of the heap.
+    (BASE_BYTES + copies * copy + reads * read + caches * 3 / 2).next_multiple_of(MIB)
 }
 
 /// The class of the storage plug-in that this node hosts.
@@ -78,8 +112,16 @@ pub(super) fn launch(
     let jaas_file =
         written.get("sasl.jaas.config.file").map(|it| it.value.trim_ascii()).filter(|it| !it.is_empty());
     launch.options.extend(jaas_file.map(|path| format!("-Djava.security.auth.login.config={path}")));
-    let options = written.get("kafka.jvm.options").map_or("", |it| &it.value);
-    launch.options.extend(options.split_whitespace().map(str::to_owned));
+    let options = |name: &str| written.get(name).map_or("", |it| &it.value).split_whitespace();
+    let (inherits_agents, own) = match program {
+        Program::Controller => (true, Some("kafka.controller.jvm.options")),
+        Program::Plugin => (!config.is_combined_node(), Some("remote.log.storage.plugin.jvm.options")),
+        _ => (false, None),
+    };
+    // Two children cannot listen on one port.
+    let shared = options("kafka.jvm.options").filter(|it| inherits_agents || !is_agent_option(it));
+    launch.options.extend(shared.chain(own.into_iter().flat_map(options)).map(str::to_owned));
+    launch.inherits_agents = inherits_agents;
     let is_secret = |name: &str| {
         written.is_provided(name) || SECRET_WORDS.iter().any(|it| name.to_lowercase().contains(it))
     };
@@ -97,10 +139,15 @@ fn with_quoted_parts(secret: &str) -> impl Iterator<Item = String> {
     std::iter::once(secret).chain(secret.split('"').skip(1).step_by(2)).map(str::to_owned)
 }
 
-pub(super) fn plugin(config: &BrokerConfig, class: String) -> Result<PluginConfig, String> {
+/// `is_trial`: the node may be running, and have the ports that the options name.
+pub(super) fn plugin(config: &BrokerConfig, class: String, is_trial: bool) -> Result<PluginConfig, String> {
     let timeout = Duration::from_millis(config.get(keys::REMOTE_LOG_STORAGE_PLUGIN_TIMEOUT_MS).max(0) as u64);
     let mut launch = launch(config, Program::Plugin, store_settings(config))?;
     launch.timeout = launch.timeout.max(timeout);
+    if is_trial {
+        launch.inherits_agents = false;
+        launch.options.retain(|it| !is_agent_option(it));
+    }
     let mut plugin = PluginConfig::new(class, config.node_id(), launch);
     plugin.class_path = config.get(keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_PATH).unwrap_or_default();
     plugin.max_custom_bytes = config.get(keys::REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES).max(0) as usize;

@@ -208,7 +208,7 @@ pub(super) async fn open(
 
 /// As in Kafka, a plug-in that cannot be loaded or configured refuses startup. One that hangs does not.
 async fn open_plugin(config: &BrokerConfig, class: String, budget: &Budget) -> Result<Store, String> {
-    let mut plugin = children::plugin(config, class)?;
+    let mut plugin = children::plugin(config, class, false)?;
     plugin.cache_dir = Some(cache_config(config, 0).dir);
     let store = Store::open_plugin(plugin, budget.clone()).map_err(|error| error.to_string())?;
     if let Some(child) = store.child() {

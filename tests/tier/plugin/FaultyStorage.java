@@ -1,8 +1,10 @@
 package weirtest;
 
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
+import java.lang.ref.Reference;
 import java.nio.ByteBuffer;
 import java.nio.channels.Channels;
 import java.nio.channels.FileChannel;
@@ -12,10 +14,16 @@ import java.nio.file.StandardOpenOption;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.zip.Deflater;
+import org.apache.kafka.server.log.remote.storage.RemoteLogSegmentMetadata;
+import org.apache.kafka.server.log.remote.storage.RemoteStorageException;
 
-/** Stores segments in the directory `rsm.config.root`, and has the fault that the file `rsm.config.faults` names. */
+/**
+ * Stores segments in the directory `rsm.config.root`, and has the fault that the file `rsm.config.faults` names. It refuses
+ * positions that Kafka would not ask for, and empties the directory `rsm.config.cache` when it starts.
+ */
 public final class FaultyStorage extends OneFileStorage {
     private final List<Object> leaked = new CopyOnWriteArrayList<>();
     private Path root;
@@ -30,6 +38,28 @@ public final class FaultyStorage extends OneFileStorage {
         if (!(configs.get("broker.id") instanceof Integer) || password == null) {
             throw new IllegalArgumentException("needs broker.id and password, but got " + configs.keySet());
         }
+        if (configs.get("cache") instanceof String cache) {
+            for (File file : new File(cache).listFiles()) {
+                file.delete();
+            }
+        }
+    }
+
+    @Override
+    public InputStream fetchLogSegment(RemoteLogSegmentMetadata segment, int start) throws RemoteStorageException {
+        if (start > 0) {
+            try (InputStream index = fetchIndex(segment, IndexType.OFFSET)) {
+                ByteBuffer entries = ByteBuffer.wrap(index.readAllBytes());
+                do {
+                    if (!entries.hasRemaining()) {
+                        throw new IOException("position " + start + " is not in the offset index");
+                    }
+                } while ((int) entries.getLong() != start);
+            } catch (IOException error) {
+                throw new RemoteStorageException(error);
+            }
+        }
+        return super.fetchLogSegment(segment, start);
     }
 
     /** Returns the fault, if it does. */
@@ -63,20 +93,29 @@ public final class FaultyStorage extends OneFileStorage {
     OutputStream create(String name) throws IOException {
         Files.createDirectories(root.resolve(name).getParent());
         Path file = Files.createFile(root.resolve(name));
-        return misbehave().equals("short") ? OutputStream.nullOutputStream() : Files.newOutputStream(file, StandardOpenOption.APPEND);
+        String fault = misbehave();
+        if (fault.equals("buffers")) {
+            byte[] buffer = new byte[25 << 20];
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(500));
+            Reference.reachabilityFence(buffer);
+        }
+        return fault.equals("short") ? OutputStream.nullOutputStream() : Files.newOutputStream(file, StandardOpenOption.APPEND);
     }
 
     @Override
     InputStream open(String name, long position) throws IOException {
-        if (misbehave().equals("short")) {
+        String fault = misbehave();
+        if (fault.equals("short")) {
             return InputStream.nullInputStream();
+        } else if (fault.equals("unreadable")) {
+            throw new IOException("reads are refused");
         }
         return Channels.newInputStream(FileChannel.open(root.resolve(name)).position(position));
     }
 
     @Override
     void delete(String name) throws IOException {
-        if (!Files.readString(faults).isEmpty()) {
+        if (!List.of("", "buffers", "unreadable").contains(Files.readString(faults))) {
             throw new IOException("deletions fail during a fault");
         }
         Files.deleteIfExists(root.resolve(name));

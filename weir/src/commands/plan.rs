@@ -17,9 +17,12 @@ pub(crate) struct Arguments {
     /// Check, read-only, whether weir can replace the Kafka node with these properties; exit code 3 if it cannot
     #[arg(long, conflicts_with = "jvm")]
     takeover: bool,
-    /// With --takeover: also load the node's storage plug-in, and read one segment from the remote store
+    /// With --takeover: if the node is stopped, also load its storage plug-in and read one segment from the remote store
     #[arg(long, requires = "takeover")]
     try_plugin: bool,
+    /// With --try-plugin: do so even while the node runs. A plug-in that starts may empty its cache, so give it other paths with --override
+    #[arg(long, requires = "try_plugin")]
+    while_running: bool,
     /// Output format
     #[arg(long, default_value = "text", value_parser = ["text", "json"])]
     format: String,
@@ -50,6 +53,7 @@ fn plan_server(arguments: &Arguments) -> Result<ExitCode, String> {
         return super::plan_takeover::run(
             &arguments.properties,
             arguments.try_plugin,
+            arguments.while_running,
             arguments.format == "json",
         );
     }

@@ -29,6 +29,7 @@ const FROM_ZOOKEEPER: &str = "this broker runs in ZooKeeper mode, and weir needs
 pub(crate) fn run(
     properties: &PropertyArguments,
     tries_plugin: bool,
+    while_running: bool,
     as_json: bool,
 ) -> Result<ExitCode, String> {
     // A file that cannot be read says nothing about the node: that is a failure, not a verdict.
@@ -45,7 +46,13 @@ pub(crate) fn run(
         }
         Ok((loaded, environment)) => {
             report = takeover::check(&loaded.config);
-            if tries_plugin {
+            let dirs = loaded.config.log_dirs();
+            let holders: Vec<_> =
+                dirs.iter().filter_map(|dir| lock_on(Path::new(dir))).map(|it| it.pid).collect();
+            is_running = Some(!holders.is_empty());
+            if tries_plugin && is_running == Some(true) && !while_running {
+                takeover::decline_plugin(&loaded.config, &mut report);
+            } else if tries_plugin {
                 takeover::try_plugin(&loaded.config, &mut report);
             }
             for finding in report.blockers.iter_mut().chain(&mut report.warnings) {
@@ -56,11 +63,7 @@ pub(crate) fn run(
             super::warn_of(&applied);
             let warnings = warnings.iter().chain(&loaded.notes).filter(|it| it.level == NoteLevel::Warning);
             report.warnings.extend(warnings.map(|note| Finding::new("properties", note.to_string())));
-            let dirs = loaded.config.log_dirs();
-            let holders: Vec<_> =
-                dirs.iter().filter_map(|dir| lock_on(Path::new(dir))).map(|it| it.pid).collect();
             super::plan_ports::check(&loaded.config, &holders, &mut report);
-            is_running = Some(!holders.is_empty());
         }
     }
     if !report.blockers.is_empty() && properties.is_in_zookeeper_mode() {

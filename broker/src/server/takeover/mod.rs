@@ -24,7 +24,7 @@ use weir_storage::MetaProperties;
 use weir_storage::disk::Disk;
 use weir_storage::log_dir::META_PROPERTIES;
 
-pub use self::plugin::try_plugin;
+pub use self::plugin::{decline_plugin, try_plugin};
 pub use self::sizing::Budget;
 use super::{children, config, plan_of, release, tiering};
 use crate::cluster::member::check_features;

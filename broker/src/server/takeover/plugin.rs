@@ -5,8 +5,8 @@ use std::path::Path;
 
 use weir_budget::Budget;
 use weir_jvm::Program;
-use weir_metadata::properties::BrokerConfig;
-use weir_metadata::properties::tiering::METADATA_TOPIC;
+use weir_metadata::properties::tiering::{METADATA_TOPIC, store_settings};
+use weir_metadata::properties::{BrokerConfig, keys};
 use weir_storage::disk::Disk;
 use weir_storage::{DirName, parse_dir_name};
 use weir_tier::cache::{Cache, CacheConfig};
@@ -14,12 +14,13 @@ use weir_tier::metadata::{Described, Readable, record};
 use weir_tier::segment::Segments;
 use weir_tier::store::Store;
 
-use super::{Finding, Report};
+use super::{Finding, Report, some_of};
 use crate::replica::remote::Tables;
 use crate::replica::segment_files;
 use crate::server::children;
 
 const ID: &str = "tiered-storage";
+const NO_PLUGIN: &str = "there is no plug-in to try: these properties enable none";
 const CACHE_BYTES: u64 = 256 << 20;
 const READ_BYTES: u64 = 8 << 20;
 
@@ -37,11 +38,30 @@ pub(super) fn check(config: &BrokerConfig, report: &mut Report) {
     report.not_checked.push(Finding::new("budget", text));
 }
 
-/// Starts the node's plug-in and checks the CRCs of one remote segment. It writes only to the temporary directory, and asks the
-/// plug-in only to read. It blocks.
+/// Reports that the plug-in was not tried because the node is running, and how to try it safely.
+pub fn decline_plugin(config: &BrokerConfig, report: &mut Report) {
+    let Some(class) = children::plugin_class(config) else { return report.warn(ID, NO_PLUGIN) };
+    let prefix = config.get(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX);
+    let settings = store_settings(config);
+    let dirs = settings.iter().filter(|(_, value)| Path::new(value.trim()).is_dir());
+    let dirs = some_of(dirs.map(|(name, _)| format!("{prefix}{name}")));
+    let hint =
+        if dirs.is_empty() { dirs } else { format!(". These settings name local directories: {dirs}") };
+    let text = format!(
+        "{class} was not tried, because the node is running and a second instance may empty its cache or take its ports. Stop \
+         the node, or add --while-running and give each cache an empty directory with --override NAME=DIR{hint}"
+    );
+    report.not_checked.retain(|it| it.id != ID);
+    report.not_checked.push(Finding::new(ID, "whether the storage plug-in loads and can read"));
+    report.warn(ID, text);
+}
+
+/// Starts the node's plug-in and checks the CRCs of one remote segment. It asks the plug-in only to read, but a plug-in that
+/// starts may write what it likes, and empty the cache of another instance. Use it beside a running node only with the
+/// operator's consent. It blocks.
 pub fn try_plugin(config: &BrokerConfig, report: &mut Report) {
     let Some(class) = children::plugin_class(config) else {
-        return report.warn(ID, "there is no plug-in to try: these properties enable none");
+        return report.warn(ID, NO_PLUGIN);
     };
     if report.blockers.iter().any(|it| it.id == ID) {
         return;
@@ -63,7 +83,7 @@ pub fn try_plugin(config: &BrokerConfig, report: &mut Report) {
 
 async fn load_and_read(config: &BrokerConfig, class: String) -> Outcome<Option<String>> {
     let budget = Budget::root("takeover", 1 << 40);
-    let store = Store::open_plugin(children::plugin(config, class)?, budget.clone())?;
+    let store = Store::open_plugin(children::plugin(config, class, true)?, budget.clone())?;
     let child = store.child().expect("a plug-in has a child");
     let read = async {
         child.session().await?;
