@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::cluster::link::ControllerLink;
 use crate::cluster::member::{self, Member, Observer, Phase, Registration};
 use crate::cluster::quorum::ObservedLog;
-use crate::net::peer::{Dialer, Peers};
+use crate::net::peer::{Dialer, Endpoint, Peers};
 use crate::plan::Memory;
 
 /// As `/health` names it once it has failed.
@@ -71,7 +71,9 @@ impl Joining {
         }
         let link = ControllerLink::new(Dialer::controller(config, memory).map_err(ServerError::Cluster)?);
         let peers = Peers::new(Dialer::inter_broker(config, memory, sockets).map_err(ServerError::Cluster)?);
-        let probed = member::probe(config, link.dialer()).await.map_err(ServerError::Cluster)?;
+        let voters = ObservedLog::stored_voters(dir, link.dialer().listener_name()).into_iter();
+        let voters: Vec<_> = voters.map(|(node_id, host, port)| Endpoint { node_id, host, port }).collect();
+        let probed = member::probe(config, link.dialer(), &voters).await.map_err(ServerError::Cluster)?;
         let identity = identify(config, logs, &probed.cluster_id)?;
 
         let membership = Membership(Member::new(config, link, peers, memory));
@@ -80,7 +82,7 @@ impl Joining {
         let place = (Arc::clone(logs.shared()), Arc::clone(dir));
         let observer = Observer::open(&membership, config, &identity.cluster_id, place, &options, memory)?;
         let log = Arc::clone(observer.log());
-        membership.spawn("weir-metadata", move |member| observer.run(member)).map_err(no_thread)?;
+        membership.spawn("weir-metadata", move |member| observer.run(member, voters)).map_err(no_thread)?;
         let image = wait_until_caught_up(&membership, config).await?;
         let features = image.features();
         let levels = features.levels().iter().map(|(name, level)| (name.as_str(), *level));
@@ -121,8 +123,11 @@ impl Joining {
         member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
         // It would keep a copy of whatever changes meanwhile.
         self.image = MetadataImage::empty();
-        let is_registered =
-            |image: &MetadataImage| (0..=image.last_offset()).contains(&member.broker_epoch());
+        // The epoch is not always the record's offset: a dynamic quorum may put a control record there.
+        let is_registered = |image: &MetadataImage| {
+            let registered = image.cluster().broker(config.node_id());
+            registered.is_some_and(|it| (0..=it.broker_epoch).contains(&member.broker_epoch()))
+        };
         self.image =
             member.wait_for(|it| is_registered(&it.image)).await.map_err(ServerError::Cluster)?.image;
         member.check_registration(&self.image).map_err(ServerError::Cluster)?;

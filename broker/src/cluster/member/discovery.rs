@@ -1,15 +1,30 @@
 //! Decides which controller the observer asks next, from the quorum leader that the responses name. Pure.
 
+use std::net::IpAddr;
+
 use weir_metadata::properties::{BrokerConfig, cluster};
 
 use crate::net::peer::Endpoint;
 
-/// The controllers that the properties name. A bootstrap server has the id -1.
+/// The controllers that the properties name, and a combined node's own one. Only a static voter has an id other than -1.
 pub(super) fn configured(config: &BrokerConfig) -> Vec<Endpoint> {
     let controllers = cluster::controllers(config).into_iter();
-    controllers
+    let mut endpoints: Vec<_> = controllers
         .map(|it| Endpoint { node_id: it.node_id.unwrap_or(-1), host: it.host, port: it.port })
-        .collect()
+        .collect();
+    let is_named = |own: &Endpoint| endpoints.iter().any(|it| it.node_id == config.node_id() || it == own);
+    let own = own_controller(config).filter(|own| !is_named(own));
+    endpoints.extend(own);
+    endpoints
+}
+
+fn own_controller(config: &BrokerConfig) -> Option<Endpoint> {
+    let (name, _) = cluster::controller_listener(config).filter(|_| config.is_combined_node())?;
+    let listener = config.listeners().controller.iter().find(|it| it.name == name)?;
+    let is_any =
+        listener.host.is_empty() || listener.host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+    let host = if is_any { "localhost" } else { &listener.host };
+    Some(Endpoint { node_id: -1, host: host.to_owned(), port: listener.port })
 }
 
 #[derive(Debug)]

@@ -114,8 +114,9 @@ impl Observer {
         self.log.log()
     }
 
-    /// Runs until the member is stopped, or the log cannot be followed any further.
-    pub(crate) fn run(mut self, member: &Member) -> Result<(), String> {
+    /// Runs until the member is stopped, or the log cannot be followed any further. `stored_voters` are asked too until it
+    /// has caught up, because the records that name them may not be applied yet.
+    pub(crate) fn run(mut self, member: &Member, mut stored_voters: Vec<Endpoint>) -> Result<(), String> {
         let runtime = OwnRuntime::new()?;
         let fetch_timeout = millis(&self.config, keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);
         let first_backoff = millis(&self.config, keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS);
@@ -124,7 +125,10 @@ impl Observer {
             let voters = self.log.voters(self.dialer.listener_name());
             let voters =
                 voters.map(|(node_id, host, port)| Endpoint { node_id, host: host.to_owned(), port });
-            self.discovery.set_voters(voters.collect());
+            if member.status.borrow().has_caught_up {
+                stored_voters.clear();
+            }
+            self.discovery.set_voters(stored_voters.iter().cloned().chain(voters).collect());
             let target = self.discovery.target();
             let outcome = self.round(member, &runtime, &target);
             self.charge.release_buffers();

@@ -25,8 +25,18 @@ pub(crate) struct Probed {
 }
 
 /// Waits up to `initial.broker.registration.timeout.ms` for a controller, and refuses a cluster with unsupported features.
-pub(crate) async fn probe(config: &BrokerConfig, dialer: &Dialer) -> Result<Probed, String> {
-    let (dialer, controllers) = (dialer.named("probe"), discovery::configured(config));
+/// The `stored_voters` of a dynamic quorum are asked too, because its bootstrap servers may be down or retired.
+pub(crate) async fn probe(
+    config: &BrokerConfig,
+    dialer: &Dialer,
+    stored_voters: &[Endpoint],
+) -> Result<Probed, String> {
+    let (dialer, mut controllers) = (dialer.named("probe"), discovery::configured(config));
+    for voter in stored_voters {
+        if !controllers.iter().any(|it| it.host == voter.host && it.port == voter.port) {
+            controllers.push(voter.clone());
+        }
+    }
     let limit = millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
     let mut timeout = millis(config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
     let (began, mut logged) = (Instant::now(), None::<Instant>);

@@ -61,7 +61,30 @@ pub(crate) fn was_sole_voter(log_dir: &Path, node_id: i32) -> bool {
     state.ok().flatten().is_some_and(|it| it.is_voter && it.is_alone && !it.is_observer)
 }
 
+/// The quorum records at the end of the log in `dir`, committed or not. It writes nothing.
+fn latest_quorum(disk: &Disk, dir: &Path) -> io::Result<Quorum> {
+    let newest = snapshot::list(disk, dir)?.pop();
+    let from = newest.as_ref().map_or(0, |file| file.end_offset);
+    let mut quorum = newest.and_then(|file| snapshot::read_quorum(disk, &file).ok()).unwrap_or_default();
+    // A voter may have been added since the snapshot. A corrupt tail is left to the log's recovery.
+    let _ = segment_files::for_each_batch(dir, from, |batch| {
+        if !batch.header.is_control() {
+            return Ok::<(), MetadataLogError>(());
+        }
+        batch.for_each_record(TOPIC, |record| Ok(snapshot::take_control(&mut quorum, TOPIC, record)?))
+    });
+    Ok(quorum)
+}
+
 impl ObservedLog {
+    /// Id, host and port on `listener` of each voter that Kafka's metadata log in `log_dir` names. Empty for a static quorum, and
+    /// for a log that cannot be read.
+    pub(crate) fn stored_voters(log_dir: &LogDir, listener: &str) -> Vec<(i32, String, u16)> {
+        let quorum =
+            latest_quorum(log_dir.disk(), &log_dir.path().join(format!("{TOPIC}-0"))).unwrap_or_default();
+        quorum.endpoints(listener).map(|(id, host, port)| (id, host.to_owned(), port)).collect()
+    }
+
     /// Refuses the directory of a controller or a standalone server. It writes nothing.
     pub(crate) fn check_is_observers(log_dir: &LogDir, node_id: i32) -> Result<(), MetadataLogError> {
         let (disk, dir) = (log_dir.disk(), log_dir.path().join(format!("{TOPIC}-0")));
@@ -73,16 +96,7 @@ impl ObservedLog {
         if state.is_some_and(|it| it.is_observer) {
             return Ok(());
         }
-        let newest = snapshot::list(disk, &dir).map_err(io_error)?.pop();
-        let from = newest.as_ref().map_or(0, |file| file.end_offset);
-        let mut quorum = newest.and_then(|file| snapshot::read_quorum(disk, &file).ok()).unwrap_or_default();
-        // A voter may have been added since the snapshot. A corrupt tail is left to the log's recovery.
-        let _ = segment_files::for_each_batch(&dir, from, |batch| {
-            if !batch.header.is_control() {
-                return Ok::<(), MetadataLogError>(());
-            }
-            batch.for_each_record(TOPIC, |record| Ok(snapshot::take_control(&mut quorum, TOPIC, record)?))
-        });
+        let quorum = latest_quorum(disk, &dir).map_err(io_error)?;
         if state::is_voters_log(state, quorum.voter_ids(), node_id) {
             return Err(MetadataLogError::OwnQuorum { dir, node_id });
         }
