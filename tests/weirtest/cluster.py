@@ -147,7 +147,9 @@ class Cluster:
         node.addresses, node.ports = controller.addresses | node.addresses, controller.ports | node.ports
         node.properties = own | node.properties | {
             **{name: f"{node.properties[name]},{own[name]}" for name in ("process.roles", "listeners", "advertised.listeners")},
-            "controller.listener.names": own["controller.listener.names"], "kafka.libs": jvm.libs(self.version)}
+            "controller.listener.names": own["controller.listener.names"], "kafka.libs": jvm.libs(self.version),
+            # As for the other short-lived JVMs, the second compiler would only take CPU time.
+            "kafka.controller.jvm.options": "-XX:TieredStopAtLevel=1"}
         self.voters[node.id] = node
 
     def _advertised(self, node, proxied):

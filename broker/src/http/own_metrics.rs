@@ -31,7 +31,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
 
 async fn authorization(page: &mut Page, broker: &Broker) -> Written {
     page.gauge("weir_acls", "Stored ACLs", broker.image().security().acls().len()).await?;
-    let denials = broker.telemetry.metrics.denials.get();
+    let of_controller = broker.controller_process.as_ref().map_or(0, |it| it.health().denials);
+    let denials = broker.telemetry.metrics.denials.get() + of_controller;
     page.counter("weir_authorization_denials", "Operations that the authorizer denied", denials).await
 }
 

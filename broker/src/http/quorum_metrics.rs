@@ -1,6 +1,9 @@
-//! The part of `/metrics` about the metadata log: a standalone server's controller, or a cluster member's observer.
+//! The part of `/metrics` about the metadata log: a standalone server's controller, or a cluster member's observer and
+//! its child controller.
 
 use std::time::Instant;
+
+use weir_jvm::{Metrics, Supervisor};
 
 use super::text::{Gone, Kind, Page, QUANTILES};
 use crate::broker::{Broker, Role, StandaloneRole};
@@ -12,6 +15,7 @@ type Written = Result<(), Gone>;
 /// Kafka's `raft-metrics` as Confluent's and Strimzi's JMX exporter rules name them, each with its label for the state.
 const RAFT: [(&str, &str); 2] =
     [("kafka_server_raft_metrics_", "state"), ("kafka_server_raftmetrics_", "current_state")];
+const CHILD_HELP: &str = "As Kafka's controller on this node reports it";
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     match &broker.role {
@@ -20,14 +24,11 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     }
 }
 
-/// The other controller metrics are the controllers' own: sums over a cluster must not count them again.
+/// A combined node has its controller's metrics. Other members have only `activecontrollercount`: sums over a cluster must
+/// not count the controllers' figures again.
 async fn observer(page: &mut Page, broker: &Broker, member: &Member) -> Written {
-    page.gauge(
-        "kafka_controller_kafkacontroller_activecontrollercount",
-        "Always 0: this node is not a controller",
-        0,
-    )
-    .await?;
+    let controller = broker.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
+    child_controller(page, &controller).await?;
     let (applied, is_fenced) = {
         let image = broker.image();
         (image.provenance(), member.is_fenced(&image))
@@ -51,7 +52,10 @@ async fn observer(page: &mut Page, broker: &Broker, member: &Member) -> Written 
     };
     let help = "Metadata records fetched per second in the last minutes";
     let fetched = ("fetch_records_rate", help, member.fetched_records.per_second(Instant::now()));
-    raft(page, broker, "observer", quorum, &[fetched]).await?;
+    match controller.series().find(|it| it.0 == "raft_current_state") {
+        Some((_, state, _)) => child_raft(page, &controller, state).await?,
+        None => raft(page, broker, "observer", quorum, &[fetched]).await?,
+    }
     let channel = &member.channel_metrics;
     for (name, help, counter) in [
         ("request", "Requests for the metadata log and its snapshots", &channel.requests),
@@ -77,6 +81,44 @@ async fn observer(page: &mut Page, broker: &Broker, member: &Member) -> Written 
         u8::from(is_lost),
     )
     .await
+}
+
+/// The MBeans of `kafka.controller`, under the names that the JMX exporter's rules give them.
+async fn child_controller(page: &mut Page, metrics: &Metrics) -> Written {
+    const ACTIVE: &str = "kafkacontroller_activecontrollercount";
+    let is_active = metrics.get(ACTIVE).unwrap_or(0.0);
+    page.gauge(&format!("kafka_controller_{ACTIVE}"), "1 if this node is the active controller", is_active)
+        .await?;
+    let mut family = "";
+    for (name, quantile, value) in metrics.series() {
+        if name == ACTIVE || name.starts_with("raft_") || name.starts_with("tls_") {
+            continue;
+        }
+        if let Some(meter) = name.strip_suffix("persec") {
+            page.meter(&format!("kafka_controller_{meter}"), CHILD_HELP, value as u64).await?;
+            continue;
+        }
+        if std::mem::replace(&mut family, name) != name {
+            page.family(&format!("kafka_controller_{name}"), CHILD_HELP, Kind::Gauge).await?;
+        }
+        let labels = [("quantile", quantile)];
+        page.value(if quantile.is_empty() { &[] } else { &labels }, value).await?;
+    }
+    Ok(())
+}
+
+/// The `raft-metrics` of a child controller, which is the node's member of the quorum.
+async fn child_raft(page: &mut Page, metrics: &Metrics, state: &str) -> Written {
+    for (prefix, label) in RAFT {
+        page.family(&format!("{prefix}current_state"), "Role in the metadata quorum", Kind::Gauge).await?;
+        page.value(&[(label, state)], 1).await?;
+        for (name, label, value) in metrics.series() {
+            if let (Some(name), "") = (name.strip_prefix("raft_"), label) {
+                page.gauge(&format!("{prefix}{name}"), CHILD_HELP, value).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn own_controller(page: &mut Page, broker: &Broker, role: &StandaloneRole) -> Written {

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use weir_jvm::Supervisor;
+
 use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
 
@@ -14,15 +16,25 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
             page.value(&[("listener", &it.listener.name), ("result", result)], count.load(Relaxed)).await?;
         }
     }
+    let controller = broker.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
+    let listener =
+        broker.static_config.listeners().controller.iter().find(|it| it.security_protocol.uses_tls());
+    let of_controller = |name: &str| Some((listener?.name.as_str(), controller.get(name)?));
     let help = "When the listener's certificate expires, in seconds since 1970";
     page.family("weir_tls_certificate_expiry_timestamp_seconds", help, Kind::Gauge).await?;
     for it in tls.listeners() {
         page.value(&[("listener", &it.listener.name)], it.certificate().not_after).await?;
     }
+    if let Some((listener, seconds)) = of_controller("tls_expiry") {
+        page.value(&[("listener", listener)], seconds).await?;
+    }
     let help = "1 while changed stores do not load and the listener uses the previous ones";
     page.family("weir_tls_reload_failed", help, Kind::Gauge).await?;
     for it in tls.listeners() {
         page.value(&[("listener", &it.listener.name)], u8::from(it.is_stale.load(Relaxed))).await?;
+    }
+    if let Some((listener, is_stale)) = of_controller("tls_reload_failed") {
+        page.value(&[("listener", listener)], is_stale).await?;
     }
     Ok(())
 }

@@ -3,15 +3,59 @@
 //! The controller takes over the lock of the metadata directory. While it restarts, a second broker for this node still
 //! cannot touch a partition: it opens its logs only once it is registered, which this broker's session prevents.
 
-use weir_jvm::{Launch, Program, Supervisor};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use weir_jvm::{Denial, Launch, Program, Supervisor};
 use weir_metadata::properties::combined::{controller_properties, format_properties};
 use weir_metadata::properties::{BrokerConfig, keys};
-use weir_storage::LogManager;
+use weir_storage::{LogManager, StorageError};
 
 use super::error::ServerError;
 use super::{children, config, directories};
 use crate::cluster::member::millis;
 use crate::cluster::quorum;
+use crate::telemetry::LogLimiter;
+
+/// How long the controller of a killed weir may take to exit.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL: Duration = Duration::from_millis(20);
+
+/// Calls `lock`. On a combined node it waits for the previous controller, which holds a lock for a moment after kill -9.
+pub(super) async fn lock_directories(
+    config: &BrokerConfig,
+    lock: impl Fn() -> Result<LogManager, StorageError>,
+) -> Result<LogManager, StorageError> {
+    let began = Instant::now();
+    loop {
+        match lock() {
+            Err(StorageError::DirLocked { .. })
+                if config.is_combined_node() && began.elapsed() < LOCK_TIMEOUT => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(LOCK_POLL).await;
+    }
+}
+
+/// Writes a denial of the controller to the audit log. It starts before the broker, whose own registration it may deny.
+fn audit(denial: &Denial<'_>) {
+    static LIMITER: LazyLock<LogLimiter> = LazyLock::new(LogLimiter::new);
+    if let Some(suppressed) = LIMITER.allow() {
+        // `?` quotes and escapes what a client chose.
+        tracing::info!(
+            target: "weir::audit",
+            principal = ?denial.principal,
+            host = %denial.host,
+            api = %denial.api,
+            operation = %denial.operation,
+            resource_type = %denial.resource_type,
+            resource = ?denial.resource,
+            suppressed,
+            process = Program::Controller.id(),
+            "access denied"
+        );
+    }
+}
 
 /// Returns once the controller listens. `None` on any other kind of node.
 pub(super) async fn start_controller(
@@ -24,6 +68,7 @@ pub(super) async fn start_controller(
     let launch = children::launch(config, Program::Controller, controller_properties(config));
     let mut launch = launch.map_err(ServerError::Cluster)?;
     launch.timeout = launch.timeout.max(millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS));
+    launch.on_denial = audit;
     if directories::is_first_start(&config::directories(config).0) {
         logs.dirs().iter().try_for_each(|dir| directories::refuse_unnamed(logs, dir, config.node_id()))?;
         drop(start(storage_tool(config).map_err(ServerError::Identity)?).await?);

@@ -184,14 +184,17 @@ impl Planned {
         directories::refuse_doubtful_first_start(&paths, config)?;
         own_quorum::check(config)?;
         tls::check_first_start(&paths, config)?;
-        let logs = LogManager::lock_with_budgets(
-            &Disk::new(),
-            &paths,
-            &LogManagerConfig { metadata_dir, ..log_manager_config(config, layout, descriptors) },
-            &budgets.producers,
-            &budgets.segments,
-        )
-        .map_err(ServerError::LogDirs)?;
+        let options = LogManagerConfig { metadata_dir, ..log_manager_config(config, layout, descriptors) };
+        let lock = || {
+            LogManager::lock_with_budgets(
+                &Disk::new(),
+                &paths,
+                &options,
+                &budgets.producers,
+                &budgets.segments,
+            )
+        };
+        let logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
         // Before a new directory is formatted: a startup that cannot listen leaves none behind.
         let (sockets, listeners) = bind_listeners(config).await?;
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
