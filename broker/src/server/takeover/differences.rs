@@ -17,12 +17,6 @@ use crate::api::table;
 /// Served by brokers of Kafka 3.9 only in ZooKeeper mode.
 const OF_ZOOKEEPER_MODE: [ApiKey; 4] =
     [ApiKey::LeaderAndIsr, ApiKey::StopReplica, ApiKey::UpdateMetadata, ApiKey::ControlledShutdown];
-/// These exist only as dynamic configs, so the property table lacks them. All are applied.
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 
 /// `config` has the node's dynamic configs.
 pub(super) fn list(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) {
@@ -61,9 +55,7 @@ fn broker_configs(config: &BrokerConfig, report: &mut Report) {
             names.entry(reason).or_default().insert(name);
         }
     }
-    for (name, text) in
-        dynamic.filter(|(name, _)| !is_authentication_property(name) && !THROTTLES.contains(name))
-    {
+    for (name, text) in dynamic.filter(|(name, _)| !is_authentication_property(name)) {
         let refused = lookup(Scope::Broker, name).and_then(|row| {
             let is_only_for_3_9 =
                 config.release().parse(row, text).is_err() && Release::Kafka3_9.parse(row, text).is_ok();
