@@ -309,6 +309,10 @@ impl StorageError {
         matches!(self, Self::Io { .. } | Self::ReadOnly { .. } | Self::HomeOffline { .. })
     }
 
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if crate::fs::reserve::is_out_of_space(source))
+    }
+
     pub(crate) fn corrupt(path: &Path, reason: impl Into<String>) -> Self {
         Self::CorruptFile { path: path.to_path_buf(), reason: reason.into() }
     }

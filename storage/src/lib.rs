@@ -37,6 +37,7 @@ pub use error::StorageError;
 pub use fs::file_handles::{FileHandle, FileHandles};
 pub use fs::preallocation::RoomQuota;
 pub use fs::probe::probe_device;
+pub use fs::reserve::ReserveGuard;
 pub use fs::spool::Spool;
 pub use log::append::{AppendInfo, AppendOptions};
 pub use log::cleaner::{CleanerBacklog, CleanerConfig, CleanerError, CleanerStats};

@@ -31,6 +31,9 @@ const METRICS_WINDOW: Duration = Duration::from_secs(60);
 /// How often log maintenance runs.
 const LOGS_EVERY: Duration = Duration::from_millis(500);
 
+/// While a disk is nearly full, retention runs this often. It also rests for a multiple of the time that it took.
+const URGENT_RETENTION_EVERY: (Duration, u32) = (Duration::from_secs(1), 10);
+
 /// How often the stray directories are measured.
 const STRAYS_EVERY: Duration = Duration::from_secs(60);
 
@@ -206,6 +209,7 @@ struct Schedule {
     /// Syncs that the last round had seen.
     flushes_seen: u64,
     retention: Instant,
+    urgent_retention: Instant,
     strays: Instant,
     scrub: Scrubber,
 }
@@ -214,10 +218,14 @@ impl Schedule {
     fn begin(broker: &Broker) -> Self {
         let now = Instant::now();
         let delay = broker.config.load().get(keys::LOG_INITIAL_TASK_DELAY_MS).max(0) as u64;
+        let retention = now + Duration::from_millis(delay);
+        // An operator may have set the delay to keep records from expiring.
+        let is_delay_set = broker.static_config.written().get(keys::LOG_INITIAL_TASK_DELAY_MS.name).is_some();
         Schedule {
             checkpoint: now,
             flushes_seen: 0,
-            retention: now + Duration::from_millis(delay),
+            retention,
+            urgent_retention: if is_delay_set { retention } else { now },
             strays: now,
             scrub: Scrubber::new(),
         }
@@ -304,6 +312,7 @@ fn one_round(broker: &Broker, schedule: &mut Schedule) {
     let logs = &broker.logs;
     logs.run_deletes(Instant::now());
     logs.tick(now_ms);
+    logs.maintain_reserves();
     broker.open_missing();
     let now = Instant::now();
     let flushes = logs.counters().flushes.load(Ordering::Relaxed);
@@ -320,10 +329,13 @@ fn one_round(broker: &Broker, schedule: &mut Schedule) {
         // The manager logs a failure; the next round tries again.
         let _ = logs.checkpoint();
     }
-    if now >= schedule.retention {
+    let lacks_space = logs.dirs().iter().any(|dir| dir.is_online() && dir.is_nearly_full());
+    if now >= schedule.retention || (lacks_space && now >= schedule.urgent_retention) {
         let every = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS).max(1) as u64;
         schedule.retention = now + Duration::from_millis(every);
         let retained = logs.apply_retention(now_ms);
+        let (least, factor) = URGENT_RETENTION_EVERY;
+        schedule.urgent_retention = now + least.max(factor * now.elapsed());
         if retained.deleted_segments > 0 {
             tracing::info!(
                 segments = retained.deleted_segments,

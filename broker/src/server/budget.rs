@@ -62,6 +62,7 @@ impl Broker {
         let configured = self.static_config.memory_budget_bytes();
         let outcome = self.raise_budget(wanted).and_then(|()| {
             let raised = (wanted > configured).then_some(wanted);
+            let _reserve = self.metadata_log.log_dir().use_reserve();
             write(&config, raised).map_err(|error| {
                 format!(
                     "cannot write {}, so the next startup may lack the budget: {error}",

@@ -86,7 +86,15 @@ async fn retire_in_time(broker: &Arc<Broker>, member: &Arc<Member>, dir: &Arc<Lo
 
 fn has_read_only_log(broker: &Broker, dir: &Arc<LogDir>) -> bool {
     let is_affected = |log: &weir_storage::Log| log.is_read_only() && Arc::ptr_eq(log.log_dir(), dir);
-    is_affected(&broker.metadata_log) || broker.logs.any_log(is_affected)
+    let image = broker.image();
+    let has_successor = |log: &weir_storage::Log| {
+        let name = log.topic_partition();
+        let state = image.topics().by_name(name.topic()).and_then(|it| it.partition(name.partition()));
+        state.is_some_and(|state| state.leader == broker.node_id && state.isr.len() > 1)
+    };
+    // Nothing could free the space of a failed directory. A full one is therefore given up only to move a leadership.
+    is_affected(&broker.metadata_log)
+        || broker.logs.any_log(|log| is_affected(log) && (!dir.is_nearly_full() || has_successor(log)))
 }
 
 fn retire(broker: &Broker, member: &Member, dir: &Arc<LogDir>) {

@@ -131,7 +131,12 @@ impl Server {
         self.source.stop(broker.node_id).await;
         broker.cleaner.stop();
         *broker.rounds.write() = true;
-        let metadata_closed = broker.metadata_log.close(now_ms(), true);
+        // The disk may have filled up since the last round.
+        broker.logs.maintain_reserves();
+        let metadata_closed = {
+            let _reserve = broker.metadata_log.log_dir().use_reserve();
+            broker.metadata_log.close(now_ms(), true)
+        };
         if let Err(error) = &metadata_closed {
             // Its directory is not clean; the logs of the others are closed all the same.
             broker.metadata_log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));

@@ -127,6 +127,7 @@ pub(super) fn load_logs(
     let unreported =
         if replicas.is_some() { logs.counters().logs_recovered.load(Ordering::Relaxed) } else { 0 };
     let summary = logs.load(&claims, now_ms(), &log_progress)?;
+    logs.maintain_reserves();
     for stray in &summary.strays {
         tracing::warn!(path = %stray.display(), "the directory belongs to no topic; renamed it as stray");
     }

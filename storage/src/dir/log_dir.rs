@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use rustix::fs::{FlockOperation, fcntl_lock};
@@ -21,6 +21,7 @@ use weir_protocol::wire::Uuid;
 use crate::dir::checkpoint::{self, LOG_START_OFFSET_CHECKPOINT, OffsetMap};
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
+use crate::fs::reserve::{Need, Reserve, ReserveGuard};
 use crate::topic_partition::TopicPartition;
 
 /// The file whose lock shows that a directory is in use.
@@ -233,6 +234,7 @@ pub struct LogDir {
     starts_file: Mutex<u64>,
     /// Held from collecting the offsets of a checkpoint until they are written.
     pub(crate) checkpointing: Mutex<()>,
+    pub(crate) reserve: Arc<Reserve>,
 }
 
 /// Log start offsets that the base offset of the first segment does not imply.
@@ -362,6 +364,7 @@ impl LogDir {
             starts: Mutex::default(),
             starts_file: Mutex::new(0),
             checkpointing: Mutex::default(),
+            reserve: Reserve::new(disk, path),
         }
     }
 
@@ -378,6 +381,22 @@ impl LogDir {
         self.check_responsive()?;
         let stat = rustix::fs::statvfs(&self.path).map_err(io::Error::from).context("stat", &self.path)?;
         Ok((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
+    }
+
+    /// While the guard lives, this thread's writes take their space from the directory's reserve if the disk is full. It is
+    /// for work that frees space, or that a startup needs.
+    pub fn use_reserve(&self) -> ReserveGuard {
+        self.reserve.enter(Need::Essential)
+    }
+
+    /// Whether less space was free than the reserve holds, at the last
+    /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves).
+    pub fn is_nearly_full(&self) -> bool {
+        self.reserve.is_nearly_full()
+    }
+
+    pub(crate) fn maintain_reserve(&self, logs: usize) {
+        self.reserve.maintain(logs, self.is_lock_lent.load(Ordering::Relaxed));
     }
 
     /// Where the directory is.
@@ -604,6 +623,7 @@ impl LogDir {
         };
         let path = self.path.join(LOG_START_OFFSET_CHECKPOINT);
         let _lock = self.hold_lock(&path)?;
+        let _reserve = self.use_reserve();
         self.disk.replace(&path, &bytes, true).context("write", &path)?;
         *on_disk = written;
         Ok(())
@@ -661,6 +681,7 @@ impl LogDir {
     pub fn lend_lock(&self) -> Result<(), StorageError> {
         let Some((file, _)) = &*self.lock.lock() else { return Ok(()) };
         self.is_lock_lent.store(true, Ordering::Relaxed);
+        self.reserve.release_for_child();
         fcntl_lock(file, FlockOperation::Unlock).map_err(io::Error::from).context("unlock", &self.path)
     }
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::reserve::with_space;
 use super::{no_wait, page_cache};
 
 /// Slices that one system call takes: 1 MiB of 16 KiB chunks, and little enough for the stack.
@@ -140,7 +141,9 @@ impl Disk {
 
     pub(crate) fn open_write(&self, path: &Path) -> io::Result<File> {
         self.check(Op::OpenWrite, path, 0)?;
-        open_without_atime(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)
+        with_space(|| {
+            open_without_atime(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)
+        })
     }
 
     /// Fills `buffer` from `position` as far as the file goes; returns the bytes read.
@@ -196,10 +199,9 @@ impl Disk {
             }
         }
         loop {
-            match rustix::io::pwritev(file, slices, position) {
-                Ok(count) => return Ok(count),
-                Err(rustix::io::Errno::INTR) => {}
-                Err(errno) => return Err(errno.into()),
+            match with_space(|| Ok(rustix::io::pwritev(file, slices, position)?)) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                outcome => return outcome,
             }
         }
     }
@@ -300,7 +302,7 @@ impl Disk {
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.check(Op::Rename, from, 0)?;
-        fs::rename(from, to)
+        with_space(|| fs::rename(from, to))
     }
 
     /// Removes a file; a file that is not there is no error.
@@ -318,7 +320,7 @@ impl Disk {
     /// Makes one directory; those above it must be there.
     pub(crate) fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::CreateDir, path, 0)?;
-        fs::create_dir(path)
+        with_space(|| fs::create_dir(path))
     }
 
     /// Creates a directory and its missing parents.

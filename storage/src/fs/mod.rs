@@ -7,4 +7,5 @@ pub(crate) mod no_wait;
 pub(crate) mod page_cache;
 pub(crate) mod preallocation;
 pub(crate) mod probe;
+pub(crate) mod reserve;
 pub(crate) mod spool;

@@ -14,6 +14,7 @@ use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
+use crate::fs::reserve::{self, Need, ReserveGuard};
 use crate::log::body::Body;
 use crate::log::recent::RecentBatch;
 use crate::log::{Log, ReadOnly, Writer};
@@ -79,6 +80,7 @@ impl Log {
         let size_bytes = self.check_batch(header, body, options.origin, &config)?;
         let marker = body.marker(header)?;
         self.free_segment_for_deferred_roll(&config, options.now_ms);
+        let _reserve = self.reserve_for_appends();
         let mut writer = self.writer.lock();
         self.ensure_writable(&mut writer, options.now_ms)?;
         let check =
@@ -308,6 +310,10 @@ impl Log {
         body: Body<'_>,
         config: &LogConfig,
     ) -> Result<(), StorageError> {
+        self.log_dir
+            .reserve
+            .admit()
+            .map_err(|error| self.io_error("append to", segment.base_offset, error))?;
         // Only a cluster member can miss the deletion of a topic. A standalone server leaves this to the first flush.
         if self.is_replicated {
             self.sync_topic_id()?;
@@ -358,6 +364,12 @@ impl Log {
         }
     }
 
+    /// A segment can leave the disk for remote storage only after a record in `__remote_log_metadata`.
+    pub(super) fn reserve_for_appends(&self) -> Option<ReserveGuard> {
+        (self.topic_partition.topic() == "__remote_log_metadata")
+            .then(|| self.log_dir.reserve.enter(Need::Helpful))
+    }
+
     /// Refuses appends to a closed log, and to a read-only one unless it is time to try again.
     pub(crate) fn ensure_writable(&self, writer: &mut Writer, now_ms: i64) -> Result<(), StorageError> {
         if writer.closed {
@@ -372,7 +384,9 @@ impl Log {
         self.ensure_not_truncating(writer)?;
         let Some(read_only) = &mut writer.read_only else { return Ok(()) };
         let waited = now_ms.saturating_sub(read_only.last_probe_ms);
-        if (0..self.shared.probe_interval_ms).contains(&waited) {
+        // The failure of another write for lack of space must not delay one that may use the reserve.
+        let may_succeed = reserve::is_in_use() && !read_only.rewrite_unflushed;
+        if (0..self.shared.probe_interval_ms).contains(&waited) && !may_succeed {
             return Err(StorageError::ReadOnly {
                 topic_partition: self.topic_partition.clone(),
                 reason: Arc::clone(&read_only.reason),
@@ -405,6 +419,7 @@ impl Log {
             segment
                 .handle(place, Access::Write)
                 .and_then(|handle| {
+                    self.log_dir.reserve.admit()?;
                     // A byte after the last batch, taken back at once: it needs space and a writable disk.
                     disk.write_all_at(handle.file(), handle.path(), &[0], position)?;
                     disk.set_length(handle.file(), handle.path(), position)

@@ -60,6 +60,7 @@ impl Log {
             count(&self.shared.counters.flushes_joined, 1);
             return Ok(self.recovery_point());
         };
+        let _reserve = self.reserve_for_appends();
         self.sync(now_ms, true)
     }
 

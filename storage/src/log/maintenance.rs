@@ -7,7 +7,7 @@ use crate::config::LogConfig;
 use crate::counters::count;
 use crate::error::{IoContext, StorageError};
 use crate::log::tiered::Tiering;
-use crate::log::{Log, ReadOnly, Writer};
+use crate::log::{Log, Writer};
 use crate::offsets::LogStartOffset;
 use crate::producer::loader::ProducerLoader;
 use crate::producer::quota::ProducerIdQuota;
@@ -115,6 +115,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]; a file that cannot be removed is tried again by the next call.
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retained, StorageError> {
+        let _reserve = self.log_dir.use_reserve();
         let config = self.config();
         self.learn_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;
@@ -175,7 +176,8 @@ impl Log {
             let next_base = segments.get(index + 1).map(|next| next.base_offset);
             let upper = next_base.unwrap_or(self.log_end.load(Ordering::Acquire));
             let size = segment.size_bytes();
-            let is_due = next_base.is_some_and(|next| next <= log_start)
+            // Kafka keeps an active segment whose records were all deleted, but a full disk needs its space.
+            let is_due = (upper <= log_start && (next_base.is_some() || self.log_dir.is_nearly_full()))
                 || (excess > 0 && excess >= size)
                 || self.is_too_old(segment, config, now_ms);
             // An empty active segment has nothing to delete.
@@ -192,7 +194,6 @@ impl Log {
         let is_active_due = due == segments.len();
         if is_active_due {
             if may_roll && let Some(counted) = self.segment_account.try_add(RollReason::Retention) {
-                self.ensure_capacity_to_roll(&mut writer, now_ms)?;
                 self.roll_locked(&mut writer, counted, self.log_end_offset().get(), now_ms, config)?;
                 // An expired active segment of a tiered log is rolled so that it can be copied.
                 due -= usize::from(awaits_copy);
@@ -273,20 +274,6 @@ impl Log {
         config.delete
             && config.retention_ms >= 0
             && now_ms.saturating_sub(self.age_reference_ms(segment)) > config.retention_ms
-    }
-
-    fn ensure_capacity_to_roll(&self, writer: &mut Writer, now_ms: i64) -> Result<(), StorageError> {
-        match &writer.read_only {
-            Some(ReadOnly { reason, last_probe_ms, .. })
-                if (0..self.shared.probe_interval_ms).contains(&(now_ms - last_probe_ms)) =>
-            {
-                Err(StorageError::ReadOnly {
-                    topic_partition: self.topic_partition.clone(),
-                    reason: Arc::clone(reason),
-                })
-            }
-            _ => Ok(()),
-        }
     }
 
     /// What the age of a segment is measured from: its largest timestamp, or when its file was last written. A segment

@@ -155,6 +155,7 @@ impl Log {
             self.truncate_fully_and_start_at(first.base_offset, now_ms)?;
         }
         self.free_segment_for_deferred_roll(config, now_ms);
+        let _reserve = self.reserve_for_appends();
         let mut writer = self.writer.lock();
         self.ensure_writable(&mut writer, now_ms)?;
         let expected = self.log_end_offset().get();

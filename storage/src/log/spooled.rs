@@ -6,7 +6,7 @@
 use parking_lot::MutexGuard;
 use weir_protocol::records::BatchHeader;
 
-use crate::error::StorageError;
+use crate::error::{IoContext, StorageError};
 use crate::fs::spool::Spool;
 use crate::log::Log;
 use crate::log::append::{AppendInfo, AppendOptions};
@@ -21,6 +21,7 @@ impl Log {
         if self.is_out_of_service() {
             return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() });
         }
+        self.log_dir.reserve.admit().context("create a spool in", &self.dir)?;
         Spool::create(self.shared.handles.disk(), &self.dir)
     }
 

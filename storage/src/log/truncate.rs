@@ -39,6 +39,7 @@ impl Log {
     pub fn truncate_to(&self, offset: i64, now_ms: i64) -> Result<i64, StorageError> {
         self.finish_truncation(now_ms)?;
         {
+            let _reserve = self.log_dir.use_reserve();
             let mut writer = self.writer.lock();
             self.ensure_in_service(&writer)?;
             let (start, end) = (self.local_start_offset(), self.log_end_offset().get());
@@ -82,6 +83,7 @@ impl Log {
         if wanted.is_none() && self.writer.lock().truncation.is_none() {
             return Ok(());
         }
+        let _reserve = self.log_dir.use_reserve();
         let mut no_lookups = self.truncations.write();
         let unfinished = self.writer.lock().truncation;
         let Some(wanted) = wanted.or(unfinished) else { return Ok(()) };

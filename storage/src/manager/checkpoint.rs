@@ -111,6 +111,7 @@ impl LogManager {
     /// next start would take it for one that was lost.
     pub(super) fn forget_deleted(&self) {
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| !it.is_hung()) {
+            let _reserve = dir.use_reserve();
             let mut last = last.lock();
             if !last.deleted.is_empty()
                 && let Err(error) = self.checkpoint_dir(dir, &mut last)

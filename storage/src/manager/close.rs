@@ -1,6 +1,7 @@
 //! The clean shutdown of all logs.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -8,6 +9,7 @@ use super::threads::on_threads;
 use super::{LastCheckpoints, LogManager};
 use crate::dir::log_dir::LogDir;
 use crate::error::{IoContext, StorageError};
+use crate::fs::reserve::{CLOSE_BYTES, Need};
 use crate::log::Log;
 
 /// With more logs to sync than this, a clean stop syncs the file system as a whole.
@@ -50,10 +52,21 @@ impl LogManager {
         let to_sync = logs.iter().filter(|log| log.must_sync_to_close()).count();
         let one_by_one = to_sync <= SYNC_ONE_BY_ONE;
         let failure = Mutex::new(None);
+        // Unless it is enough for all logs, the reserve is better left to the next startup.
+        let has_space =
+            dir.is_online() && dir.reserve.available_bytes(Need::Helpful) >= to_sync as u64 * CLOSE_BYTES;
+        let lacks_space = AtomicBool::new(false);
         on_threads(logs, self.recovery_threads, |log| {
-            if let Err(error) = log.close(now_ms, one_by_one) {
-                tracing::warn!(partition = %log.topic_partition(), %error, "cannot close the log");
-                failure.lock().get_or_insert(error);
+            let _reserve = has_space.then(|| dir.reserve.enter(Need::Helpful));
+            match log.close(now_ms, one_by_one) {
+                Ok(()) => {}
+                Err(error) if error.is_out_of_space() && dir.is_nearly_full() => {
+                    lacks_space.store(true, Ordering::Relaxed);
+                }
+                Err(error) => {
+                    tracing::warn!(partition = %log.topic_partition(), %error, "cannot close the log");
+                    failure.lock().get_or_insert(error);
+                }
             }
         });
         if !dir.is_online() {
@@ -61,6 +74,7 @@ impl LogManager {
         }
         // Also when the logs were synced one by one: snapshots and epochs were written without a sync.
         dir.disk().sync_file_system(dir.path()).context("sync", dir.path())?;
+        let _reserve = dir.use_reserve();
         self.checkpoint_dir(dir, last)?;
         let unopened = self.unopened.lock();
         let here = || unopened.iter().filter(|(_, it)| Arc::ptr_eq(&it.dir, dir));
@@ -72,6 +86,10 @@ impl LogManager {
         }
         match failure.into_inner() {
             Some(error) => Err(error),
+            None if lacks_space.into_inner() => {
+                tracing::warn!(dir = %dir.path().display(), "the disk is too full for the indexes and snapshots; the records are synced, and the next startup will recover the logs");
+                Ok(())
+            }
             None if here().any(|(_, it)| !it.options.clean) => {
                 tracing::warn!(dir = %dir.path().display(), "logs were not opened since a crash; the next startup will recover them");
                 Ok(())

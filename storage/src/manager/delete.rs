@@ -134,6 +134,7 @@ impl LogManager {
         due: Instant,
     ) -> Result<(), StorageError> {
         let target = dir.path().join(name.delete_dir_name(&unique()));
+        let _reserve = dir.use_reserve();
         dir.disk().rename(path, &target).context("rename", path)?;
         self.queue_delete(target, due);
         dir.set_log_start(name, None);
@@ -161,7 +162,7 @@ impl LogManager {
         Ok(target)
     }
 
-    /// Removes the directories of deleted partitions whose time has come. Returns how many are left; one that cannot
+    /// Removes the directories of deleted partitions whose time has come, or whose disk is nearly full. Returns how many are left; one that cannot
     /// be removed is tried again by the next call.
     pub fn run_deletes(&self, now: Instant) -> usize {
         let hung: Vec<&Path> = self.dirs.iter().filter(|dir| dir.is_hung()).map(|dir| dir.path()).collect();
@@ -171,11 +172,13 @@ impl LogManager {
             // Said when it was first tried; the next call tries again.
             let _ = self.retry_renames(now, None);
         }
+        let full: Vec<&Path> =
+            self.dirs.iter().filter(|dir| dir.is_nearly_full()).map(|dir| dir.path()).collect();
         let due: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
             let (due, later) = std::mem::take(&mut *deletes).into_iter().partition(|delete| {
                 delete.named.is_none()
-                    && delete.due <= now
+                    && (delete.due <= now || full.iter().any(|dir| delete.path.starts_with(dir)))
                     && !hung.iter().any(|dir| delete.path.starts_with(dir))
             });
             *deletes = later;

@@ -115,8 +115,11 @@ impl LogManager {
         }
         self.resume_moves(futures, topics);
         // What the checkpoints say of partitions that are gone must not meet a new one of the same name.
-        if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "cannot write the checkpoints after startup");
+        for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
+            let _reserve = dir.use_reserve();
+            if let Err(error) = self.checkpoint_one(dir) {
+                tracing::warn!(dir = %dir.path().display(), %error, "cannot write the checkpoints after startup");
+            }
         }
         Ok(summary)
     }

@@ -13,6 +13,8 @@ use crate::log::scrub::{ScrubReport, Scrubber, VISIT_BYTES};
 const IDLE_MS: i64 = 60_000;
 /// How long one tick syncs the topic ids of new replicas, so that their first append need not.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
+/// In one pass of retention, which a full disk repeats every second.
+const MAX_LOGGED_FAILURES: usize = 5;
 
 impl LogManager {
     /// All logs but those of hung directories.
@@ -22,17 +24,36 @@ impl LogManager {
 
     /// Applies retention to all logs. An error of one does not keep the others from it.
     pub fn apply_retention(&self, now_ms: i64) -> Retained {
-        let mut total = Retained::default();
+        let (mut total, mut failures) = (Retained::default(), 0);
         for log in self.responsive_logs() {
             match log.apply_retention(now_ms) {
                 Ok(retained) => {
                     total.deleted_segments += retained.deleted_segments;
                     total.deleted_bytes += retained.deleted_bytes;
                 }
-                Err(error) => tracing::warn!(partition = %log.topic_partition(), %error, "retention failed"),
+                Err(error) if failures < MAX_LOGGED_FAILURES => {
+                    failures += 1;
+                    tracing::warn!(partition = %log.topic_partition(), %error, "retention failed");
+                }
+                Err(_) => failures += 1,
             }
         }
+        if failures > MAX_LOGGED_FAILURES {
+            tracing::warn!(
+                partitions = failures - MAX_LOGGED_FAILURES,
+                "retention failed in more partitions"
+            );
+        }
         total
+    }
+
+    /// Creates each directory's reserve of disk space, sizes it for the directory's logs, and takes back what was used of it.
+    /// Without this call there is no reserve. It is cheap enough for each second.
+    pub fn maintain_reserves(&self) {
+        for dir in self.dirs.iter().filter(|dir| dir.is_online() && !dir.is_hung()) {
+            let logs = self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).count();
+            dir.maintain_reserve(logs);
+        }
     }
 
     /// Syncs the logs for which a flush is due: `flush.ms` has passed, or a segment was rolled. Returns how many.

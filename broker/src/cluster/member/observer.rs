@@ -130,7 +130,10 @@ impl Observer {
             }
             self.discovery.set_voters(stored_voters.iter().cloned().chain(voters).collect());
             let target = self.discovery.target();
+            // The remedies for a full disk arrive as metadata.
+            let reserve = self.log().log_dir().use_reserve();
             let outcome = self.round(member, &runtime, &target);
+            drop(reserve);
             self.charge.release_buffers();
             let reason = match outcome {
                 Ok(true) => {
@@ -226,7 +229,9 @@ impl Observer {
             status.high_watermark = self.high_watermark;
             (status.last_fetch, status.fetch_error) = (Some(Instant::now()), None);
         });
-        if SnapshotPolicy::of(&self.config).is_due(self.log.bytes_since_snapshot(), self.last_snapshot) {
+        if SnapshotPolicy::of(&self.config).is_due(self.log.bytes_since_snapshot(), self.last_snapshot)
+            && !self.log().log_dir().is_nearly_full()
+        {
             self.log.snapshot(&mut self.charge, now_ms())?;
             self.last_snapshot = Instant::now();
         }

@@ -256,6 +256,7 @@ impl MetadataLog {
         voter: Option<&Voter>,
         now_ms: i64,
     ) -> Result<(), MetadataLogError> {
+        let _reserve = self.log.log_dir().use_reserve();
         let io_error = |error| MetadataLogError::Io { dir: self.dir.clone(), error };
         if let Some(voter) = voter.filter(|_| self.is_new) {
             let quorum = Quorum::of(voter);
@@ -320,6 +321,9 @@ impl MetadataLog {
         if records.is_empty() {
             return Ok(());
         }
+        // A full disk refuses only new partitions. Any other change may be the operator's remedy, or lead to it.
+        let creates = records.iter().any(|it| matches!(it.record, MetadataRecord::Partition(_)));
+        let _reserve = (!creates).then(|| self.log.log_dir().use_reserve());
         self.take_back(now_ms)?;
         let base_offset = self.log.log_end_offset().get();
         let mut batch = self.batch(base_offset);

@@ -21,6 +21,7 @@ use crate::dir::partition_metadata;
 use crate::error::{IoContext, StorageError};
 use crate::fs::file_handles::Access;
 use crate::fs::preallocation::{self, Preallocation};
+use crate::fs::reserve::ReserveGuard;
 use crate::log::cleaner::Cleaning;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recent::RecentBatches;
@@ -69,7 +70,9 @@ impl Log {
             segment_account: &segment_account,
             compacted: Cell::new(options.compacted || options.config.compact),
         };
+        let reserve = log_dir.use_reserve();
         let mut loaded = loader.load()?;
+        drop(reserve);
         let compacted = loader.compacted.get();
         // A checkpoint entry informs the next startup about gaps that the settings do not explain.
         let cleaning = Cleaning::new(options.compacted || (compacted && !options.config.compact));
@@ -205,6 +208,7 @@ impl<'a> Loader<'a> {
         let listed = files::list(disk, dir);
         let is_new = matches!(&listed, Err(error) if error.kind() == std::io::ErrorKind::NotFound);
         let files = if is_new {
+            let _no_reserve = ReserveGuard::none();
             // Without those above it, which may be a disk that is gone.
             disk.create_dir(dir).context("create", dir)?;
             Files::default()
@@ -212,6 +216,8 @@ impl<'a> Loader<'a> {
             files::take_stock(disk, dir, listed.context("list", dir)?)?
         };
         let is_new = is_new || files.segments.is_empty();
+        // A new log would keep the space, and frees none.
+        let _no_reserve = is_new.then(ReserveGuard::none);
         let topic_id_unsynced = match self.options.topic_id {
             // A crash may have come before its first sync.
             Some(topic_id) => {

@@ -7,6 +7,7 @@ use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES};
 use crate::counters::count;
 use crate::error::StorageError;
 use crate::fs::file_handles::{Access, FileHandle};
+use crate::fs::reserve::{ReserveGuard, is_out_of_space};
 use crate::log::Damage;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recovery::Loader;
@@ -379,8 +380,15 @@ impl Loader<'_> {
                 .map_err(|error| self.io("truncate", base, error))?;
             segment.set_size_bytes(valid_end);
         }
-        segment.offset_index.0.flush_tail(place).map_err(failed)?;
-        segment.time_index.0.flush_tail(place).map_err(failed)?;
+        // The active segment can keep its last entries in memory. A block for each index of each log could exceed the reserve.
+        let is_active = bad.is_some() || current + 1 == segments.len();
+        let _no_reserve = is_active.then(ReserveGuard::none);
+        for flushed in [segment.offset_index.0.flush_tail(place), segment.time_index.0.flush_tail(place)] {
+            match flushed {
+                Err(error) if is_active && is_out_of_space(&error) => {}
+                flushed => flushed.map_err(failed)?,
+            }
+        }
         Ok(Checked { next_offset: expected, index, was_cut: bad.is_some() })
     }
 }

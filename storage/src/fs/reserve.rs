@@ -1,0 +1,295 @@
+//! A file in each log directory that holds disk space for the work that frees a full disk.
+//!
+//! Retention, deletions and a startup must write a little before they can free anything. A thread that does such work holds a
+//! [`ReserveGuard`]. When one of its calls fails for lack of space, the file is shortened and the call is repeated. The file
+//! takes the space back when the guard is dropped. While it is short, appends are refused, or they would take what was freed.
+//!
+//! Kafka ignores the file.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::io;
+use std::marker::PhantomData;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::fs::disk::Disk;
+
+const FILE_NAME: &str = "weir-reserve";
+const BLOCK_BYTES: u64 = 4096;
+/// For the metadata log and the checkpoints.
+const BASE_BYTES: u64 = 4 << 20;
+/// What closing a log can take: a block for each index and one for the producer snapshot.
+pub(crate) const CLOSE_BYTES: u64 = 3 * BLOCK_BYTES;
+/// The file takes at most this fraction of its file system.
+const FILE_SYSTEM_DIVISOR: u64 = 16;
+/// The first release for a call. Each further one is twice as large.
+const FIRST_STEP_BYTES: u64 = 4 * BLOCK_BYTES;
+
+thread_local! {
+    static CURRENT: RefCell<Option<(Arc<Reserve>, Need)>> = const { RefCell::new(None) };
+}
+
+/// How much of the reserve a thread may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// All of it, for work that frees space or that a startup needs.
+    Essential,
+    /// Three quarters of it, for work that may keep what it takes.
+    Helpful,
+}
+
+/// Lets the thread that holds it write on a full disk. See [`LogDir::use_reserve`](crate::LogDir::use_reserve).
+#[derive(Debug)]
+#[must_use]
+pub struct ReserveGuard {
+    outer: Option<(Arc<Reserve>, Need)>,
+    not_send: PhantomData<*const ()>,
+}
+
+impl ReserveGuard {
+    fn enter(scope: Option<(Arc<Reserve>, Need)>) -> Self {
+        Self { outer: CURRENT.replace(scope), not_send: PhantomData }
+    }
+
+    /// Suspends the thread's use of a reserve.
+    pub(crate) fn none() -> Self {
+        Self::enter(None)
+    }
+}
+
+impl Drop for ReserveGuard {
+    fn drop(&mut self) {
+        if let Some((reserve, _)) = CURRENT.take()
+            && reserve.was_released.swap(false, Ordering::Relaxed)
+        {
+            reserve.refill(&mut reserve.state.lock());
+        }
+        CURRENT.set(self.outer.take());
+    }
+}
+
+/// Whether this thread may use a reserve.
+pub(crate) fn is_in_use() -> bool {
+    CURRENT.with_borrow(Option::is_some)
+}
+
+/// Whether `error` says that the file system or a quota is full.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Repeats `call` while it lacks space and this thread can release some.
+pub(super) fn with_space<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let mut step_bytes = FIRST_STEP_BYTES;
+    loop {
+        match call() {
+            Err(error) if is_out_of_space(&error) && release(step_bytes) => {
+                step_bytes = step_bytes.saturating_mul(2);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn release(bytes: u64) -> bool {
+    // The reserve's own calls must not come back here.
+    let Some((reserve, need)) = CURRENT.take() else { return false };
+    let is_released = reserve.release(&mut reserve.state.lock(), bytes, need);
+    CURRENT.set(Some((reserve, need)));
+    is_released
+}
+
+/// The reserve of one log directory.
+#[derive(Debug)]
+pub(crate) struct Reserve {
+    disk: Disk,
+    dir: PathBuf,
+    state: Mutex<State>,
+    was_released: AtomicBool,
+    is_short: AtomicBool,
+    is_nearly_full: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    target_bytes: u64,
+    /// What stays free beside the file.
+    headroom_bytes: u64,
+    /// The file is known to have its blocks.
+    is_checked: bool,
+    is_reported: bool,
+}
+
+impl Reserve {
+    /// No file is made before [`Self::maintain`], but one that is there can be used.
+    pub(crate) fn new(disk: &Disk, dir: &Path) -> Arc<Self> {
+        Arc::new(Self {
+            disk: disk.clone(),
+            dir: dir.to_path_buf(),
+            state: Mutex::default(),
+            was_released: AtomicBool::new(false),
+            is_short: AtomicBool::new(false),
+            is_nearly_full: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn enter(self: &Arc<Self>, need: Need) -> ReserveGuard {
+        ReserveGuard::enter(Some((Arc::clone(self), need)))
+    }
+
+    /// Refuses a write that would take space which the reserve lacks.
+    pub(crate) fn admit(&self) -> io::Result<()> {
+        match self.is_short.load(Ordering::Relaxed) && !is_in_use() {
+            true => Err(rustix::io::Errno::NOSPC.into()),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.is_nearly_full.load(Ordering::Relaxed) || self.is_short.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that work of this kind could write now.
+    pub(crate) fn available_bytes(&self, need: Need) -> u64 {
+        let floor_bytes = self.state.lock().floor_bytes(need);
+        self.length().saturating_sub(floor_bytes).saturating_add(self.space().map_or(0, |(_, free)| free))
+    }
+
+    /// Sizes the file for this many logs. With `has_child`, a part of it is given up as the disk fills, for a child process
+    /// that writes in the directory and cannot ask for space.
+    pub(crate) fn maintain(&self, logs: usize, has_child: bool) {
+        // Some network and FUSE file systems report no size.
+        let Some((total_bytes, free_bytes)) = self.space().filter(|(total, _)| *total > 0) else { return };
+        let mut state = self.state.lock();
+        let wanted_bytes = (BASE_BYTES + logs as u64 * CLOSE_BYTES / 3 * 4).next_multiple_of(1 << 20);
+        state.target_bytes = whole_blocks(wanted_bytes.min(total_bytes / FILE_SYSTEM_DIVISOR));
+        state.headroom_bytes = if has_child { state.target_bytes / 4 } else { 0 };
+        if free_bytes < state.headroom_bytes {
+            self.release(&mut state, 0, Need::Helpful);
+        }
+        self.refill(&mut state);
+        self.is_nearly_full.store(free_bytes < state.target_bytes, Ordering::Relaxed);
+        let (is_short, dir) = (self.is_short.load(Ordering::Relaxed), self.dir.display());
+        match (std::mem::replace(&mut state.is_reported, is_short), is_short) {
+            (false, true) => tracing::warn!(
+                %dir,
+                missing_bytes = state.target_bytes.saturating_sub(self.length()),
+                "the disk is full, and {FILE_NAME} lacks space; appends are refused until retention or a deletion frees some"
+            ),
+            (true, false) => tracing::info!(%dir, "the disk has free space again"),
+            _ => {}
+        }
+    }
+
+    /// Makes space for the startup of a child process, if the disk is full.
+    pub(crate) fn release_for_child(&self) {
+        let bytes = self.length() / 2;
+        if self.space().is_some_and(|(_, free_bytes)| free_bytes < bytes) {
+            let mut state = self.state.lock();
+            state.headroom_bytes = bytes;
+            self.release(&mut state, 0, Need::Essential);
+        }
+    }
+
+    /// Shortens the file by `bytes`, and by what the headroom lacks. Returns whether it is shorter.
+    fn release(&self, state: &mut State, bytes: u64, need: Need) -> bool {
+        let (path, length) = (self.path(), self.length());
+        if state.target_bytes == 0 {
+            state.target_bytes = length;
+        }
+        let lacking_bytes = state.headroom_bytes.saturating_sub(self.space().map_or(0, |(_, free)| free));
+        let rest = whole_blocks(length.saturating_sub(bytes.max(lacking_bytes))).max(state.floor_bytes(need));
+        if rest >= length {
+            return false;
+        }
+        self.is_short.store(true, Ordering::Relaxed);
+        self.was_released.store(true, Ordering::Relaxed);
+        self.disk.open_write(&path).and_then(|file| self.disk.set_length(&file, &path, rest)).is_ok()
+    }
+
+    fn refill(&self, state: &mut State) {
+        let outcome = self.resize(state);
+        if let Err(error) = &outcome {
+            tracing::debug!(path = %self.path().display(), %error, "cannot fill the reserve");
+        }
+        // Appends meet any other failure themselves.
+        self.is_short.store(outcome.is_err_and(|error| is_out_of_space(&error)), Ordering::Relaxed);
+    }
+
+    /// Brings the file to its target, or as near as the free space allows.
+    fn resize(&self, state: &mut State) -> io::Result<()> {
+        let (path, target_bytes) = (self.path(), state.target_bytes);
+        if state.is_checked && self.length() == target_bytes {
+            return Ok(());
+        }
+        let file = self.disk.open_write(&path)?;
+        let metadata = file.metadata()?;
+        // A copy of the directory may have made it sparse.
+        let is_sparse = !state.is_checked && metadata.blocks() * 512 < metadata.len();
+        let mut length = if is_sparse { 0 } else { metadata.len().min(target_bytes) };
+        if length < metadata.len() {
+            self.disk.set_length(&file, &path, length)?;
+        }
+        state.is_checked = true;
+        let free_bytes = self.space().map_or(0, |(_, free)| free).saturating_sub(state.headroom_bytes);
+        // The first attempt may exceed the free space, because root can use more than that.
+        let mut step_bytes = if state.headroom_bytes > 0 { whole_blocks(free_bytes) } else { u64::MAX };
+        let mut left_bytes = step_bytes;
+        while length < target_bytes {
+            step_bytes = step_bytes.min(target_bytes - length).min(left_bytes);
+            if step_bytes == 0 {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            match self.extend(&file, &path, length, step_bytes) {
+                Ok(()) => (length, left_bytes) = (length + step_bytes, left_bytes - step_bytes),
+                Err(error) if is_out_of_space(&error) => {
+                    step_bytes = whole_blocks(free_bytes.min(step_bytes / 2));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn extend(&self, file: &File, path: &Path, length: u64, bytes: u64) -> io::Result<()> {
+        match self.disk.allocate(file, path, length, bytes) {
+            Ok(()) => self.disk.set_length(file, path, length + bytes),
+            Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => (length..length + bytes)
+                .step_by(BLOCK_BYTES as usize)
+                .try_for_each(|at| self.disk.write_all_at(file, path, &[0; BLOCK_BYTES as usize], at)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.join(FILE_NAME)
+    }
+
+    fn length(&self) -> u64 {
+        fs::metadata(self.path()).map_or(0, |metadata| metadata.len())
+    }
+
+    /// The size of the file system and its free bytes.
+    fn space(&self) -> Option<(u64, u64)> {
+        let stat = rustix::fs::statvfs(&self.dir).ok()?;
+        Some((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
+    }
+}
+
+impl State {
+    fn floor_bytes(&self, need: Need) -> u64 {
+        match need {
+            Need::Essential => 0,
+            Need::Helpful => whole_blocks(self.target_bytes / 4),
+        }
+    }
+}
+
+fn whole_blocks(bytes: u64) -> u64 {
+    bytes / BLOCK_BYTES * BLOCK_BYTES
+}
