@@ -84,6 +84,9 @@ pub struct Usage {
     pub(crate) pending_members: AtomicUsize,
     pub(crate) offsets: AtomicUsize,
     pub(crate) bytes: AtomicUsize,
+    pub(crate) reserved_bytes: AtomicUsize,
+    /// Groups that have reserved bytes.
+    pub(crate) absences: AtomicUsize,
     wall_ahead_ms: AtomicI64,
     memory: Option<Arc<dyn GroupMemory>>,
 }
@@ -98,6 +101,10 @@ pub enum Growth {
     ExistingGroup,
     /// Stored state is loaded.
     Replay,
+    /// A group without members gains offsets. They stay for days, so they must leave memory for members.
+    Offsets,
+    /// Members come back to a group, into the memory that was reserved when they left.
+    Return,
 }
 
 /// Pays for the growth of group state.
@@ -107,6 +114,11 @@ pub trait GroupMemory: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe
     /// # Errors
     /// The total that is available for this kind of growth now.
     fn reserve(&self, total_bytes: usize, growth: Growth) -> Result<(), usize>;
+
+    /// The most that all state could have now.
+    fn capacity_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Usage {
@@ -117,11 +129,22 @@ impl Usage {
 
     /// Admits `more` bytes of state, or returns the limit that they exceed.
     pub(crate) fn admit(&self, more: usize, limit: usize, growth: Growth) -> Result<(), usize> {
-        let total = self.bytes().saturating_add(more);
+        let reserved =
+            if matches!(growth, Growth::Replay | Growth::Return) { 0 } else { self.reserved_bytes() };
+        let total = (self.bytes() + reserved).saturating_add(more);
         if total > limit {
             return Err(limit);
         }
         self.memory.as_ref().map_or(Ok(()), |memory| memory.reserve(total, growth))
+    }
+
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        self.memory.as_ref().map_or(usize::MAX, |memory| memory.capacity_bytes())
+    }
+
+    /// Bytes beside [`Self::bytes`] that are kept for members which have left their groups recently.
+    pub fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes.load(Ordering::Relaxed)
     }
 
     /// Groups in all shards.

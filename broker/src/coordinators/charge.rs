@@ -1,8 +1,8 @@
 //! Charges a coordinator's state to the pool.
 //!
 //! The lease includes a margin, which no other use can take. A new group or transactional id is admitted only with the
-//! whole margin, so existing ones can still grow when the pool is full. They leave half of it for the next
-//! startup's replay.
+//! whole margin, so existing ones can still grow when the pool is full. Groups without members leave three quarters of it, so
+//! they never lock out a member. The others leave half of it for the next startup's replay, and a quarter if members come back.
 //!
 //! Groups come first: transactional ids get a part of what the groups leave, so they never lock out a new group. New
 //! groups leave the ids a small part. In a cluster, state that exists already may also use the `failover` budget, so a
@@ -83,13 +83,14 @@ impl StateCharge {
     /// Resizes the lease to what the shards hold.
     pub(super) fn settle(&self, usage: &Usage) {
         let mut leases = self.leases();
-        let wanted = with_margin(usage.bytes(), Growth::NewGroup);
+        let bytes = usage.bytes() + usage.reserved_bytes();
+        let wanted = with_margin(bytes, Growth::NewGroup);
         leases.own.shrink_to(wanted);
         // Growth is refused while existing groups use the margin.
         if wanted > leases.own.bytes() && wanted <= self.ceiling(Growth::ExistingGroup) {
             let _ = leases.own.try_cover(wanted);
         }
-        let rest = with_margin(usage.bytes(), Growth::ExistingGroup).saturating_sub(leases.own.bytes());
+        let rest = with_margin(bytes, Growth::ExistingGroup).saturating_sub(leases.own.bytes());
         leases.failover.shrink_to(rest);
         self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
     }
@@ -147,11 +148,17 @@ impl GroupMemory for StateCharge {
         self.leased_bytes.store(leases.bytes(), Ordering::Relaxed);
         if is_covered { Ok(()) } else { Err(leases.bytes() as usize) }
     }
+
+    fn capacity_bytes(&self) -> usize {
+        self.available_bytes() as usize
+    }
 }
 
 fn with_margin(state_bytes: usize, growth: Growth) -> u64 {
     let margin = match growth {
         Growth::NewGroup => state_bytes / 8,
+        Growth::Offsets => state_bytes / 32 * 3,
+        Growth::Return => state_bytes / 32,
         Growth::Replay => 0,
         _ => state_bytes / 16,
     };

@@ -18,6 +18,7 @@ const STALLED: Duration = Duration::from_secs(1);
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
 /// Reclaiming walks all groups, so it also rests for a multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
+const REPORT_GROUPS_EVERY: Duration = Duration::from_secs(60);
 
 /// Evicts idle fetch sessions and producers while less than a quarter of the pool's state limit is free.
 pub(super) fn reclaim_idle_state(broker: &Broker) {
@@ -38,7 +39,7 @@ pub(super) fn reclaim_idle_state(broker: &Broker) {
 /// Evicts idle transactional ids as groups and other state grow. While new groups are close to being refused, also
 /// frees unused member ids and groups that hold nothing. Runs until it is aborted.
 pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
-    let (budgets, mut due) = (&broker.budgets, Instant::now());
+    let (budgets, mut due, mut report_due) = (&broker.budgets, Instant::now(), Instant::now());
     loop {
         tokio::time::sleep(EVICT_IDS_EVERY).await;
         broker.transactions.evict_idle();
@@ -50,6 +51,10 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
             block_in_place(|| broker.groups.reclaim());
             let (least, factor) = RECLAIM_GROUPS_EVERY;
             due = began + least.max(factor * began.elapsed());
+        }
+        if began >= report_due && broker.groups.take_refusal() {
+            block_in_place(|| broker.groups.report_abandoned());
+            report_due = began + REPORT_GROUPS_EVERY;
         }
     }
 }

@@ -29,6 +29,14 @@ pub(crate) struct Footprint {
     pub(crate) members: usize,
     pub(crate) pending_members: usize,
     pub(crate) offsets: usize,
+    /// Of `bytes`.
+    pub(crate) offset_bytes: usize,
+}
+
+impl Footprint {
+    pub(crate) fn bytes_without_offsets(&self) -> usize {
+        self.bytes - self.offset_bytes
+    }
 }
 
 /// What a group is charged with besides its members and offsets: itself, its entry, its wake-up.
@@ -54,6 +62,8 @@ pub(crate) struct Group {
     previous_state: GroupState,
     /// When the state was entered; none in records of old versions.
     pub(crate) state_since_ms: Option<i64>,
+    /// When it last got its first member, by the shard's clock; the minimum if that was before the shard was loaded.
+    pub(crate) working_since_ms: i64,
     pub(crate) generation: i32,
     protocol_type: Option<Arc<str>>,
     protocol_name: Option<Arc<str>>,
@@ -101,6 +111,7 @@ impl Group {
             state: GroupState::Empty,
             previous_state: GroupState::Dead,
             state_since_ms: Some(now_ms),
+            working_since_ms: i64::MIN,
             generation: 0,
             protocol_type: None,
             protocol_name: None,
@@ -154,6 +165,7 @@ impl Group {
             members: self.members.len() + self.consumer_count(),
             pending_members: self.pending_members.len(),
             offsets: self.offsets.count(),
+            offset_bytes: self.offsets.bytes(),
         }
     }
 
@@ -166,6 +178,7 @@ impl Group {
             members: self.members.len() + self.consumer_count(),
             pending_members: self.pending_members.len(),
             offsets: self.offsets.iter().count(),
+            offset_bytes: self.offsets.recount_bytes(),
         }
     }
 

@@ -316,8 +316,9 @@ impl Allowance {
             Some(previous) => value.charge_bytes().saturating_sub(previous.charge_bytes()),
             None => value.charge_bytes() + topic_charge_bytes(topic),
         };
+        let growth = if group.settled.members > 0 { Growth::ExistingGroup } else { Growth::Offsets };
         if more > 0
-            && let Err(limit) = usage.admit(self.taken_bytes + more, self.bytes_limit, Growth::ExistingGroup)
+            && let Err(limit) = usage.admit(self.taken_bytes + more, self.bytes_limit, growth)
         {
             return Err(self.refuse(Unavailable::StateBytes { limit }));
         }

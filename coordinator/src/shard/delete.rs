@@ -19,6 +19,8 @@ use crate::shard::append::{DeleteJob, Op, Then};
 const MAX_TOMBSTONES: usize = 4_096;
 /// How soon work that was cut short, or whose append failed, goes on.
 const GO_ON_AFTER_MS: i64 = 1_000;
+/// Memory counts as short for this long after [`Shard::reclaim`].
+const SHORTAGE_MS: i64 = 60_000;
 
 /// Tombstones for one append.
 pub(crate) struct Tombstones {
@@ -210,6 +212,11 @@ impl Shard {
         let (mut offsets, mut groups) = (0, 0);
         let mut finishing = Vec::new();
         let mut is_cut_short = false;
+        let interval_ms = self.config.offsets_retention_check_interval_ms.max(1);
+        self.absences.expire(&self.usage, now_ms);
+        // A group that may come back outlasts one check, and all checks while a new group might be refused.
+        let is_short = now_ms.saturating_sub(self.reclaimed_ms) < SHORTAGE_MS;
+        let kept_after_ms = if is_short { i64::MIN } else { now_ms.saturating_sub(interval_ms) };
         for group in self.groups.values_mut() {
             // What is under way is left for the next check.
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
@@ -240,7 +247,10 @@ impl Shard {
                     is_cut_short = true;
                 }
             }
-            if holds_nothing && group.is_in(GroupState::Empty) {
+            if holds_nothing
+                && group.is_in(GroupState::Empty)
+                && !self.absences.began_after(&group.id, kept_after_ms)
+            {
                 if tombstones.push_group(group) {
                     group.begin_delete();
                     finishing.push(Arc::clone(&group.id));
@@ -253,7 +263,6 @@ impl Shard {
                 break;
             }
         }
-        let interval_ms = self.config.offsets_retention_check_interval_ms.max(1);
         let next_ms = if is_cut_short { GO_ON_AFTER_MS.min(interval_ms) } else { interval_ms };
         self.next_expiry_check_ms = now_ms.saturating_add(next_ms);
         if tombstones.is_empty() {

@@ -270,6 +270,11 @@ impl Shard {
         Ok(())
     }
 
+    /// The ids of the groups of any type that have no members, in no order.
+    pub fn empty_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.groups.values().filter(|group| group.settled.members == 0).map(|group| &group.id)
+    }
+
     /// The member list that this generation's leader received; `None` if the group has moved on.
     pub fn members_of_generation(&self, group_id: &str, generation_id: i32) -> Option<Vec<JoinedMember>> {
         let group = self.groups.get(group_id).filter(|group| group.generation == generation_id)?;

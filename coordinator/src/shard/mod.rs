@@ -15,6 +15,7 @@
 //! order: the order of appends in the log must be the order in which the shard issued them. Their results may come later
 //! and in any order.
 
+mod absence;
 mod append;
 mod commit;
 mod committed;
@@ -39,6 +40,7 @@ pub use self::inspect::{
     DescribedGroup, DescribedMember, GroupFilter, GroupView, ListedGroup, MemberView, OffsetsView, ShardStats,
 };
 
+use self::absence::{Absences, UNKNOWN_MEMBERS_BYTES};
 use self::append::{AppendQueue, Op, PendingAppend, Then, with_error};
 use self::committed::UncommittedTail;
 use self::delete::DeletedTopic;
@@ -100,6 +102,11 @@ pub struct Shard {
     parked: HashMap<Token, Arc<str>>,
     queue: AppendQueue,
     pending_offsets: PendingOffsets,
+    absences: Absences,
+    /// The time of the latest turn.
+    now_ms: i64,
+    /// When [`Shard::reclaim`] was last called.
+    reclaimed_ms: i64,
     next_expiry_check_ms: i64,
     deleted_topics: Vec<DeletedTopic>,
     is_sweeping: bool,
@@ -126,6 +133,9 @@ impl Shard {
             parked: HashMap::new(),
             queue: AppendQueue::default(),
             pending_offsets: PendingOffsets::default(),
+            absences: Absences::default(),
+            now_ms: 0,
+            reclaimed_ms: i64::MIN,
             next_expiry_check_ms: i64::MAX,
             deleted_topics: Vec::new(),
             is_sweeping: false,
@@ -192,6 +202,13 @@ impl Shard {
                 }
             }
             self.settle(&id);
+            // Its members may have left a moment ago, and nothing else would keep it from being deleted.
+            if let Some(Footprint { members: 0, offsets: 0, bytes, .. }) =
+                self.groups.get(&id).map(|it| it.settled)
+            {
+                let sizes = (bytes + UNKNOWN_MEMBERS_BYTES, bytes);
+                self.absences.begin((&self.usage, &self.limits), &id, sizes, (now_ms, 0));
+            }
         }
         effects
     }
@@ -366,8 +383,10 @@ impl Shard {
         now_ms: i64,
         effects: &'a mut Effects,
     ) -> (&'a mut HashMap<Arc<str>, Box<Group>>, Turn<'a>) {
+        self.now_ms = now_ms;
         let turn = Turn {
             now_ms,
+            absences: &self.absences,
             config: &self.config,
             limits: &self.limits,
             usage: &self.usage,
@@ -388,6 +407,20 @@ impl Shard {
         let is_vacant = group.is_vacant();
         let now = if is_vacant { Footprint::default() } else { group.footprint() };
         let before = std::mem::replace(&mut group.settled, now);
+        if is_vacant {
+            self.absences.forget(&self.usage, group_id);
+        } else if self.phase == Phase::Active {
+            if before.members == 0 && now.members > 0 {
+                group.working_since_ms = self.now_ms;
+            }
+            let sizes = (before.bytes_without_offsets(), now.bytes_without_offsets());
+            if now.members < before.members {
+                let times = (self.now_ms, self.now_ms.saturating_sub(group.working_since_ms));
+                self.absences.begin((&self.usage, &self.limits), group_id, sizes, times);
+            } else if sizes.0 != sizes.1 {
+                self.absences.follow(&self.usage, group_id, sizes.1);
+            }
+        }
         let wake_ms = if is_vacant { i64::MAX } else { group.wake_ms };
         let registered_ms = std::mem::replace(&mut group.registered_wake_ms, wake_ms);
         if registered_ms != wake_ms {
@@ -427,6 +460,7 @@ impl Shard {
         for before in settled {
             self.account(before, Footprint::default());
         }
+        self.absences.clear(&self.usage);
         self.tail = None;
         self.wakes.clear();
         self.parked.clear();

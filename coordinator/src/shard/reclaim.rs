@@ -1,6 +1,7 @@
 //! Frees early what only time would free and no client needs: unused member ids, and groups that hold nothing.
 //!
-//! Committed offsets stay for their retention, because their owner could not recover them.
+//! Committed offsets stay for their retention, because their owner could not recover them. A group whose members have just
+//! left stays too, because it could not be created again.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ impl Shard {
         if !self.is_active() {
             return effects;
         }
+        self.reclaimed_ms = now_ms;
         let pending = self.groups.values().filter(|group| group.has_pending_members());
         for id in pending.map(|group| Arc::clone(&group.id)).collect::<Vec<_>>() {
             if let Some(group) = self.groups.get_mut(&id) {

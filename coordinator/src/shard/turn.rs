@@ -13,6 +13,7 @@ use crate::group::Group;
 use crate::member::Member;
 use crate::records;
 use crate::shard::Counters;
+use crate::shard::absence::Absences;
 use crate::shard::append::{AppendQueue, Op, Then};
 
 pub(crate) struct Turn<'a> {
@@ -20,6 +21,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) config: &'a GroupConfig,
     pub(crate) limits: &'a Limits,
     pub(crate) usage: &'a Usage,
+    pub(crate) absences: &'a Absences,
     pub(crate) consumers: Option<&'a dyn ConsumerEnvironment>,
     pub(crate) queue: &'a mut AppendQueue,
     /// Which group a parked request waits in.
@@ -117,7 +119,9 @@ impl Turn<'_> {
 
     /// Whether this much more state may be held.
     pub(crate) fn admit_bytes(&mut self, group_id: &Arc<str>, more: usize) -> Result<(), GroupError> {
-        self.admit_growth(group_id, more, Growth::ExistingGroup)
+        let growth =
+            if self.absences.covers(group_id, more) { Growth::Return } else { Growth::ExistingGroup };
+        self.admit_growth(group_id, more, growth)
     }
 
     pub(crate) fn admit_growth(

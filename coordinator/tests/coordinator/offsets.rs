@@ -717,11 +717,39 @@ fn a_wall_clock_that_is_set_dates_what_is_stored_and_moves_no_session() {
 }
 
 #[test]
+fn a_group_that_comes_back_gets_the_memory_of_its_members() {
+    let mut broker = Broker::new(config(), Limits { state_bytes: 256 << 10, ..Limits::default() });
+    let members = broker.stable_group("connect", 3);
+    let fill = |broker: &mut Broker| {
+        for n in 0.. {
+            let token = broker.commit(&format!("abandoned-{n}"), "", -1, "orders", 1);
+            if broker.commit_error(token).is_some() {
+                break;
+            }
+        }
+    };
+    fill(&mut broker);
+    broker.leave("connect", &members.iter().map(|it| (it.as_str(), None)).collect::<Vec<_>>());
+    assert!(broker.usage.reserved_bytes() > 0);
+    broker.wait(MINUTE_MS);
+    let effects = broker.shard.reclaim(broker.now_ms);
+    broker.absorb(effects);
+    fill(&mut broker);
+    let token = broker.join("new", "");
+    assert!(matches!(broker.join_error(token), Some(GroupError::CoordinatorNotAvailable { .. })));
+    assert_eq!(broker.stable_group("connect", 2).len(), 2);
+    broker.wait(30 * MINUTE_MS);
+    broker.wait(30 * MINUTE_MS);
+    assert_eq!(broker.usage.reserved_bytes(), 0);
+}
+
+#[test]
 fn under_pressure_unused_member_ids_and_groups_without_offsets_go_early_and_offsets_stay() {
     let mut broker = Broker::new(config(), Limits { pending_members: 1, ..Limits::default() });
     broker.commit("idle", "", -1, "orders", 1);
     let members = broker.stable_group("left", 1);
     broker.leave("left", &[(&members[0], None)]);
+    broker.wait(5 * MINUTE_MS);
     for group in ["looping", "other"] {
         let token = broker.join(group, "");
         assert_eq!(broker.join_error(token), Some(GroupError::MemberIdRequired), "{group}");

@@ -1,15 +1,17 @@
 //! The group coordinator in the coordinator runtime: one shard per partition of `__consumer_offsets`.
 
+mod abandoned;
 mod configs;
 mod consumer;
 mod log;
 mod transactional;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use weir_coordinator::{
-    AppendError, AppendId, Command, ConsumerError, Effects, GroupConfig, Limits, ReplayError, Replayed,
-    Reply, Shard, Token, UncommittedIds, Usage,
+    AppendError, AppendId, Command, ConsumerError, Effects, GroupConfig, Limits, Notice, ReplayError,
+    Replayed, Reply, Shard, Token, UncommittedIds, Usage,
 };
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, ControlRecordType, HEADER_SIZE_BYTES};
@@ -42,6 +44,8 @@ pub(crate) struct GroupCoordinator {
     consumers: Arc<Consumers>,
     topics: Arc<Topics>,
     telemetry: Arc<Telemetry>,
+    /// A limit has refused a request since the empty groups were last reported.
+    has_refused: AtomicBool,
 }
 
 impl GroupCoordinator {
@@ -62,6 +66,7 @@ impl GroupCoordinator {
             consumers: Arc::new(consumers),
             topics,
             telemetry,
+            has_refused: AtomicBool::new(false),
         }
     }
 
@@ -164,6 +169,9 @@ impl Coordinator for GroupCoordinator {
 
     fn step(&self, effects: Effects, partition: i32) -> Step<Reply> {
         effects.notices.iter().for_each(|notice| log::note(&self.telemetry, notice, partition));
+        if effects.notices.iter().any(|notice| matches!(notice, Notice::LimitReached { .. })) {
+            self.has_refused.store(true, Ordering::Relaxed);
+        }
         Step { replies: effects.replies, appends: effects.appends }
     }
 }
