@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::error::ErrorKind;
 use serde_json::Value;
-use weir_client::{Admin, ClientConfig};
+use weir_client::{Admin, ClientConfig, ConsumerConfig};
 use weir_doctor::report::plain;
 
 use super::connection::{ConnectionArgs, block_on};
@@ -33,6 +33,16 @@ impl AdminArgs {
             Some(timeout) => config.api_timeout(timeout),
             None => config,
         })
+    }
+
+    /// For a consumer without a group, on the same connection settings. [`Self::config`] reports unknown properties.
+    pub(super) fn consumer_config(&self) -> Result<ConsumerConfig, String> {
+        let (mut config, mut common) = (ConsumerConfig::default(), ClientConfig::default());
+        self.connection.apply(|name, value| match common.set(name, value) {
+            Ok(_) => config.set(name, value).map(drop),
+            Err(_) => Ok(()),
+        })?;
+        Ok(config)
     }
 
     /// `--timeout`.

@@ -14,7 +14,7 @@ use tracing_subscriber::EnvFilter;
 pub(crate) use self::format::Format;
 pub(crate) use self::group::GroupOptions;
 pub(crate) use self::parse::Parser;
-pub(crate) use self::source::{Start, Topics};
+pub(crate) use self::source::{Ends, Start, Topics};
 
 /// Ctrl-C and SIGTERM. Until they are installed, either one ends the process at once.
 struct Signals {

@@ -132,10 +132,10 @@ impl Start {
 
 /// The end offset of each partition at the time it was first assigned.
 #[derive(Default)]
-pub(super) struct Ends(BTreeMap<TopicPartition, ListedOffset>);
+pub(crate) struct Ends(BTreeMap<TopicPartition, ListedOffset>);
 
 impl Ends {
-    pub(super) async fn are_reached(&mut self, consumer: &ConsumerHandle) -> Result<bool, String> {
+    pub(crate) async fn are_reached(&mut self, consumer: &ConsumerHandle) -> Result<bool, String> {
         let mut unknown = consumer.assignment();
         unknown.retain(|partition| !self.0.contains_key(partition));
         if !unknown.is_empty() {

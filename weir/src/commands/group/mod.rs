@@ -2,9 +2,11 @@
 
 mod csv;
 mod describe;
+mod idle;
 mod reset;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args};
@@ -17,7 +19,11 @@ const EXAMPLES: &str = "\
 Examples:
   weir group -b localhost:9092 --list --state
   weir group -b localhost:9092 --describe --group billing
-  weir group -b localhost:9092 --reset-offsets --group billing --topic orders --by-duration PT1H --execute";
+  weir group -b localhost:9092 --reset-offsets --group billing --topic orders --by-duration PT1H --execute
+  weir group -b localhost:9092 --delete --all-groups --prefix console-consumer- --idle-for P1D";
+
+/// The default of `--timeout`.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const STATES: [&str; 8] = [
     "Empty",
@@ -59,9 +65,16 @@ pub(crate) struct Arguments {
     /// A group's id; repeatable
     #[arg(long, short = 'G', value_parser = NonEmptyStringValueParser::new())]
     group: Vec<String>,
-    /// All consumer groups; with --describe, also share and streams groups
+    /// All consumer groups; with --describe or --idle-for, also share and streams groups
     #[arg(long)]
     all_groups: bool,
+    /// With --list or --all-groups: only groups whose id begins with this
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["group", "reset_offsets"])]
+    prefix: Option<String>,
+    /// With --list or --all-groups: only groups that have had no member and no commit for this long, such as PT12H or P2D.
+    /// It reads __consumer_offsets
+    #[arg(long, value_name = "DURATION", value_parser = reset::ago_ms, conflicts_with_all = ["group", "reset_offsets"])]
+    idle_for: Option<i64>,
     /// A topic or some of its partitions, such as orders:0,1; repeatable
     #[arg(long, short = 't', value_name = "TOPIC[:N,…]", value_parser = TopicScope::parse)]
     #[arg(conflicts_with_all = ["list", "describe", "delete", "all_topics", "from_file"])]
@@ -174,13 +187,25 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 impl Arguments {
     async fn group_ids(&self, admin: &Admin) -> Outcome<BTreeSet<String>> {
         if self.all_groups {
-            return Ok(all_groups(admin, self.describe)
-                .await?
-                .into_iter()
-                .map(|group| group.group_id)
-                .collect());
+            // Abandoned share and streams groups hold memory too, and --list shows them.
+            let of_all_types = self.describe || self.idle_for.is_some();
+            return Ok(self.select(admin, of_all_types).await?.into_iter().map(|it| it.group_id).collect());
         }
         Ok(self.group.iter().cloned().collect())
+    }
+
+    /// The groups that pass `--prefix` and `--idle-for`.
+    async fn select(&self, admin: &Admin, of_all_types: bool) -> Outcome<Vec<GroupListing>> {
+        let mut groups = all_groups(admin, of_all_types).await?;
+        groups.retain(|group| group.group_id.starts_with(self.prefix.as_deref().unwrap_or_default()));
+        if let Some(since_ms) = self.idle_for {
+            let empty = groups.iter().filter(|group| group.state.as_deref() == Some("Empty"));
+            let mut ids = empty.map(|group| group.group_id.clone()).collect();
+            let timeout = self.admin.timeout().unwrap_or(TIMEOUT);
+            idle::retain_idle(&mut ids, since_ms, self.admin.consumer_config()?, timeout).await?;
+            groups.retain(|group| ids.contains(&group.group_id));
+        }
+        Ok(groups)
     }
 
     async fn list(&self, admin: &Admin, report: &mut Report) -> Outcome {
@@ -189,7 +214,7 @@ impl Arguments {
             filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
         };
         let mut rows = Vec::new();
-        for mut group in all_groups(admin, true).await? {
+        for mut group in self.select(admin, true).await? {
             // Before Kafka 2.6, the list has no states.
             if group.state.is_none() && self.state.is_some() {
                 group.state = find(admin, &group.group_id).await?.map(|described| described.state);

@@ -71,7 +71,7 @@ fn datetime_ms(text: &str) -> Result<i64, String> {
 }
 
 /// The time that lies this long ago.
-fn ago_ms(text: &str) -> Result<i64, String> {
+pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
     // Months are refused: `P1M` is usually a misspelling of `PT1M`.
     let span = text.parse::<Span>().ok().filter(|span| !span.is_negative());
     let duration = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
