@@ -12,31 +12,45 @@ use crate::plan::PARTITION_BYTES;
 
 /// The leases for partitions and for the image. They grow while the controller decides, and settle afterwards.
 #[derive(Debug)]
-pub(crate) struct MetadataCharge(Mutex<[Lease; 2]>);
+pub(crate) struct MetadataCharge {
+    leases: Mutex<[Lease; 2]>,
+    /// What the image's lease holds beyond the image, for changes of retention.
+    spare_bytes: u64,
+}
 
 impl MetadataCharge {
     pub(crate) fn new(partitions: &Budget, image: &Budget) -> Self {
-        MetadataCharge(Mutex::new(
-            [partitions, image].map(|budget| budget.empty_lease(Holder::new("metadata", 0))),
-        ))
+        let leases = [partitions, image].map(|budget| budget.empty_lease(Holder::new("metadata", 0)));
+        MetadataCharge { leases: Mutex::new(leases), spare_bytes: 0 }
+    }
+
+    /// Keeps memory for the configs of about a hundred topics, so that their retention can be lowered when the budget is full.
+    pub(crate) fn with_spare(self) -> Self {
+        Self { spare_bytes: 32 * 1024, ..self }
     }
 
     /// Resizes the leases to what `image` needs. Returns false if that is not available.
     pub(crate) fn settle(&self, image: &MetadataImage) -> bool {
-        self.apply(image.topics().partition_count(), image.memory_bytes(), |lease, bytes| {
-            lease.try_resize(bytes).is_ok()
-        })
+        let [of_partitions, of_image] = &mut *self.leases.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = image.memory_bytes() as u64;
+        of_partitions.try_resize(image.topics().partition_count() as u64 * PARTITION_BYTES).is_ok()
+            && (of_image.try_resize(bytes + self.spare_bytes).is_ok() || of_image.try_cover(bytes).is_ok())
     }
 
-    fn apply(&self, partitions: usize, image_bytes: usize, resize: fn(&mut Lease, u64) -> bool) -> bool {
-        let [of_partitions, of_image] = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        resize(of_partitions, partitions as u64 * PARTITION_BYTES) && resize(of_image, image_bytes as u64)
+    fn cover(&self, partitions: usize, image_bytes: u64) -> bool {
+        let [of_partitions, of_image] = &mut *self.leases.lock().unwrap_or_else(PoisonError::into_inner);
+        of_partitions.try_cover(partitions as u64 * PARTITION_BYTES).is_ok()
+            && of_image.try_cover(image_bytes).is_ok()
     }
 }
 
 impl MetadataMemory for MetadataCharge {
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool {
-        self.apply(partitions, image_bytes, |lease, bytes| lease.try_cover(bytes).is_ok())
+        self.cover(partitions, image_bytes as u64 + self.spare_bytes)
+    }
+
+    fn reserve_for_retention(&self, partitions: usize, image_bytes: usize) -> bool {
+        self.cover(partitions, image_bytes as u64)
     }
 }
 

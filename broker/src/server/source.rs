@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, Listener};
+use weir_metadata::properties::{BrokerConfig, Listener, keys};
 use weir_net::SocketBuffers;
 use weir_protocol::wire::Uuid;
 use weir_storage::{Log, LogManager};
@@ -75,7 +75,11 @@ impl MetadataSource {
         }
         let identity = directories::identify(logs, config)?;
         let log = standalone::open_metadata_log(logs, config, &identity, was_clean(logs))?;
-        let charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
+        let mut charge = MetadataCharge::new(&memory.partitions, &memory.metadata);
+        // The operator's cap is exact.
+        if config.written().get(keys::MAX_METADATA_BYTES.name).is_none() {
+            charge = charge.with_spare();
+        }
         standalone::check_fits(layout, log.image(), &charge)?;
         Ok((Self::Standalone(Box::new(log), charge), identity))
     }

@@ -79,6 +79,7 @@ impl<'a> Batch<'a> {
     pub(super) fn accept(&mut self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
         self.check_count(records.len())?;
         let is_exempt = records.iter().all(|record| self.sets_budget(record));
+        let is_retention = records.iter().all(sets_retention);
         let mut image = self.working.clone();
         let mut bytes = self.bytes;
         let mut versioned = Vec::with_capacity(records.len());
@@ -106,8 +107,12 @@ impl<'a> Batch<'a> {
                 format!("Unable to hold {after} bytes of metadata: at most max.metadata.bytes={limit}."),
             ));
         }
-        if after > before && !is_exempt {
-            self.reserve(image.topics().partition_count(), after)?;
+        let partitions = image.topics().partition_count();
+        if after > before
+            && !is_exempt
+            && !(is_retention && self.memory.is_some_and(|it| it.reserve_for_retention(partitions, after)))
+        {
+            self.reserve(partitions, after)?;
         }
         self.working = image;
         self.bytes = bytes;
@@ -138,6 +143,12 @@ impl<'a> Batch<'a> {
         let records = if validate_only { Vec::new() } else { self.records };
         ControllerResult { limits: self.limits.into_inner(), ..ControllerResult::atomic(records, response) }
     }
+}
+
+/// Whether it changes how long or how much of a log is kept, for a topic or as the broker's default.
+fn sets_retention(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::Config(config)
+        if ["retention.ms", "retention.bytes", "cleanup.policy"].iter().any(|name| config.name.ends_with(name)))
 }
 
 /// A record of ours that does not encode or apply: our bug, returned as an error instead of ending the broker.

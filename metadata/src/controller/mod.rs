@@ -95,6 +95,11 @@ impl<R> From<Result<ControllerResult<R>, ApiError>> for ControllerResult<Result<
 pub trait MetadataMemory: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
     /// Reserves memory for a total of `partitions` and an image of `image_bytes`. Returns false if it is not available.
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool;
+
+    /// As [`Self::reserve`], for a change of retention. That frees memory and disk space, so it may get what others cannot.
+    fn reserve_for_retention(&self, partitions: usize, image_bytes: usize) -> bool {
+        self.reserve(partitions, image_bytes)
+    }
 }
 
 /// The controller's view of one committed image.
