@@ -1,6 +1,7 @@
 """A disk that refuses: full, limited, read-only, gone. Writes get a retriable error, reads go on, and everything
 works again by itself once the fault is lifted."""
 
+import contextlib
 import os
 import resource
 import shutil
@@ -10,7 +11,7 @@ import time
 
 import pytest
 
-from weirtest import wire
+from weirtest import frames, wire
 from weirtest.kit import Failed, Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
 from weirtest.weir import Mount, Weir, admin, fill, read_all, topic_of
@@ -332,6 +333,23 @@ def test_exhausted_by_connections(test):
     every.nothing_is_lost()
     test.prove("400 connections with a limit of 256 descriptors: the excess connections are refused and the log names the "
                "limit; 60 new partitions are created, written and read, and the existing load sees no error")
+
+
+@pytest.mark.seconds(6)
+def test_leaked_connections_lock_out_nobody(test):
+    server = Weir(test, overrides={"connections.max.idle.ms": 30_000}, prefix=["prlimit", "--nofile=256:256"])
+    busy, leaked = server.wire(), [server.wire() for _ in range(140)]
+    for connection in leaked:
+        with contextlib.suppress(OSError, frames.Unanswered):
+            connection.call("ListGroups")
+    check(server.metric("weir_connections_refused_total") > 0, "no connection was refused")
+    for _ in range(7):
+        equal(busy.call("ListGroups")["error"], 0, "a request of the busy connection")
+        time.sleep(0.5)
+    newcomers = [server.wire() for _ in range(20)]
+    equal([it.call("ListGroups")["error"] for it in (*newcomers, busy)], [0] * 21, "errors of new connections and of the busy one")
+    check(server.said("closed the idle connection", "raise ulimit -n"), "nothing is said")
+    test.prove("at the descriptor limit, new connections replace those that were idle for a tenth of connections.max.idle.ms")
 
 
 def test_too_few_at_startup(test):

@@ -323,8 +323,16 @@ impl Registry {
 
     /// Ends the longest idle connection of the listeners other than `kept`. Returns its id and peer.
     pub(crate) fn close_idlest_except(&self, kept: usize) -> Option<(u64, SocketAddr)> {
+        self.close_idlest(|state| state.listener != kept)
+    }
+
+    /// Ends the longest idle connection among those that `may_close`. Returns its id and peer.
+    pub(crate) fn close_idlest(
+        &self,
+        may_close: impl Fn(&ConnectionState) -> bool,
+    ) -> Option<(u64, SocketAddr)> {
         let mut open = self.open.lock();
-        let others = open.entries.values_mut().filter(|it| it.state.listener != kept && it.task.is_some());
+        let others = open.entries.values_mut().filter(|it| it.task.is_some() && may_close(&it.state));
         let idlest = others.max_by_key(|entry| entry.state.idle())?;
         let (closed, task) = ((idlest.state.id, idlest.state.peer), idlest.task.take());
         drop(open);

@@ -6,17 +6,21 @@ use std::time::{Duration, Instant};
 
 use tokio::net::{TcpListener, TcpStream};
 use weir_metadata::properties::{Key, keys};
-use weir_net::Transport;
+use weir_net::{ConnectionState, Transport};
 
 use crate::api::connection;
 use crate::broker::Broker;
 use crate::net::listener::configure;
-use crate::net::registry::{Allowance, Refused, Registered};
+use crate::net::registry::{Allowance, Bound, Refused, Registered};
 use crate::runtime::task::Task;
 
 /// How long to rest after the system refused to accept, for example because descriptors ran out.
 const REST: Duration = Duration::from_millis(100);
 const DISPLACE_TIMEOUT: Duration = Duration::from_secs(1);
+/// While memory or descriptors refuse connections, this fraction of `connections.max.idle.ms` makes one idle enough to close.
+const IDLE_DIVISOR: u64 = 10;
+/// How long a search for such a connection that found none is not repeated.
+const IDLE_SEARCH_EVERY: Duration = Duration::from_millis(250);
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
@@ -27,6 +31,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
     let is_protected = broker.role.is_member()
         && broker.listeners.len() > 1
         && broker.listener_name(index) == broker.config.load().listeners().inter_broker;
+    let mut next_idle_search = Instant::now();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -57,6 +62,17 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
                 rates.blocked_us.inc_by(arrived.elapsed().as_micros() as u64);
                 let mut registered = broker.registry.register(peer, index);
+                if let Err(
+                    refused @ (Refused::InAll(_, Bound::Descriptors | Bound::Memory) | Refused::Memory),
+                ) = &registered
+                    && arrived >= next_idle_search
+                {
+                    if displace_idle(&broker, refused).await {
+                        registered = broker.registry.register(peer, index);
+                    } else {
+                        next_idle_search = arrived + IDLE_SEARCH_EVERY;
+                    }
+                }
                 while let Err(refused @ (Refused::InAll(..) | Refused::Memory)) = &registered
                     && is_protected
                     && displace_client(&broker, index, refused).await
@@ -104,11 +120,35 @@ async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bo
         refused.property(),
         &format_args!("closed {client} to admit a connection of the inter-broker listener: {refused}"),
     );
+    await_close(broker, id).await;
+    true
+}
+
+/// Closes early a connection that only time would close, so that leaked ones lock out neither clients nor the operator.
+/// Returns whether there was one.
+async fn displace_idle(broker: &Broker, refused: &Refused) -> bool {
+    // A negative time means never.
+    let Ok(max_idle_ms) = u64::try_from(broker.config.load().get(keys::CONNECTIONS_MAX_IDLE_MS)) else {
+        return false;
+    };
+    let least = Duration::from_millis(max_idle_ms / IDLE_DIVISOR);
+    let is_idle = |it: &ConnectionState| it.idle() >= least && it.is_awaiting() && !it.is_ready_to_read();
+    let Some((id, client)) = broker.registry.close_idlest(is_idle) else {
+        return false;
+    };
+    broker.telemetry.limit_reached(
+        refused.property(),
+        &format_args!("closed the idle connection of {client} to admit a new one: {refused}"),
+    );
+    await_close(broker, id).await;
+    true
+}
+
+async fn await_close(broker: &Broker, id: u64) {
     let deadline = Instant::now() + DISPLACE_TIMEOUT;
     while broker.registry.peer(id).is_some() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    true
 }
 
 fn accept(
