@@ -12,6 +12,7 @@ from weirtest.randomized import schedule
 from weirtest.randomized.actions import Actions
 from weirtest.randomized.audit import Audit
 from weirtest.randomized.consumer import CONTROL, decode
+from weirtest.randomized.exhaustion import Exhaustion
 from weirtest.randomized.faults import Faults
 from weirtest.randomized.liveness import Liveness
 from weirtest.session import TRANSACTIONAL
@@ -117,7 +118,7 @@ def test_a_log_that_cannot_be_read_to_its_end(test: Context) -> None:
 def test_schedules(test: Context) -> None:
     steps, longer = (schedule.generate(7, rounds)[1] for rounds in (2, 200))
     equal(longer[:len(steps)], steps, "the start of a longer schedule")
-    equal({it.name for it in longer} - {*dir(Faults), *dir(Actions)}, {"settle"}, "the steps without a method")
+    equal({it.name for it in longer} - {*dir(Faults), *dir(Actions), *dir(Exhaustion)}, {"settle"}, "the steps without a method")
     cause = [steps[1], steps[6]]
     equal(schedule.shrink(steps, lambda it: set(cause) <= set(it), 100), [*cause, steps[-1]], "the shortened schedule")
     equal(schedule.shrink(steps, lambda _: True, 0), steps, "the schedule without runs")

@@ -139,6 +139,16 @@ class Faults:
             disk.fill()
         return bool(disk)
 
+    def restart_on_full_disks(self, node_id: int) -> bool:
+        if applies := self._retire(node_id):
+            self.cluster.test.expect_errors(*DISK_ERRORS)
+            for disk in self.cluster.disks[node_id]:
+                disk.fill()
+            self.cluster[node_id].launch()
+            self.cluster[node_id].wait_ready()
+            self.degraded.add(node_id)
+        return applies
+
     def fail_disk(self, node_id: int) -> bool:
         if disk := self._degrade(node_id):
             disk.fail()

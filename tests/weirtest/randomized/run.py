@@ -15,6 +15,7 @@ from weirtest.randomized.audit import Audit, Check
 from weirtest.randomized.clients import Clients
 from weirtest.randomized.combined import CombinedFaults
 from weirtest.randomized.deployment import COMBINED, Deployment
+from weirtest.randomized.exhaustion import Exhaustion
 from weirtest.randomized.faults import Faults
 from weirtest.randomized.liveness import Liveness
 from weirtest.randomized.schedule import Step, generate
@@ -69,6 +70,7 @@ class Operator:
     def __init__(self, cluster: Deployment, case: Case, outcome: Outcome) -> None:
         self.cluster, self.case, self.outcome, self.clients = cluster, case, outcome, Clients(cluster, case.seed, case.has_members)
         self.faults, self.actions = (CombinedFaults if cluster.kind == COMBINED else Faults)(cluster), Actions(cluster, self.clients)
+        self.exhaustion = Exhaustion(self.faults, self.actions)
 
     def run(self) -> None:
         began, recorded = time.monotonic(), self.clients.history
@@ -99,11 +101,12 @@ class Operator:
         print(time.strftime("%T", time.gmtime()), step, flush=True)
         self.outcome.applied.append(step.number)
         self.faults.check_exits()
-        method = next(getattr(it, step.name) for it in (self, self.faults, self.actions) if hasattr(it, step.name))
+        method = next(getattr(it, step.name) for it in (self, self.faults, self.actions, self.exhaustion) if hasattr(it, step.name))
         if result := method(*self.faults.aim(step.name, step.arguments)):
             self.outcome.counts[step.name if result is True else result] += 1
         else:
             self.outcome.applied.pop()
+        self.exhaustion.is_healthy = step.name == "settle"
 
     def _eventually(self, violations: Check, since_s: float | None = None, when: str = "without faults") -> None:
         deadline = (since_s or time.monotonic()) + self.case.limit_s

@@ -1,5 +1,6 @@
 """Derives a cluster's layout and a list of steps from a seed, and shortens a list that fails. Every sublist is a valid schedule."""
 
+import itertools
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ OFFSETS, TRANSACTIONS = INTERNAL = ("__consumer_offsets", "__transaction_state")
 CONTROLLERS = "controllers"
 # Longer than the brokers' 30 s timeouts.
 LONG_OUTAGE_S = 36
+FIRST_EXHAUSTION, REMEDIES = 900, ("retention", "records", "topic")
 
 Call = tuple[object, ...]
 
@@ -24,7 +26,7 @@ class Layout:
 
 @dataclass(frozen=True)
 class Step:
-    """`name` is a method of Faults or Actions, or `settle`, which ends a round."""
+    """`name` is a method of Faults, Actions or Exhaustion, or `settle`, which ends a round."""
 
     number: int
     delay_s: float
@@ -47,7 +49,18 @@ def generate(seed: int, rounds: int) -> tuple[Layout, list[Step]]:
             if moves.random() < 0.2:
                 steps.append(Step(len(steps), 0, "move_replicas", (moves.choice(BROKERS), moves.choice((*TOPICS, *INTERNAL)), moves.randrange(2))))
         steps.append(Step(len(steps), chance.choice((1, 3, 6, LONG_OUTAGE_S)), "settle", ()))
-    return layout, steps
+    return layout, _with_exhaustion(steps, random.Random(f"exhaustion {seed}"))
+
+
+def _with_exhaustion(steps: list[Step], chance: random.Random) -> list[Step]:
+    """Puts a round that exhausts a resource before some rounds. The other steps keep their numbers."""
+    extended, numbers = [], itertools.count(FIRST_EXHAUSTION)
+    for step in steps:
+        if (not extended or extended[-1].name == "settle") and chance.random() < 0.25:
+            name, *arguments = chance.choice([("exhaust_groups",), *(("exhaust_disks", chance.choice(BROKERS), it) for it in REMEDIES)])
+            extended += [Step(next(numbers), 0, name, tuple(arguments)), Step(next(numbers), 1, "settle", ())]
+        extended.append(step)
+    return extended
 
 
 def _round(chance: random.Random) -> list[Call]:
