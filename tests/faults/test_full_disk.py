@@ -123,6 +123,17 @@ def test_more_partitions_than_the_reserve_has_blocks(test):
     test.prove("400 partitions survive four restarts, and their active segments expire while a producer takes all freed space")
 
 
+@pytest.mark.seconds(3)
+def test_appends_work_as_soon_as_space_is_free(test):
+    server = Weir(test, data=data_on(test, "tmpfs"))
+    create(client := server.wire(), "t")
+    take_the_rest(server)
+    equal(client.produce("t", 0, LARGE)[0], wire.STORAGE, "an append to the full disk")
+    (server.data.parent / "filler").unlink()
+    equal(client.produce("t", 0, LARGE), (0, 0), "the next append")
+    test.prove("an append does not wait for the next probe of its log")
+
+
 @pytest.mark.seconds(5)
 def test_a_restart_with_a_lower_retention(test):
     server = Weir(test, data=data_on(test, "tmpfs"))

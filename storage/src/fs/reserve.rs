@@ -110,6 +110,7 @@ pub(crate) struct Reserve {
     disk: Disk,
     dir: PathBuf,
     state: Mutex<State>,
+    is_maintained: AtomicBool,
     was_released: AtomicBool,
     is_short: AtomicBool,
     is_nearly_full: AtomicBool,
@@ -132,6 +133,7 @@ impl Reserve {
             disk: disk.clone(),
             dir: dir.to_path_buf(),
             state: Mutex::default(),
+            is_maintained: AtomicBool::new(false),
             was_released: AtomicBool::new(false),
             is_short: AtomicBool::new(false),
             is_nearly_full: AtomicBool::new(false),
@@ -154,6 +156,11 @@ impl Reserve {
         self.is_nearly_full.load(Ordering::Relaxed) || self.is_short.load(Ordering::Relaxed)
     }
 
+    /// The free bytes beside the file, once [`Self::maintain`] has been called.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        if self.is_maintained.load(Ordering::Relaxed) { self.space().map(|(_, free)| free) } else { None }
+    }
+
     /// The bytes that work of this kind could write now.
     pub(crate) fn available_bytes(&self, need: Need) -> u64 {
         let floor_bytes = self.state.lock().floor_bytes(need);
@@ -166,6 +173,7 @@ impl Reserve {
         // Some network and FUSE file systems report no size.
         let Some((total_bytes, free_bytes)) = self.space().filter(|(total, _)| *total > 0) else { return };
         let mut state = self.state.lock();
+        self.is_maintained.store(true, Ordering::Relaxed);
         let wanted_bytes = (BASE_BYTES + logs as u64 * CLOSE_BYTES / 3 * 4).next_multiple_of(1 << 20);
         state.target_bytes = whole_blocks(wanted_bytes.min(total_bytes / FILE_SYSTEM_DIVISOR));
         state.headroom_bytes = if has_child { state.target_bytes / 4 } else { 0 };

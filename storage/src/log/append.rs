@@ -52,6 +52,9 @@ pub struct AppendInfo {
     pub needs_flush: bool,
 }
 
+/// A log that lacked space is tried again at once when this much more is free.
+const FREED_BYTES: u64 = 1 << 20;
+
 impl Log {
     /// Appends a batch as its leader: checks the producer, assigns the offsets from the log end on, stamps the leader
     /// epoch. The rest of `header` and all of `body` go to the file as they are, so they must have been validated;
@@ -384,8 +387,11 @@ impl Log {
         self.ensure_not_truncating(writer)?;
         let Some(read_only) = &mut writer.read_only else { return Ok(()) };
         let waited = now_ms.saturating_sub(read_only.last_probe_ms);
-        // The failure of another write for lack of space must not delay one that may use the reserve.
-        let may_succeed = reserve::is_in_use() && !read_only.rewrite_unflushed;
+        // A failure for lack of space delays neither a write that may use the reserve, nor one after space was freed.
+        let is_freed =
+            |before: u64| self.log_dir.reserve.free_bytes().is_some_and(|now| now > before + FREED_BYTES);
+        let may_succeed = !read_only.rewrite_unflushed
+            && (reserve::is_in_use() || read_only.free_bytes.is_some_and(is_freed));
         if (0..self.shared.probe_interval_ms).contains(&waited) && !may_succeed {
             return Err(StorageError::ReadOnly {
                 topic_partition: self.topic_partition.clone(),
@@ -461,14 +467,16 @@ impl Log {
             return error;
         }
         count(&self.shared.counters.failed_appends, 1);
+        let free_bytes = if error.is_out_of_space() { self.log_dir.reserve.free_bytes() } else { None };
         match &mut writer.read_only {
-            Some(read_only) => read_only.last_probe_ms = now_ms,
+            Some(read_only) => (read_only.last_probe_ms, read_only.free_bytes) = (now_ms, free_bytes),
             None => {
                 tracing::error!(partition = %self.topic_partition, %error, "cannot {what} the log; it is now read-only");
                 count(&self.shared.counters.went_read_only, 1);
                 writer.read_only = Some(ReadOnly {
                     reason: error.to_string().into(),
                     last_probe_ms: now_ms,
+                    free_bytes,
                     rewrite_unflushed: false,
                 });
                 self.is_read_only.store(true, Ordering::Release);

@@ -162,6 +162,8 @@ pub struct LogOptions {
 /// Why a log takes no writes.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOnly {
+    /// The free bytes of the disk at the last failure, if that was for lack of space.
+    free_bytes: Option<u64>,
     reason: Arc<str>,
     last_probe_ms: i64,
     /// A sync failed: what is not on disk must be written again before anything else.
