@@ -163,7 +163,7 @@ def test_scrubber(test):
 def check_nothing_left(server):
     wait_until(lambda: not server.spool_bytes(), "the spool files are closed")
     sizes = {}
-    for file in filter(os.path.isfile, server.data.rglob("*")):
+    for file in filter(os.path.isfile, set(server.data.rglob("*")) - {server.data / "weir-reserve"}):
         with contextlib.suppress(FileNotFoundError):  # The temporary file of a checkpoint.
             sizes[file] = file.stat().st_size
     equal([file for file, size in sizes.items() if size > MIB or "spool" in file.name], [], "files left")

@@ -55,7 +55,7 @@ def read_files(server):
     files = {}
     for folder, _, names in os.walk(server.data):
         files[f"{Path(folder).relative_to(server.data)}/"] = b""
-        for path in (Path(folder, name) for name in names):
+        for path in (Path(folder, name) for name in names if name != "weir-reserve"):
             with contextlib.suppress(FileNotFoundError):
                 files[str(path.relative_to(server.data))] = path.read_bytes()
     return files
