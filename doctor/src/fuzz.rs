@@ -112,11 +112,26 @@ fn check_page(page: &str) {
     }
 }
 
+/// No byte counts for two holders, and the report of them is harmless.
+fn check_holders(origin: &Origin, heap: &Heap) {
+    let mut bundle = evidence::Bundle::default();
+    bundle.heaps.extend(crate::graph::analyze(origin, heap, true, &Progress::default(), &|_| ()));
+    for holders in bundle.heaps.iter().flat_map(|heap| &heap.holders) {
+        assert!(holders.largest.iter().map(|holder| holder.bytes).sum::<u64>() <= holders.live_bytes);
+        assert!(holders.largest.iter().all(|holder| holder.retained_bytes <= holder.bytes));
+    }
+    let diagnosis = crate::diagnosis::Diagnosis::of(&bundle, &[]);
+    let text = diagnosis.summary_text(Layout::default()) + &diagnosis.findings_text(Layout::default());
+    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "a terminal would obey: {text:?}");
+    check_page(&diagnosis.html(bundle.evidence(), &[], Language::English));
+}
+
 /// A heap dump, plain or gzip: read, accounted for and reported. The sums must agree with each other, whatever it is.
 pub fn fuzz_heap_dump(data: &[u8]) {
     let origin = Origin::of_bytes(Path::new("fuzz"), data.to_vec());
     let options = Options { threads: 1, limit_bytes: 1 << 20, ..Options::default() };
     let Ok(heap) = Heap::read_origin(&origin, &options, &Progress::default()) else { return };
+    check_holders(&origin, &heap);
     let account = Account::of(&heap);
     let lines: u64 = account.lines.iter().map(|line| line.sum.count).sum();
     assert_eq!(lines, heap.allocations.len() as u64);

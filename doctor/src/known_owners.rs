@@ -41,9 +41,12 @@ pub(crate) struct Population {
     pub(crate) gauge: Option<Gauge>,
     /// More than a healthy process has.
     pub(crate) many: u64,
-    /// A generous estimate of what each one retains.
+    /// A generous estimate of what each one retains, or [`RECORD_BYTES`].
     pub(crate) each_bytes: u64,
 }
+
+/// As [`Population::each_bytes`]: the size of a record, which only the histogram's byte arrays show.
+pub(crate) const RECORD_BYTES: u64 = 0;
 
 #[derive(Debug)]
 pub(crate) struct KnownOwner {
@@ -96,6 +99,27 @@ const PURGATORY: KnownOwner = KnownOwner {
     ..ROW
 };
 const DELAYED: Population = Population { names: &[], gauge: None, many: 100_000, each_bytes: 16 << 10 };
+
+/// Ten times what one poll returns by default.
+const RECORDS: Population =
+    Population { names: &["ConsumerRecord"], gauge: None, many: 5_000, each_bytes: RECORD_BYTES };
+
+const GROUPS: KnownOwner = KnownOwner {
+    name: "groups",
+    fix: [
+        "give each application a stable group.id, and delete the unused groups (kafka-consumer-groups.sh --delete)",
+        "让每个应用使用固定的 group.id，并删除不用的消费组（kafka-consumer-groups.sh --delete）",
+    ],
+    second_fix: Some([
+        "lower offsets.retention.minutes and restart the brokers",
+        "降低 offsets.retention.minutes 并重启 Broker",
+    ]),
+    needs_restart: false,
+    source: kafka!(
+        "group-coordinator/src/main/java/org/apache/kafka/coordinator/group/GroupCoordinatorConfig"
+    ),
+    ..ROW
+};
 
 const LEAK: KnownOwner = KnownOwner {
     name: "leaked clients",
@@ -152,7 +176,7 @@ const FLINK: KnownOwner = KnownOwner {
 
 const STREAMS_MEMORY: &str = "https://kafka.apache.org/44/streams/developer-guide/memory-mgmt/";
 
-pub(crate) static KNOWN_OWNERS: [KnownOwner; 24] = [
+pub(crate) static KNOWN_OWNERS: [KnownOwner; 30] = [
     KnownOwner {
         name: "seccomp",
         areas: &[Area::Threads],
@@ -187,6 +211,100 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 24] = [
         source: kafka!(
             "transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionLogConfig"
         ),
+        ..ROW
+    },
+    KnownOwner {
+        name: "committed offsets",
+        population: Some(Population {
+            names: &["OffsetAndMetadata", "CommitRecordMetadataAndOffset"],
+            gauge: None,
+            many: 100_000,
+            each_bytes: 250,
+        }),
+        cause: [
+            "The coordinator holds {count} committed offsets: consumers keep using new group ids.",
+            "协调器保存着 {count} 个已提交的位移：消费者在不断使用新的消费组 ID。",
+        ],
+        ..GROUPS
+    },
+    KnownOwner {
+        population: Some(Population {
+            names: &["GroupMetadata", "ClassicGroup", "ConsumerGroup"],
+            gauge: None,
+            many: 20_000,
+            each_bytes: 2 << 10,
+        }),
+        cause: [
+            "The coordinator holds {count} groups with their offsets: consumers keep using new group ids.",
+            "协调器保存着 {count} 个消费组及其位移：消费者在不断使用新的消费组 ID。",
+        ],
+        ..GROUPS
+    },
+    KnownOwner {
+        name: "transactional ids",
+        population: Some(Population {
+            names: &["TransactionMetadata"],
+            gauge: None,
+            many: 50_000,
+            each_bytes: 500,
+        }),
+        cause: ["The coordinator holds {count} transactional ids.", "协调器保存着 {count} 个事务 ID。"],
+        fix: [
+            "make the producers reuse their transactional.id, or lower transactional.id.expiration.ms",
+            "让生产者复用其 transactional.id，或降低 transactional.id.expiration.ms",
+        ],
+        source: kafka!(
+            "transaction-coordinator/src/main/java/org/apache/kafka/coordinator/transaction/TransactionStateManagerConfig"
+        ),
+        ..ROW
+    },
+    KnownOwner {
+        name: "fetch sessions",
+        population: Some(Population {
+            names: &["CachedPartition", "FetchSession$CachedPartition"],
+            gauge: None,
+            many: 200_000,
+            each_bytes: 150,
+        }),
+        cause: [
+            "The broker's fetch sessions hold {count} partitions.",
+            "Broker 的拉取会话中保存着 {count} 个分区。",
+        ],
+        fix: [
+            "lower max.incremental.fetch.session.cache.slots",
+            "降低 max.incremental.fetch.session.cache.slots",
+        ],
+        source: kafka!("server/src/main/java/org/apache/kafka/server/FetchSession"),
+        ..ROW
+    },
+    KnownOwner {
+        name: "sink records",
+        is_client: true,
+        population: Some(Population { names: &["SinkRecord", "InternalSinkRecord"], ..RECORDS }),
+        cause: [
+            "The heap holds {count} SinkRecord objects: a Connect sink task keeps its records until it flushes.",
+            "堆中有 {count} 个 SinkRecord：Connect 的 Sink 任务在刷写之前一直保留记录。",
+        ],
+        fix: [
+            "lower offset.flush.interval.ms in the worker, or the connector's flush size",
+            "降低 Worker 的 offset.flush.interval.ms，或连接器的刷写大小",
+        ],
+        source: kafka!("connect/runtime/src/main/java/org/apache/kafka/connect/runtime/WorkerSinkTask"),
+        ..ROW
+    },
+    KnownOwner {
+        name: "polled records",
+        is_client: true,
+        population: Some(RECORDS),
+        cause: [
+            "The heap holds {count} ConsumerRecord objects. They have already been polled, so no fetch setting helps.",
+            "堆中有 {count} 个 ConsumerRecord。它们已被 poll 取出，拉取相关的配置无济于事。",
+        ],
+        fix: [
+            "bound the queue or collection that keeps the records, or pause the consumer while it is full",
+            "限制保存这些记录的队列或集合的大小，或在其已满时暂停消费者",
+        ],
+        source: kafka!("clients/src/main/java/org/apache/kafka/clients/consumer/KafkaConsumer"),
         ..ROW
     },
     KnownOwner {
@@ -226,6 +344,9 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 24] = [
                 "KafkaProducer",
                 "KafkaConsumer",
                 "KafkaAdminClient",
+                // An unclosed consumer is collected, but its metrics keep these alive.
+                "Selector",
+                "JmxReporter",
                 "kafka-producer-network-thread",
                 "kafka-coordinator-heartbeat-thread",
                 "kafka-admin-client-thread",

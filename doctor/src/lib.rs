@@ -1,4 +1,5 @@
-//! What a JVM broker left behind (a heap dump, texts of its tools) in, an exact account of its native memory out.
+//! What a JVM broker left behind (a heap dump, texts of its tools) in, an exact account of its native memory and the
+//! holders of its heap out.
 //!
 //! Evidence is only read. Everything here is synchronous; nothing prints.
 
@@ -10,9 +11,11 @@ mod error;
 pub mod evidence;
 pub mod findings;
 pub mod fuzz;
+pub mod graph;
 pub mod heap;
 pub mod hprof;
 pub mod jvm_plan;
+mod known_holders;
 mod known_owners;
 pub mod language;
 mod pattern;

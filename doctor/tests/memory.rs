@@ -6,9 +6,14 @@
 mod writer;
 
 use std::alloc::System;
+use std::io::Write;
+use std::path::Path;
 
 use weir_budget::{CountingAllocator, allocated_bytes, peak_allocated_bytes, reset_peaks};
 use weir_doctor::account::{Account, Class};
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::Bundle;
+use weir_doctor::graph::{Scope, read_dump};
 use weir_doctor::heap::{Heap, Options, Progress};
 use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 
@@ -93,6 +98,90 @@ fn a_hostile_dump_costs_a_fixed_sum(options: &Options) {
     println!("{peak} bytes at most for a hostile dump");
 }
 
+/// What the doctor says about the heap of a dump, and the most memory that it needed.
+fn holders(path: &Path) -> (serde_json::Value, u64) {
+    let at_start = allocated_bytes();
+    reset_peaks();
+    let mut bundle = Bundle::collect(&[path.to_path_buf()]).unwrap();
+    read_dump(
+        &mut bundle,
+        0,
+        &Options { threads: 2, ..Options::default() },
+        Scope::All,
+        &Progress::default(),
+        &|_| (),
+    )
+    .unwrap();
+    let peak = peak_allocated_bytes() - at_start;
+    (Diagnosis::of(&bundle, &[]).heaps_json(Default::default())[0].take(), peak)
+}
+
+fn the_graph_of_a_long_chain_costs_no_memory() {
+    let links = weir_testkit::rounds(1_000_000).min(10_000_000);
+    let address = |link: u64| if link < links { 0x10_0000 + 16 * link } else { 0 };
+    let mut w = Writer::new(4);
+    w.class("app/Link", "", &[("next", 2)], &[]);
+    w.class("app/Chain", "", &[], &[("HEAD", Value::Ref(address(0)))]);
+    w.instance(0, "app/Link", &[Value::Ref(0)]);
+    let mut record = w.objects.remove(0);
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    let front = w.finish(Shape { id_bytes: 4, ..Shape::JDK_17 });
+    let (front, end) = front.split_at(front.len() - 9);
+    file.write_all(front).unwrap();
+    for first in (0..links).step_by(50_000) {
+        let mut segment = Vec::new();
+        for link in first..links.min(first + 50_000) {
+            record[1..5].copy_from_slice(&(address(link) as u32).to_be_bytes());
+            record[17..].copy_from_slice(&(address(link + 1) as u32).to_be_bytes());
+            segment.extend(&record);
+        }
+        file.write_all(&Writer::record(0x1c, &segment)).unwrap();
+    }
+    file.write_all(end).unwrap();
+    let (heap, peak) = holders(file.path());
+    let holder = &heap["holders"][0];
+    assert!(
+        holder["field"] == "app.Chain.HEAD"
+            && holder["entries"] == links
+            && holder["retained_bytes"] == 16 * links,
+        "{heap:#}"
+    );
+    // Reading text evidence compiles regular expressions, which the other tests here do not.
+    assert!(peak < FIXED_BYTES + (4 << 20), "{peak} bytes for {links} links");
+}
+
+/// A dump with so many classes of three fields, whose objects form a tree in which every path is different.
+fn with_classes(count: u64) -> Vec<u8> {
+    let address = |number: u64| if number < 2 * count { 0x1000_0000 + 32 * number } else { 0 };
+    let mut w = Writer::new(4);
+    for number in 0..2 * count {
+        let name = format!("com/example/some/long/name/of/a/package/Generated{}", number % count);
+        if number < count {
+            let fields = [0, 1, 2].map(|field| format!("field{field}Of{number}"));
+            w.class(&name, "", &fields.each_ref().map(|field| (field.as_str(), 2)), &[]);
+        }
+        w.instance(address(number), &name, &[1, 2, 3].map(|child| Value::Ref(address(3 * number + child))));
+    }
+    w.class("app/Main", "", &[], &[("TREE", Value::Ref(address(0)))]);
+    w.finish(Shape { id_bytes: 4, segment: Some(1_000), ..Shape::JDK_17 })
+}
+
+fn the_graph_of_the_largest_tables_stays_within_its_bound() {
+    for (classes, is_refused) in [(130_000, false), (132_000, true)] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, with_classes(classes)).unwrap();
+        let (heap, peak) = holders(file.path());
+        assert_eq!(
+            heap["problem"].as_str().is_some_and(|why| why.contains("too many classes")),
+            is_refused,
+            "{heap:#}"
+        );
+        assert!(is_refused || heap["live_objects"] == 2 * classes, "{heap:#}");
+        assert!(peak < HOSTILE_BYTES, "{peak} bytes for {classes} classes");
+        println!("{peak} bytes at most for the graph of {classes} classes");
+    }
+}
+
 #[test]
 fn tens_of_thousands_of_buffers_cost_some_hundred_bytes_each() {
     let dir = tempfile::tempdir().unwrap();
@@ -119,4 +208,6 @@ fn tens_of_thousands_of_buffers_cost_some_hundred_bytes_each() {
 
     drop((heap, account));
     a_hostile_dump_costs_a_fixed_sum(&options);
+    the_graph_of_a_long_chain_costs_no_memory();
+    the_graph_of_the_largest_tables_stays_within_its_bound();
 }

@@ -6,7 +6,7 @@ use super::{Comparison, Holder, Pair};
 use crate::findings::{Language, Proof, Severity, Text, proof_json};
 use crate::report::books;
 
-fn pair(pair: Pair) -> Value {
+pub(super) fn pair(pair: Pair) -> Value {
     let change =
         i64::try_from(pair.change()).unwrap_or(if pair.after > pair.before { i64::MAX } else { i64::MIN });
     json!({ "before": pair.before, "after": pair.after, "change": change })

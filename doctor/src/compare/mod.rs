@@ -6,10 +6,12 @@
 mod dumps;
 mod figures;
 mod findings;
+mod growth;
 mod json;
 mod sections;
 mod settings;
 
+pub use growth::Growth;
 pub use json::json as comparison_json;
 pub use sections::text as comparison_text;
 pub(crate) use sections::{headline, sections};

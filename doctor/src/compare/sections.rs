@@ -7,18 +7,22 @@ use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Tabl
 use crate::report::{section, signed, title};
 
 /// Rows of lists that have no natural end, on a terminal.
-const ROWS: usize = 12;
+pub(super) const ROWS: usize = 12;
 /// A bar that is a smaller part of the longest one cannot be seen; the table has its numbers.
 const LEAST_SHARE: u64 = 1_000;
 
 /// What changed, as text.
 pub fn text(comparison: &Comparison, layout: Layout) -> String {
+    text_of(headline(comparison), &sections(comparison, ROWS), layout)
+}
+
+pub(super) fn text_of(headline: Option<Text>, sections: &[Section], layout: Layout) -> String {
     let mut out = String::new();
-    if let Some(headline) = headline(comparison) {
+    if let Some(headline) = headline {
         title(&mut out, layout, &layout.say(&headline));
         out.push('\n');
     }
-    for (index, each) in sections(comparison, ROWS).iter().enumerate() {
+    for (index, each) in sections.iter().enumerate() {
         if index > 0 {
             out.push('\n');
         }
@@ -102,7 +106,12 @@ fn whole(id: &'static str, title: Text, rows: Vec<Vec<Cell>>) -> Option<Section>
 }
 
 /// A table of the largest changes.
-fn changed(id: &'static str, title: Text, all: Vec<(String, Pair)>, rows: usize) -> Option<Section> {
+pub(super) fn changed(
+    id: &'static str,
+    title: Text,
+    all: Vec<(String, Pair)>,
+    rows: usize,
+) -> Option<Section> {
     if all.is_empty() {
         return None;
     }

@@ -149,9 +149,12 @@ fn collect(facts: &Facts<'_>, findings: &[Finding]) -> Vec<Text> {
     let failure =
         findings.first().filter(|finding| finding.severity != Severity::Note).map(|finding| finding.id);
     let command = match failure {
-        Some("heap-exhausted") => {
-            evidence.class_histograms.is_empty().then(|| "jcmd PID GC.class_histogram".into())
-        }
+        Some("heap-exhausted") => facts.dumps.is_empty().then(|| {
+            text!(
+                "jcmd PID GC.heap_dump FILE (while the heap is full)",
+                "jcmd PID GC.heap_dump FILE（在堆占满时）"
+            )
+        }),
         Some("map-count") => evidence
             .kernel
             .iter()

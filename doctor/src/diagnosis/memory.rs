@@ -39,7 +39,7 @@ pub(super) fn areas(model: &Model<'_>) -> Vec<Area> {
         row(
             "heap",
             text!("heap", "堆"),
-            [&model.heap_used, &facts.max_heap],
+            [&model.heap_used, &model.max_heap()],
             change(facts, Metric::HeapUsed, ""),
             text!("requests, fetches, state", "请求、拉取、状态"),
         ),

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 
 use crate::evidence::{Bundle, Sign};
 use crate::findings::{Dump, Facts, Finding, Headline, Model, Remedy, Severity, apply_rules, fix_subject};
+use crate::graph::HeapUse;
 use crate::language::{Text, text};
 use crate::verify::{Check, Options, Outcome, verify};
 
@@ -29,6 +30,7 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     caveats: Caveats,
     memory: Vec<Area>,
+    heaps: Vec<HeapUse>,
     /// Nothing was found, but the evidence does not show health either.
     is_inconclusive: bool,
 }
@@ -37,7 +39,7 @@ impl Diagnosis {
     /// Diagnoses a bundle and the heap dumps that were read from it.
     pub fn of(bundle: &Bundle, dumps: &[Dump<'_>]) -> Self {
         let facts = Facts::of(&bundle.evidence, dumps).assuming_default_limit();
-        let model = Model::of(&facts, &bundle.details);
+        let model = Model::of(&facts, &bundle.details).with_heaps(&bundle.heaps);
         let findings = apply_rules(&model);
         let mut headline = Headline::of(&findings);
         let caveats = Caveats::of(bundle, &facts, &findings);
@@ -54,6 +56,7 @@ impl Diagnosis {
             fixes: fixes(&findings),
             memory: memory::areas(&model),
             is_inconclusive: is_quiet && !(fits && caveats.unread.is_empty() && caveats.collect.is_empty()),
+            heaps: bundle.heaps.clone(),
             headline,
             findings,
             caveats,

@@ -5,12 +5,13 @@ use serde_json::{Map, Value, json};
 use super::Diagnosis;
 use crate::evidence::Evidence;
 use crate::findings::{
-    Dump, Headline, Remedy, findings_after_summary, headline_text, human, labelled, proof_json,
+    Dump, Finding, Headline, Remedy, findings_after_summary, headline_text, human, labelled, proof_json,
     rejects_traffic,
 };
+use crate::graph::{HeapUse, most_telling};
 use crate::language::{Language, Text, text};
 use crate::report::model::{Block, Cell, Kind, Section, Table};
-use crate::report::{self, Layout};
+use crate::report::{self, Layout, holders};
 
 /// Most items of one caveat on the first screen.
 const MAX_ITEMS: usize = 8;
@@ -23,7 +24,7 @@ impl Diagnosis {
         for (label, text) in self.rows() {
             labelled(&mut out, layout, &layout.say(&label), &layout.say(&text));
         }
-        if let Some(section) = self.memory_section() {
+        for section in self.failed_heap().map(holders::section).into_iter().chain(self.memory_section()) {
             out.push('\n');
             report::section(&mut out, &section, layout);
         }
@@ -32,7 +33,29 @@ impl Diagnosis {
 
     /// The findings, without repeating what [`Self::summary_text`] said.
     pub fn findings_text(&self, layout: Layout) -> String {
-        findings_after_summary(&self.findings, self.headline.why.as_ref(), &self.fixes, layout)
+        let mut out = findings_after_summary(&self.findings, self.headline.why.as_ref(), &self.fixes, layout);
+        for section in self.other_heaps() {
+            report::section(&mut out, &section, layout);
+            out.push('\n');
+        }
+        out
+    }
+
+    /// What holds the heap in each dump that [`crate::graph::read_dump`] analyzed, as a JSON array.
+    pub fn heaps_json(&self, language: Language) -> Value {
+        self.heaps.iter().map(|heap| holders::json(heap, language)).collect()
+    }
+
+    /// The dump to show first, if the headline is about the heap.
+    fn failed_heap(&self) -> Option<&HeapUse> {
+        let is_heap = |first: &Finding| matches!(first.id, "heap-exhausted" | "heap-retained");
+        most_telling(&self.heaps)
+            .filter(|heap| heap.holders.is_ok() && self.findings.first().is_some_and(is_heap))
+    }
+
+    fn other_heaps(&self) -> Vec<Section> {
+        let is_other = |heap: &&HeapUse| self.failed_heap().is_none_or(|first| !std::ptr::eq(first, *heap));
+        self.heaps.iter().filter(is_other).map(holders::section).collect()
     }
 
     /// The whole report as one page.
@@ -43,6 +66,8 @@ impl Diagnosis {
             rows: self.rows(),
             memory: self.memory_section(),
             direct: direct.and_then(|area| area.used_bytes.zip(area.limit_bytes)),
+            failed_heap: self.failed_heap().map(holders::section),
+            other_heaps: self.other_heaps(),
         };
         report::html_with_summary(evidence, dumps, &self.findings, &summary, language)
     }

@@ -15,6 +15,7 @@ use super::lines::{GZIP_MAGIC, Problem, excerpt, peek};
 use super::recognise::FileKind;
 use super::settings::Source;
 use crate::DoctorError;
+use crate::graph::HeapUse;
 use crate::heap::{Heap, Options, Progress};
 use crate::hprof::{Origin, is_heap_dump};
 use crate::language::{Text, text};
@@ -42,6 +43,8 @@ pub struct Bundle {
     /// Device and inode of the files that held evidence.
     inputs: BTreeSet<(u64, u64)>,
     errors: Vec<String>,
+    /// What [`crate::graph::read_dump`] found in each dump.
+    pub(crate) heaps: Vec<HeapUse>,
 }
 
 /// What is left of the limits for one argument.
@@ -123,15 +126,26 @@ impl Bundle {
     /// Analyzes the heap dump with this index in [`Evidence::files`]. One that is unreadable or has no objects is no
     /// evidence: it is added to [`Self::errors`].
     pub fn read_dump(&mut self, file: usize, options: &Options, progress: &Progress) -> Option<Heap> {
+        self.open_dump(file, options, progress).map(|(heap, _)| heap)
+    }
+
+    /// The same, with the open dump for further passes.
+    pub(crate) fn open_dump(
+        &mut self,
+        file: usize,
+        options: &Options,
+        progress: &Progress,
+    ) -> Option<(Heap, Origin)> {
         let path = self.evidence.path(file);
         let origin = self
             .spooled
             .remove(&file)
             .map_or_else(|| Origin::open(path), |spooled| Origin::of_file(path, spooled));
-        let problem = match origin.and_then(|origin| Heap::read_origin(&origin, options, progress)) {
-            Ok(heap) if heap.objects > 0 => {
+        let read = origin.and_then(|origin| Ok((Heap::read_origin(&origin, options, progress)?, origin)));
+        let problem = match read {
+            Ok((heap, origin)) if heap.objects > 0 => {
                 self.truncated.extend((!heap.condition.is_complete()).then_some(file));
-                return Some(heap);
+                return Some((heap, origin));
             }
             Ok(_) => text!(
                 "{path} is not usable: the heap dump is truncated or corrupt and has no objects",

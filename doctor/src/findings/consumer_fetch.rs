@@ -158,7 +158,8 @@ pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     }
     let fetches = Fetches::of(model);
     let requested = failures.iter().filter_map(|(_, failure)| failure.requested).max();
-    let is_excluded = blame == Some(Blame::Other) || requested.and_then(decode_size).is_some();
+    let is_excluded =
+        matches!(blame, Some(Blame::Other | Blame::Measured)) || requested.and_then(decode_size).is_some();
     // Default settings are no evidence against a consumer when something else has failed.
     let is_large = !is_excluded
         && model.sizes.heap.is_some()

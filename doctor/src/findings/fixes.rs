@@ -42,12 +42,13 @@ pub(super) fn take_dump() -> Remedy {
     )
 }
 
-/// The doctor's dump analysis accounts for native memory only.
+/// A command often comes too late: the process has exited, or has freed the memory of the task that failed.
 pub(super) fn inspect_heap() -> Remedy {
     Remedy::new(
         text!(
-            "find what fills the heap (jcmd PID GC.class_histogram); if it is all needed, raise -Xmx",
-            "查明是什么占满了堆（jcmd PID GC.class_histogram）；若确实需要，再提高 -Xmx"
+            "find what fills the heap: give weir doctor a heap dump, which -XX:+HeapDumpOnOutOfMemoryError writes at the next \
+             failure; if it is all needed, raise -Xmx",
+            "查明是什么占满了堆：把堆转储交给 weir doctor（-XX:+HeapDumpOnOutOfMemoryError 会在下次故障时写出）；若确实需要，再提高 -Xmx"
         ),
         false,
     )

@@ -1,9 +1,9 @@
-//! The heap ran out; [`super::heap_owner`] says why where the evidence names an owner.
+//! The heap ran out. [`super::heap_holders`] says why if there is a dump, and otherwise [`super::heap_owner`].
 
 use super::explanation::{Explanation, Share};
 use super::heap_owner::{self, Blame};
 use super::model::Model;
-use super::{Finding, Remedy, Severity, cleaner_map, fixes, human, owner, text};
+use super::{Finding, Remedy, Severity, cleaner_map, fixes, heap_holders, human, owner, text};
 use crate::evidence::{MemoryKind, OutOfMemory, ThreadRole};
 
 const REQUEST_LIMIT: &str = "queued.max.request.bytes";
@@ -24,33 +24,43 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
         .failures(MemoryKind::Heap)
         .filter(|(_, failure)| !(cleaner_map::explains(facts, failure) || is_named && is_unprinted(failure)))
         .collect();
-    let (_, failure) = failures.iter().max_by_key(|&&(file, failure)| {
+    // The log says best which memory the dump's error was about.
+    let is_other = failures.is_empty()
+        && [MemoryKind::Heap, MemoryKind::Metaspace]
+            .into_iter()
+            .any(|kind| facts.failures(kind).next().is_some());
+    let dumped = heap_holders::failure(model).filter(|_| !is_other);
+    let failure = failures.iter().max_by_key(|&&(file, failure)| {
         (
             owner::is_broker(failure),
             !failure.stack.is_empty(),
             model.date((file, failure)),
             failure.repeats.count,
         )
-    })?;
-    // An unprinted error hits any thread.
-    let handles_requests = is_named
-        && failures
-            .iter()
-            .any(|(_, failure)| matches!(failure.role, ThreadRole::Network | ThreadRole::RequestHandler));
-    let (mut found, blame) =
-        heap_owner::explain(model, failure).unwrap_or_else(|| requests(model, handles_requests));
-    if !is_named {
-        let cause = text!(
-            "The JVM could not even print the error, which almost always means a full heap.",
-            "JVM 连错误都无法打印，这几乎总是意味着堆已满。"
-        );
-        found = Explanation::new(cause, Vec::new()).and(Some(found));
+    });
+    let logged = failure.map(|(_, failure)| *failure);
+    if logged.is_none() && dumped.is_none() {
+        return None;
     }
+    let (found, blame) = match (heap_holders::explain(model), heap_holders::without_holder(model), logged) {
+        (Some(found), ..) => (found, Blame::Measured),
+        (None, Some(of_dump), Some(failure)) => {
+            let (found, blame) = by_text(model, &failures, failure, is_named);
+            (Explanation::new(of_dump.cause, Vec::new()).and(Some(found)), blame)
+        }
+        (None, None, Some(failure)) => by_text(model, &failures, failure, is_named),
+        (None, of_dump, None) => (of_dump?, Blame::Other),
+    };
     let mut evidence: Vec<_> =
-        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
-    evidence.extend(facts.max_heap.iter().flat_map(|heap| heap.proofs.clone()).chain(found.evidence));
-    let size = facts.max_heap.as_ref().map_or(String::new(), |heap| format!(" ({})", human(heap.value)));
-    let failed = owner::failed_in(model, &failures);
+        failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).chain(dumped).collect();
+    let max_heap = model.max_heap();
+    evidence.extend(max_heap.iter().flat_map(|heap| heap.proofs.clone()).chain(found.evidence));
+    let size = max_heap.map_or(String::new(), |heap| format!(" ({})", human(heap.value)));
+    let failed = match heap_holders::failed_in(model) {
+        _ if logged.is_some() => owner::failed_in(model, &failures),
+        Some(method) => text!("an allocation failed in {method}", "{method} 中的分配失败"),
+        None => text!("an allocation failed", "分配失败"),
+    };
     let title = text!("The heap{size} is exhausted: {failed}", "堆{size}耗尽：{failed}"; failed);
     let Explanation { cause, remedies, .. } = found;
     Some((
@@ -59,10 +69,31 @@ pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     ))
 }
 
-fn requests(model: &Model<'_>, handles_requests: bool) -> (Explanation, Blame) {
+/// The explanation without a dump of the full heap. `is_named`: the JVM could print at least one error.
+fn by_text(
+    model: &Model<'_>,
+    failures: &[(usize, &OutOfMemory)],
+    failure: &OutOfMemory,
+    is_named: bool,
+) -> (Explanation, Blame) {
+    // Only a network thread allocates requests; a request handler is as likely a victim as any other thread. An unprinted
+    // error hits any thread.
+    let receives = is_named && failures.iter().any(|(_, failure)| failure.role == ThreadRole::Network);
+    let (found, blame) = heap_owner::explain(model, failure).unwrap_or_else(|| requests(model, receives));
+    if is_named {
+        return (found, blame);
+    }
+    let cause = text!(
+        "The JVM could not even print the error, which almost always means a full heap.",
+        "JVM 连错误都无法打印，这几乎总是意味着堆已满。"
+    );
+    (Explanation::new(cause, Vec::new()).and(Some(found)), blame)
+}
+
+fn requests(model: &Model<'_>, receives: bool) -> (Explanation, Blame) {
     let facts = model.facts;
     let request = facts.setting("socket.request.max.bytes");
-    let (blame, cause, action) = if handles_requests && request >= TLS_HELLO_BYTES {
+    let (blame, cause, action) = if receives && request >= TLS_HELLO_BYTES {
         (
             Blame::Other,
             text!(
@@ -74,7 +105,7 @@ fn requests(model: &Model<'_>, handles_requests: bool) -> (Explanation, Blame) {
                 "设置 socket.request.max.bytes=104857600，并检查客户端的 security.protocol"
             ),
         )
-    } else if handles_requests && facts.setting(REQUEST_LIMIT) == 0 {
+    } else if receives && facts.setting(REQUEST_LIMIT) == 0 {
         (
             Blame::Requests,
             text!(
@@ -110,6 +141,9 @@ mod tests {
         let log = "[2026-11-30 11:57:23,100] ERROR x (kafka.server.KafkaRequestHandler)\njava.lang.OutOfMemoryError: Java heap space\n";
         let found = one("heap-exhausted", &[log]).unwrap();
         assert!(found.title.en.contains("request handlers"), "{found:?}");
+        assert!(found.remedies[0].action.en.contains("HeapDumpOnOutOfMemoryError"), "{found:?}");
+        let log = &log.replace("kafka.server.KafkaRequestHandler", "kafka.network.Processor");
+        let found = one("heap-exhausted", &[log]).unwrap();
         assert!(found.remedies[0].action.en.contains("queued.max.request.bytes"), "{found:?}");
         let bounded = one("heap-exhausted", &[log, "queued.max.request.bytes=209715200\n"]).unwrap();
         assert!(

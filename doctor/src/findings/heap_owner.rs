@@ -19,6 +19,8 @@ pub(super) enum Blame {
     Requests,
     /// A consumer's fetches, or nothing in particular.
     Open,
+    /// A holder that a dump shows.
+    Measured,
     Other,
 }
 
@@ -46,7 +48,7 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
             }
         },
     };
-    if !found.remedies.contains(&inspect_heap()) && model.facts.evidence.class_histograms.is_empty() {
+    if !found.remedies.contains(&inspect_heap()) {
         found.remedies.push(inspect_heap());
     }
     Some((found, blame))
@@ -57,14 +59,16 @@ fn fetched(model: &Model<'_>) -> Explanation {
     let fetches = Fetches::of(model);
     let cause = text!(
         "A consumer failed at a real response: its fetches do not fit in what the application and other consumers leave of \
-         the heap.",
-        "消费者在接收正常响应时失败：应用和其他消费者剩下的堆放不下它拉取的数据。"
+         the heap. Only a heap dump shows which of them holds the most.",
+        "消费者在接收正常响应时失败：应用和其他消费者剩下的堆放不下它拉取的数据。谁占得最多，只有堆转储才能看出。"
     );
+    // Responses are byte arrays, so a histogram bounds them.
+    let arrays = known_owner::byte_arrays(model).map(|row| row.bytes).filter(|bytes| *bytes < fetches.worst);
     let lower = fetches.lower(model, None).map(|remedy| remedy.frees(None));
     model.weigh(
         MemoryKind::Heap,
         Explanation::new(cause, lower.into_iter().chain(fetches.bound(None)).collect()),
-        Share::About(fetches.worst),
+        arrays.map_or(Share::About(fetches.worst), Share::AtMost),
     )
 }
 

@@ -4,8 +4,8 @@ use super::explanation::{Explanation, Share};
 use super::model::{Model, Sizes, usable};
 use super::owner::{involves, is_broker, is_client};
 use super::{Finding, Proof, Remedy, Severity, Text, exact, human, text};
-use crate::evidence::{Gauge, MemoryKind, OutOfMemory, Sign};
-use crate::known_owners::{Area, KNOWN_OWNERS, KnownOwner, Population, by_frames};
+use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
+use crate::known_owners::{Area, KNOWN_OWNERS, KnownOwner, Population, RECORD_BYTES, by_frames};
 use crate::pattern::pattern;
 
 /// A population that retains less is worth no warning before anything fails.
@@ -14,6 +14,7 @@ const WARNING_BYTES: u64 = 256 << 20;
 const MIN_ROOM_SHARE: u64 = 32;
 /// The number of buffers that an owner is assumed to hold if the evidence gives no higher one.
 const ASSUMED_BUFFERS: u64 = 16;
+const STRING_ARRAYS: u64 = 100_000;
 
 /// A broker's evidence names its clients too, but they are not in its process.
 fn applies(model: &Model<'_>, owner: &KnownOwner, area: Area) -> bool {
@@ -51,6 +52,13 @@ pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> 
     let found = explain(model, owner, area, 0, None);
     let share = buffers(model, owner, area);
     Some(if area == Area::Threads { found.unconfirmed() } else { weigh(model, area, found, share) })
+}
+
+/// The fixes of the owner whose code declares a field that holds the heap.
+pub(super) fn by_field(model: &Model<'_>, field: &str) -> Option<Vec<Remedy>> {
+    let mut owners = by_frames().iter().filter(|(owner, _)| owner.areas.contains(&Area::Heap));
+    let (owner, _) = owners.find(|(_, frames)| frames.is_match(field))?;
+    Some(explain(model, owner, Area::Heap, 0, None).remedies)
 }
 
 fn weigh(model: &Model<'_>, area: Area, found: Explanation, share: Share) -> Explanation {
@@ -166,9 +174,27 @@ fn largest(model: &Model<'_>, area: Area) -> Option<(u64, &'static KnownOwner, u
     let counted = owners.filter_map(|owner| {
         let population = owner.population?;
         let (count, proof) = count(model, population).filter(|(count, _)| *count >= population.many)?;
-        Some((count.saturating_mul(population.each_bytes), owner, count, proof))
+        let each_bytes = match population.each_bytes {
+            RECORD_BYTES => record_bytes(model, count)?,
+            bytes => bytes,
+        };
+        Some((count.saturating_mul(each_bytes), owner, count, proof))
     });
-    counted.max_by_key(|(bytes, ..)| *bytes)
+    // A sink record keeps its consumer record, so a later row must be clearly larger to win.
+    counted.reduce(|first, next| if next.0 > first.0.saturating_add(first.0 / 10) { next } else { first })
+}
+
+/// The histogram's row for `byte[]`.
+pub(super) fn byte_arrays(model: &Model<'_>) -> Option<ClassRow> {
+    model.facts.evidence.class_histograms.last()?.value.classes.get("[B").copied()
+}
+
+/// What each of so many records can hold: its own objects, and its part of the byte arrays.
+fn record_bytes(model: &Model<'_>, count: u64) -> Option<u64> {
+    let arrays = byte_arrays(model)?;
+    // A record has a few arrays at most, and any JVM has tens of thousands of small ones for its strings.
+    let sharers = count.max(arrays.instances.saturating_sub(STRING_ARRAYS) / 4);
+    Some((arrays.bytes / sharers.max(1)).saturating_add(200))
 }
 
 fn count(model: &Model<'_>, population: Population) -> Option<(u64, Proof)> {
@@ -201,12 +227,16 @@ pub(super) fn has_native_room(sizes: Sizes) -> bool {
     sizes.container.is_none_or(|container| native_room(sizes, container) >= container / MIN_ROOM_SHARE)
 }
 
-/// The memory to allow an owner: an eighth of the heap, or half of what the JVM leaves of the container.
+/// The memory to allow an owner: an eighth of the heap, or half of what the JVM leaves of the container. A bound that is not
+/// below what a running process uses would change nothing.
 fn bound(model: &Model<'_>, area: Area) -> u64 {
     let sizes = model.sizes;
     let bytes = match area {
         Area::Native => {
-            sizes.container.map_or(512 << 20, |all| native_room(sizes, all).max(all / MIN_ROOM_SHARE))
+            let room =
+                sizes.container.map_or(512 << 20, |all| native_room(sizes, all).max(all / MIN_ROOM_SHARE));
+            let used = model.unexplained().or(model.peak());
+            used.map_or(room, |used| room.min(used / 2))
         }
         _ => sizes.heap.map_or(64 << 20, |heap| heap / 8),
     };

@@ -18,6 +18,7 @@ mod foreign_protocol;
 mod garbage;
 mod headline;
 mod heap_exhausted;
+mod heap_holders;
 mod heap_not_reserved;
 mod heap_owner;
 mod held_buffers;
@@ -206,6 +207,9 @@ const CAP_BYTES: u64 = 1 << 20;
 /// A size of requests and fetches that is still generous.
 const TRANSFER_BYTES: u64 = 16 << 20;
 
+/// Findings that say what the heap could hold, not what it does.
+const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
+
 /// A rule: the facts in, what it finds out.
 type Rule = fn(&Facts<'_>) -> Vec<Finding>;
 
@@ -246,12 +250,23 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     findings.extend(sized.iter().filter_map(|rule| rule(model)));
     let heap = heap_exhausted::find(model);
     let blame = heap.as_ref().map(|(_, blame)| *blame);
-    findings.extend(heap.map(|(finding, _)| finding).or_else(|| known_owner::find(model)));
+    let heap = heap.map(|(finding, _)| finding).or_else(|| heap_holders::nearly_full(model));
+    findings.extend(heap.or_else(|| known_owner::find(model)));
+    if findings.iter().all(|finding| finding.id != "metaspace-exhausted") {
+        findings.extend(heap_holders::metaspace(model));
+    }
     findings.extend(kip72_off::find(facts, blame == Some(Blame::Requests)));
     findings.extend(consumer_fetch::find(model, blame));
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));
     findings.iter_mut().for_each(|finding| trial::test_fixes(model, finding));
+    // Measured bytes outrank possible ones.
+    let is_measured = blame == Some(Blame::Measured)
+        || findings.iter().any(|finding| matches!(finding.id, "heap-retained" | "resident-gap"));
+    for finding in findings.iter_mut().filter(|finding| is_measured && HEAP_WORST_CASES.contains(&finding.id))
+    {
+        finding.severity = Severity::Note;
+    }
     findings.sort_by_key(|finding| {
         (finding.severity, headline::rank(finding), std::cmp::Reverse(finding.frees_bytes()))
     });

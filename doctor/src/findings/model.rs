@@ -4,8 +4,9 @@
 //! [`Shortage`] and asking again.
 
 use super::explanation::{Explanation, Share};
-use super::{Cited, Facts, exact, fixes, text};
+use super::{Cited, Facts, Proof, exact, fixes, text};
 use crate::evidence::{Details, Gauge, MemoryKind, Metric, OutOfMemory};
+use crate::graph::{HeapUse, most_telling};
 
 const MIB: u64 = 1 << 20;
 
@@ -75,6 +76,8 @@ impl Shortage {
 pub(crate) struct Model<'a> {
     pub(crate) facts: &'a Facts<'a>,
     pub(crate) details: &'a Details,
+    /// What the most telling dump says about the heap.
+    pub(crate) heap: Option<&'a HeapUse>,
     pub(super) sizes: Sizes,
     pub(crate) container: Option<Cited<u64>>,
     pub(crate) heap_used: Option<Cited<u64>>,
@@ -142,6 +145,7 @@ impl<'a> Model<'a> {
         Self {
             facts,
             details,
+            heap: None,
             sizes: Sizes {
                 container: container.as_ref().map(|memory| memory.value),
                 heap: facts.max_heap.as_ref().map(|heap| heap.value),
@@ -162,6 +166,33 @@ impl<'a> Model<'a> {
             }),
             resident_at_kill: kill.and_then(|kernel| Some(kernel.anonymous?.0)),
         }
+    }
+
+    /// Adds what the dumps say about the heap. A dump of the failure outranks any other measurement of its use.
+    pub(crate) fn with_heaps(mut self, heaps: &'a [HeapUse]) -> Self {
+        self.heap = most_telling(heaps);
+        if let Some(heap) = self.heap.filter(|heap| heap.is_of_failure || self.heap_used.is_none())
+            && let Ok(holders) = &heap.holders
+        {
+            let says = text!(
+                "live objects: {bytes} bytes",
+                "存活对象：{bytes} 字节",
+                bytes = exact(holders.live_bytes)
+            );
+            let proofs = vec![Proof { file: heap.path.clone(), line: 0, says }];
+            self.heap_used = Some(Cited { value: holders.live_bytes, proofs });
+        }
+        self
+    }
+
+    /// The size of the heap by the JVM's flags, or else by a dump.
+    pub(crate) fn max_heap(&self) -> Option<Cited<u64>> {
+        self.facts.max_heap.clone().or_else(|| {
+            let heap = self.heap?;
+            let value = heap.holders.as_ref().ok()?.max_heap_bytes?;
+            let says = text!("maximum heap: {bytes} bytes", "堆上限：{bytes} 字节", bytes = exact(value));
+            Some(Cited { value, proofs: vec![Proof { file: heap.path.clone(), line: 0, says }] })
+        })
     }
 
     /// Weighs a cause against the memory that a failure of this kind has exhausted.

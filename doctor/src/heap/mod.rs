@@ -10,16 +10,16 @@ mod classes;
 mod collect;
 mod files;
 mod holders;
-mod ids;
+pub(crate) mod ids;
 mod name;
-mod naming;
+pub(crate) mod naming;
 mod natives;
-mod pass;
+pub(crate) mod pass;
 mod read;
 mod search;
 mod segments;
 mod symbols;
-mod text;
+pub(crate) mod text;
 
 use std::path::PathBuf;
 

@@ -186,7 +186,7 @@ impl Naming<'_> {
 }
 
 /// `[Ljava/lang/String;` is `java.lang.String[]`.
-fn java_name(symbol: &str) -> String {
+pub(crate) fn java_name(symbol: &str) -> String {
     let dimensions = symbol.bytes().take_while(|byte| *byte == b'[').count();
     let element = symbol.get(dimensions..).unwrap_or_default();
     let element = match (dimensions, element) {
@@ -205,7 +205,7 @@ fn java_name(symbol: &str) -> String {
 }
 
 /// Whether a class is a part of the JDK, or a collection of Scala.
-fn is_jdk(class: &str) -> bool {
+pub(crate) fn is_jdk(class: &str) -> bool {
     ["java.", "javax.", "jdk.", "sun.", "com.sun.", "scala.collection."]
         .iter()
         .any(|begin| class.starts_with(begin))

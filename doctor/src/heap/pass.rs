@@ -27,7 +27,7 @@ impl Progress {
         self.pass.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn add(&self, bytes: u64) {
+    pub(crate) fn add(&self, bytes: u64) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -127,6 +127,19 @@ impl<V: Visitor> Visitor for Counting<'_, V> {
     fn is_done(&self) -> bool {
         self.inner.is_done() || self.stop.load(Ordering::Relaxed)
     }
+}
+
+/// Walks the whole dump in the order of the file, on this thread.
+pub(crate) fn walk_whole(
+    origin: &Origin,
+    header: &Header,
+    progress: &Progress,
+    visitor: &mut impl Visitor,
+) -> io::Result<()> {
+    let at = header.size_bytes;
+    progress.begin(origin.size_bytes().unwrap_or(0));
+    let mut counting = Counting { inner: visitor, last: at, progress, stop: &AtomicBool::new(false) };
+    Walk::new(origin, header, origin.reader()).run(Place { at, record_end: at }, u64::MAX, &mut counting)
 }
 
 /// Walks `parts` with visitors made by `make`, and gives them back.

@@ -91,7 +91,7 @@ impl Texts {
 }
 
 /// `coder` is that of a compact string: 0 Latin-1, 1 UTF-16 in the byte order of the host.
-fn decode(kind: FieldType, bytes: &[u8], coder: Option<i64>) -> String {
+pub(crate) fn decode(kind: FieldType, bytes: &[u8], coder: Option<i64>) -> String {
     let pairs = |little: bool| -> Vec<u16> {
         let pair = |two: &[u8]| {
             let two: [u8; 2] = two.try_into().unwrap_or_default();

@@ -3,6 +3,7 @@
 
 mod format;
 mod headline;
+pub(crate) mod holders;
 mod html;
 mod json;
 pub(crate) mod model;
@@ -15,7 +16,7 @@ pub use json::{Json, json};
 pub use terminal::{Layout, plain};
 pub use text::text;
 
-pub(crate) use html::{Summary, html_with_summary};
+pub(crate) use html::{Summary, html_with_summary, sections_html};
 pub(crate) use terminal::title;
 pub(crate) use text::section;
 

@@ -2,6 +2,7 @@
 //! different things; and the account of a dump as such sections. A number is a number here; how it is written is the writer's.
 
 use crate::account::{Account, Class, Conclusion, Group, Holds, Reconciled, Spread};
+use crate::graph::Icicle;
 use crate::heap::{Allocation, Books, Heap, Held};
 use crate::language::{Text, text};
 
@@ -102,6 +103,8 @@ pub(crate) enum Chart {
     Groups(Vec<(Text, Spread)>),
     /// Bytes of two moments beside each other.
     Pairs(Vec<(Text, u64, u64)>),
+    /// The paths from the GC roots to the holders of a heap.
+    Icicle { icicles: Vec<Icicle>, live_bytes: u64 },
 }
 
 /// A piece of a section.

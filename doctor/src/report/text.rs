@@ -3,11 +3,12 @@
 use std::fmt::Write;
 
 use crate::account::Account;
+use crate::graph::Icicle;
 use crate::heap::Heap;
 use crate::language::{Text, text};
 
 use super::format::{bytes, signed, size, unit};
-use super::model::{Block, Cell, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
+use super::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
 use super::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
 
 /// Rows of lists that have no natural end.
@@ -52,6 +53,7 @@ pub(crate) fn section(out: &mut String, section: &Section, layout: Layout) {
             }
             Block::Judged(_, all) => judged(out, all, layout),
             Block::Differ(_, all) => all.iter().for_each(|each| differ(out, each, layout)),
+            Block::Chart(Chart::Icicle { icicles, live_bytes }) => icicle(out, icicles, *live_bytes, layout),
             Block::Details(_) | Block::Chart(_) => {}
         }
     }
@@ -65,6 +67,37 @@ fn note(out: &mut String, note: &Note, layout: Layout) {
             Tone::Warning => layout.warning(&row),
         };
         let _ = writeln!(out, "  {row}");
+    }
+}
+
+/// Each box is in brackets, as wide as its share. Those of a holder are filled with `=`.
+fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, layout: Layout) {
+    let width = layout.width.saturating_sub(2).max(20);
+    let column = |bytes: u64| {
+        (u128::from(bytes.min(live_bytes)) * width as u128 / u128::from(live_bytes.max(1))) as usize
+    };
+    let boxed = |label: &str, columns: usize, fill: &str| {
+        let label = if columns >= 12 { fit(&plain(label), columns - 2) } else { String::new() };
+        format!("[{label}{}]", fill.repeat(columns - 2 - text_columns(&label).min(columns - 2)))
+    };
+    let whole = text!("live objects, {size} ", "存活对象，{size} ", size = size(live_bytes));
+    let _ = writeln!(out, "  {}", boxed(&layout.say(&whole), width, "-"));
+    for row in icicles.chunk_by(|one, other| one.row == other.row) {
+        let (mut line, mut used) = (String::new(), 0);
+        for icicle in row {
+            let (from, to) = (
+                column(icicle.offset_bytes).max(used),
+                column(icicle.offset_bytes.saturating_add(icicle.bytes)),
+            );
+            if to >= from + 2 {
+                let fill = if icicle.holder.is_some() { "=" } else { "-" };
+                line += &(" ".repeat(from - used) + &boxed(&icicle.label(), to - from, fill));
+                used = to;
+            }
+        }
+        if used > 0 {
+            let _ = writeln!(out, "  {line}");
+        }
     }
 }
 

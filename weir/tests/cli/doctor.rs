@@ -200,3 +200,29 @@ fn a_plan_never_fits_by_defaults_that_replace_given_values() {
         assert!(text.contains(part), "{text}");
     }
 }
+
+#[test]
+fn the_graphs_file_is_announced_leaves_nothing_and_is_not_required() {
+    let dump = concat!(env!("CARGO_MANIFEST_DIR"), "/../doctor/tests/corpus/heap_dump/00");
+    let temporary = folder(&[]);
+    let run = |limit: &str, directory: &Path| {
+        let script = format!("ulimit -f {limit} && exec \"$0\" doctor --holders --format json \"$1\"");
+        let mut shell = std::process::Command::new("sh");
+        let output = shell
+            .args(["-c", &script, env!("CARGO_BIN_EXE_weir"), dump])
+            .env("TMPDIR", directory)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        (serde_json::from_slice::<Value>(&output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (whole, told) = run("100000", temporary.path());
+    assert!(told.contains("of temporary space in") && !told.contains("cannot"), "{told}");
+    assert!(whole["heaps"][0]["live_bytes"].as_u64() > Some(0), "{whole:#}");
+    for (limit, directory) in [("1", temporary.path()), ("100000", &temporary.path().join("missing"))] {
+        let (report, told) = run(limit, directory);
+        assert!(told.contains("set TMPDIR") && report["heaps"][0]["problem"].is_string(), "{told}");
+        assert_eq!((&report["dumps"], &report["findings"]), (&whole["dumps"], &whole["findings"]));
+    }
+    assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
+}

@@ -2,6 +2,7 @@
 //! text keeps its size; every part has a title, and the figures stand in a table beside it.
 
 use crate::account::Spread;
+use crate::graph::{Icicle, short_step};
 use crate::language::{Text, text};
 use crate::report::format::{bytes, size};
 use crate::report::model::{Bar, Chart};
@@ -22,6 +23,7 @@ pub(super) fn chart(page: &mut Page, chart: &Chart, id: &str, asked: Option<&Ask
         Chart::Limit { bars, limit } => limit_chart(page, bars, *limit, id, asked),
         Chart::Groups(groups) => group_charts(page, groups, id),
         Chart::Pairs(pairs) => pair_chart(page, pairs, id),
+        Chart::Icicle { icicles, live_bytes } => icicle_chart(page, icicles, *live_bytes, id),
     }
 }
 
@@ -154,6 +156,49 @@ fn limit_chart(page: &mut Page, bars: &[Bar], limit: Option<u64>, id: &str, aske
     }
     page.raw("</ul>");
     page.raw("</figure>");
+}
+
+/// The live objects on top, and below each box the fields that hold its bytes.
+fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) {
+    let (row, language) = (26, page.language);
+    let title = text!("Paths from the GC roots to the holders of the heap", "从 GC 根到堆持有者的路径");
+    let whole = text!("live objects", "存活对象");
+    let rows = icicles.iter().map(|icicle| icicle.row + 2).max().unwrap_or(1);
+    page.raw("<figure class=\"icicle\">");
+    open(page, &format!("{id}-icicle"), row * rows, &title, &sized(&whole, live_bytes));
+    let mut draw = |class: &str, y: usize, (offset, value): (u64, u64), name: &str, says: &Text| {
+        let (x, width) = (percent(offset, live_bytes), percent(value, live_bytes));
+        part(page, class, (&x, &width), (y, row), &sized(says, value), value);
+        if value >= live_bytes / 16 {
+            // An inner viewport clips the name to its box at any width of the page.
+            page.raw("<svg class=\"name\"");
+            page.attribute("x", &x);
+            page.attribute("y", &y.to_string());
+            page.attribute("width", &width);
+            page.attribute("height", &row.to_string());
+            page.raw(">");
+            label(page, "6", 17, "start", &format!("{name} · {}", size(value)));
+            page.raw("</svg>");
+        }
+    };
+    let name = whole.get(language);
+    draw("k k-path", 0, (0, live_bytes), name, &whole);
+    for icicle in icicles {
+        let class = match icicle.holder {
+            Some(0) => "k k-first",
+            Some(_) => "k k-holder",
+            None => "k k-path",
+        };
+        let steps: Vec<_> = icicle.steps.iter().map(|step| short_step(step)).collect();
+        draw(
+            class,
+            row * (icicle.row + 1),
+            (icicle.offset_bytes, icicle.bytes),
+            &icicle.label(),
+            &steps.join(" → ").into(),
+        );
+    }
+    page.raw("</svg></figure>");
 }
 
 /// Two bars for each of some things: what it was, what it is.

@@ -2,7 +2,8 @@
 
 use crate::compare::{Comparison, headline, sections};
 use crate::evidence::Evidence;
-use crate::language::{Language, text};
+use crate::language::{Language, Text, text};
+use crate::report::model::Section;
 
 use super::ROWS;
 use super::escape::Page;
@@ -15,10 +16,19 @@ pub fn comparison_html(
     after: &Evidence,
     language: Language,
 ) -> String {
+    sections_html(|rows| (headline(comparison), sections(comparison, rows)), before, after, language)
+}
+
+/// The page of the headline and the sections that `report` makes for a number of rows.
+pub(crate) fn sections_html(
+    report: impl FnOnce(usize) -> (Option<Text>, Vec<Section>),
+    before: &Evidence,
+    after: &Evidence,
+    language: Language,
+) -> String {
     let mut page = Page::new(language);
-    let sections = sections(comparison, ROWS);
-    let title = headline(comparison)
-        .unwrap_or_else(|| text!("What changed between two captures", "两次采集之间的变化"));
+    let (headline, sections) = report(ROWS);
+    let title = headline.unwrap_or_else(|| text!("What changed between two captures", "两次采集之间的变化"));
     begin(&mut page, &title);
     let sides = [
         ("evidence-before", text!("Evidence before", "之前的证据"), before),

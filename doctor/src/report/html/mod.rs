@@ -23,6 +23,7 @@ use escape::Page;
 use parts::{badges, begin, blocks, end, files, main, notes, open_section, places, term};
 
 pub use compare::comparison_html;
+pub(crate) use compare::sections_html;
 pub use verify::verification_html;
 
 /// Rows of lists that have no natural end.
@@ -36,7 +37,14 @@ pub fn html(evidence: &Evidence, dumps: &[Dump<'_>], findings: &[Finding], langu
         evidence,
         dumps,
         findings,
-        &Summary { headline: &headline, rows, memory: None, direct: None },
+        &Summary {
+            headline: &headline,
+            rows,
+            memory: None,
+            direct: None,
+            failed_heap: None,
+            other_heaps: Vec::new(),
+        },
         language,
     )
 }
@@ -49,6 +57,9 @@ pub(crate) struct Summary<'a> {
     pub(crate) memory: Option<Section>,
     /// Used bytes and limit of the direct pool, for the chart of a report without a dump.
     pub(crate) direct: Option<(u64, u64)>,
+    /// The holders of a heap that failed. They take the place of the direct pool's chart.
+    pub(crate) failed_heap: Option<Section>,
+    pub(crate) other_heaps: Vec<Section>,
 }
 
 pub(crate) fn html_with_summary(
@@ -68,8 +79,13 @@ pub(crate) fn html_with_summary(
     };
     badges(&mut page, counts(findings).into_iter().map(of_severity));
     let facts = Facts::of(evidence, dumps);
-    for (index, (dump, model)) in dumps.iter().zip(&models).enumerate() {
-        overview(&mut page, dump, model, index, asked(&facts, dump.account.limit_bytes).as_ref());
+    match &summary.failed_heap {
+        Some(section) => blocks(&mut page, section, section.id),
+        None => {
+            for (index, (dump, model)) in dumps.iter().zip(&models).enumerate() {
+                overview(&mut page, dump, model, index, asked(&facts, dump.account.limit_bytes).as_ref());
+            }
+        }
     }
     if let Some((used, limit)) = summary.direct.filter(|_| dumps.is_empty()) {
         let segments = vec![
@@ -90,6 +106,12 @@ pub(crate) fn html_with_summary(
     if let Some(section) = &summary.memory {
         open_section(&mut page, section.id, &section.title);
         blocks(&mut page, section, section.id);
+        page.raw("</section>\n");
+    }
+    for (index, section) in summary.other_heaps.iter().enumerate() {
+        let id = format!("{}-{}", section.id, index + 1);
+        open_section(&mut page, &id, &section.title);
+        blocks(&mut page, section, &id);
         page.raw("</section>\n");
     }
     models.iter().enumerate().for_each(|(index, model)| account(&mut page, model, index));

@@ -43,8 +43,8 @@ pub(super) fn end(mut page: Page) -> String {
     let version = env!("CARGO_PKG_VERSION");
     page.say(&text!(
         "weir doctor {version}. This page loads no external resources and runs no scripts. It contains the JVM's thread \
-         names, file names and settings.",
-        "weir doctor {version}。本页不加载任何外部内容，也不运行脚本。页中含有 JVM 的线程名、文件名与配置。"
+         names, file names and settings, and may contain topic names, client and group ids, and addresses.",
+        "weir doctor {version}。本页不加载任何外部内容，也不运行脚本。页中含有 JVM 的线程名、文件名与配置，还可能含有主题名、客户端与消费组 ID 及地址。"
     ));
     page.raw("</footer>\n</body>\n</html>\n");
     page.finish()

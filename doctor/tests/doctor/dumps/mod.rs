@@ -1,6 +1,7 @@
 //! Heap dumps of every shape: written by hand, made after a published incident, and made by the JVMs that are at hand.
 
 mod figures;
+mod graph;
 mod holders;
 mod hostile;
 mod incident;

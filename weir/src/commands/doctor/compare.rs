@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde_json::json;
-use weir_doctor::compare::{Side, compare, comparison_json, comparison_text};
+use weir_doctor::compare::{Growth, Side, compare, comparison_json, comparison_text};
 use weir_doctor::findings::evidence_text;
+use weir_doctor::graph::Scope;
 use weir_doctor::report::comparison_html;
 
 use super::output::{Format, Output};
@@ -13,27 +14,41 @@ use super::read::Input;
 use super::report::files;
 
 /// Reads both captures and writes what changed. A dump that cannot be read keeps nothing else from being compared.
-pub(super) fn run(before: &PathBuf, after: &PathBuf, output: &Output) -> Result<ExitCode, String> {
-    let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files());
+pub(super) fn run(
+    before: &PathBuf,
+    after: &PathBuf,
+    holders: Scope,
+    output: &Output,
+) -> Result<ExitCode, String> {
+    let read = |path: &PathBuf| Input::read(std::slice::from_ref(path), &output.files(), Some(holders));
     let (before, after) = (read(before)?, read(after)?);
     let (before_dumps, after_dumps) = (before.dumps(), after.dumps());
     let sides = (Side::of(before.evidence(), &before_dumps), Side::of(after.evidence(), &after_dumps));
     let comparison = compare(&sides.0, &sides.1);
+    let growth = Growth::of(&before.bundle, &after.bundle);
     let text = match output.format {
         Format::Json => {
             let mut value = comparison_json(&comparison, output.language());
             if let Some(object) = value.as_object_mut() {
+                object.insert("heap".into(), json!(growth.as_ref().map(Growth::to_json)));
                 object.insert("before_files".into(), json!(files(before.evidence(), output.language())));
                 object.insert("after_files".into(), json!(files(after.evidence(), output.language())));
             }
             format!("{value:#}\n")
         }
-        Format::Html => comparison_html(&comparison, before.evidence(), after.evidence(), output.language()),
+        Format::Html => match &growth {
+            Some(growth) => growth.html(&comparison, before.evidence(), after.evidence(), output.language()),
+            None => comparison_html(&comparison, before.evidence(), after.evidence(), output.language()),
+        },
         Format::Text => {
             let layout = output.layout();
             let evidence =
                 evidence_text(before.evidence(), layout) + &evidence_text(after.evidence(), layout);
-            format!("{evidence}\n{}", comparison_text(&comparison, layout))
+            let changes = match &growth {
+                Some(growth) => growth.text(&comparison, layout),
+                None => comparison_text(&comparison, layout),
+            };
+            format!("{evidence}\n{changes}")
         }
     };
     output.write(&text)?;

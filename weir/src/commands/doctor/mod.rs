@@ -1,4 +1,4 @@
-//! `weir doctor`: reads evidence of a JVM broker and reports its native memory and findings; it changes nothing. `weir doctor
+//! `weir doctor`: reads evidence of a JVM broker and reports its memory and findings; it changes nothing. `weir doctor
 //! capture` collects that evidence.
 
 mod alerts;
@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, CommandFactory, Subcommand};
+use weir_doctor::graph::Scope;
 
 use crate::allocator;
 pub(crate) use output::{Lang, layout};
@@ -40,6 +41,9 @@ pub(crate) struct Arguments {
     /// evidence
     #[arg(long, requires = "paths")]
     verify: bool,
+    /// Find what holds the heap also in the dump of a direct memory failure
+    #[arg(long, conflicts_with = "verify")]
+    holders: bool,
     /// Write recommended Prometheus alert rules to a file, using the limit and metric names in the evidence
     #[arg(long, value_name = "FILE")]
     alerts: Option<PathBuf>,
@@ -76,10 +80,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
         );
     }
     to_write.iter().try_for_each(|file| can_be_written(file))?;
+    let holders = if arguments.holders { Scope::All } else { Scope::Relevant };
     if let [before, after] = arguments.compare.as_slice() {
-        return compare::run(before, after, output);
+        return compare::run(before, after, holders, output);
     }
-    let input = Input::read(&arguments.paths, &to_write)?;
+    let input = Input::read(&arguments.paths, &to_write, (!arguments.verify).then_some(holders))?;
     if let Some(file) = &arguments.alerts {
         alerts::write(&input, file, arguments.criteria.limit, output)?;
         if arguments.paths.is_empty() {

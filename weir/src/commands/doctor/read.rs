@@ -1,13 +1,15 @@
 //! Reads evidence, with a progress bar for dumps on a terminal.
 
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, Write, stderr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use indicatif::ProgressBar;
 use weir_doctor::account::Account;
 use weir_doctor::evidence::{Bundle, Evidence, FileKind};
-use weir_doctor::findings::Dump;
+use weir_doctor::findings::{Dump, Text};
+use weir_doctor::graph::{self, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
 
 /// Dumps smaller than this are read before a bar would be seen.
@@ -31,8 +33,12 @@ pub(super) struct Input {
 
 impl Input {
     /// Reads files and folders. A dump that cannot be read is left out, see [`Self::verdict`]. Evidence that is among the
-    /// files `to_write` is refused before it is lost.
-    pub(super) fn read(paths: &[PathBuf], to_write: &[&Path]) -> Result<Self, String> {
+    /// files `to_write` is refused before it is lost. `holders` says in which dumps to find what holds the heap.
+    pub(super) fn read(
+        paths: &[PathBuf],
+        to_write: &[&Path],
+        holders: Option<Scope>,
+    ) -> Result<Self, String> {
         let mut bundle = Bundle::collect(paths).map_err(|error| error.to_string())?;
         if let Some(target) = to_write.iter().find(|file| bundle.was_read_from(file)) {
             return Err(format!("{} is an input file and will not be overwritten", target.display()));
@@ -40,7 +46,7 @@ impl Input {
         let files = bundle.evidence().files.iter().enumerate();
         let dumps: Vec<_> =
             files.filter(|(_, file)| file.kinds == [FileKind::HeapDump]).map(|(index, _)| index).collect();
-        let heaps = dumps.into_iter().filter_map(|index| read(&mut bundle, index));
+        let heaps = dumps.into_iter().filter_map(|index| read(&mut bundle, index, holders));
         let dumps = heaps.map(|heap| ReadDump { account: Account::of(&heap), heap }).collect();
         Ok(Self { bundle, dumps })
     }
@@ -78,25 +84,29 @@ impl Input {
 }
 
 /// Reads a dump, with a bar on a terminal if it is a large one.
-fn read(bundle: &mut Bundle, index: usize) -> Option<Heap> {
+fn read(bundle: &mut Bundle, index: usize, holders: Option<Scope>) -> Option<Heap> {
     let file = &bundle.evidence().path(index).to_path_buf();
     let progress = Progress::default();
     let large = std::fs::metadata(file).is_ok_and(|metadata| metadata.len() >= BAR_FROM);
     let done = AtomicBool::new(false);
+    let bar = if large && stderr().is_terminal() { ProgressBar::no_length() } else { ProgressBar::hidden() };
+    let tell = |text: &Text| bar.suspend(|| drop(writeln!(stderr(), "weir: {text}")));
     std::thread::scope(|scope| {
-        if large && stderr().is_terminal() {
-            scope.spawn(|| show(file, &progress, &done));
+        if !bar.is_hidden() {
+            scope.spawn(|| show(file, &bar, &progress, &done));
         }
-        let heap = bundle.read_dump(index, &Options::default(), &progress);
+        let heap = match holders {
+            Some(holders) => graph::read_dump(bundle, index, &Options::default(), holders, &progress, &tell),
+            None => bundle.read_dump(index, &Options::default(), &progress),
+        };
         done.store(true, Ordering::Release);
         heap
     })
 }
 
 /// Draws a bar until the dump is read.
-fn show(file: &Path, progress: &Progress, done: &AtomicBool) {
+fn show(file: &Path, bar: &ProgressBar, progress: &Progress, done: &AtomicBool) {
     let stored = std::fs::metadata(file).map_or(0, |metadata| metadata.len());
-    let bar = indicatif::ProgressBar::new(stored);
     let template = "{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left";
     if let Ok(style) = indicatif::ProgressStyle::with_template(template) {
         bar.set_style(style);

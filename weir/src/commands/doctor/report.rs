@@ -53,6 +53,7 @@ impl Serialize for Document<'_> {
         map.serialize_entry("headline", &diagnosis.headline.to_json(language))?;
         map.serialize_entry("summary", &diagnosis.summary_json(language))?;
         map.serialize_entry("dumps", &dumps.collect::<Vec<_>>())?;
+        map.serialize_entry("heaps", &diagnosis.heaps_json(language))?;
         map.serialize_entry("files", &files(input.evidence(), language))?;
         let findings = diagnosis.findings.iter().map(|finding| finding.to_json(language));
         map.serialize_entry("findings", &findings.collect::<Vec<_>>())?;

@@ -1,0 +1,198 @@
+//! Explains a full heap by the holders that a dump shows. These are measured, so they outrank every other explanation.
+
+use super::explanation::Explanation;
+use super::model::Model;
+use super::owner::is_tiered_plugin;
+use super::{Finding, Proof, Remedy, Severity, Text, exact, fixes, human, known_owner, text};
+use crate::graph::{HeapUse, Holder, Holders, short_step};
+use crate::known_holders::KnownHolder;
+use crate::report::holders::{describe, percent, sources};
+
+/// A holder with less than one part in so many of the live objects explains nothing.
+const LEAST_SHARE: u64 = 10;
+const MIB: u64 = 1 << 20;
+
+/// The holders of the dump that says most, with the size of its heap.
+struct Measured<'a> {
+    heap: &'a HeapUse,
+    holders: &'a Holders,
+    max_bytes: Option<u64>,
+}
+
+impl<'a> Measured<'a> {
+    fn of(model: &Model<'a>) -> Option<Self> {
+        let heap = model.heap?;
+        let holders = heap.holders.as_ref().ok()?;
+        Some(Self { heap, holders, max_bytes: model.sizes.heap.or(holders.max_heap_bytes) })
+    }
+
+    /// Whether the live objects take so many percent of the heap; `None` if its size is unknown.
+    fn fills(&self, percent: u64) -> Option<bool> {
+        self.max_bytes.map(|max| self.holders.live_bytes >= max / 100 * percent)
+    }
+
+    fn proof(&self, says: Text) -> Proof {
+        Proof { file: self.heap.path.clone(), line: 0, says }
+    }
+
+    fn explain(&self, model: &Model<'_>) -> Explanation {
+        let Holders { largest, live_bytes, .. } = self.holders;
+        // What is missing from a dump can hold more than what is there, and can be the only way to it.
+        let least =
+            if self.heap.is_complete { live_bytes / LEAST_SHARE } else { self.heap.size_bytes / LEAST_SHARE };
+        let Some(first) = largest.first().filter(|first| first.bytes >= least) else {
+            if !self.heap.is_complete {
+                let cause = text!(
+                    "Part of the dump is missing, and the rest shows no holder.",
+                    "转储不完整，其余部分看不出持有者。"
+                );
+                return Explanation::new(cause, vec![fixes::inspect_heap()]);
+            }
+            let cause = text!(
+                "No holder has a tenth of the {live} of live objects, so the heap is too small for the whole.",
+                "存活对象共 {live}，没有哪个持有者占到十分之一，说明堆整体偏小。",
+                live = human(*live_bytes)
+            );
+            return Explanation::new(cause, vec![Remedy::new(text!("raise -Xmx", "提高 -Xmx"), true)]);
+        };
+        let main: Vec<_> = largest.iter().take(3).filter(|holder| holder.bytes >= first.bytes / 2).collect();
+        let mut sentences =
+            vec![describe(first, *live_bytes), self.fill(model, first, KnownHolder::of(first).cause)];
+        sentences.extend(first.sources.as_ref().map(sources));
+        sentences.extend(main.iter().skip(1).map(|holder| {
+            let (field, share) = (short_step(&holder.field), percent(holder.bytes, *live_bytes));
+            text!("{field} holds another {share} %.", "{field} 另占 {share} %。")
+        }));
+        let mut found = Explanation::new(Text::join(&sentences, " ", ""), Vec::new());
+        if first.known.is_none() {
+            let plugin = || is_tiered_plugin(&first.field).then(|| vec![fixes::shrink_plugin()]);
+            found
+                .remedies
+                .extend(known_owner::by_field(model, &first.field).or_else(plugin).unwrap_or_default());
+        }
+        for (rank, holder) in main.into_iter().enumerate() {
+            // A lesser holder contributes its best fix, if it has a specific one.
+            let count = if rank == 0 { usize::MAX } else { usize::from(holder.known.is_some()) };
+            for (fix, needs_restart) in KnownHolder::of(holder).fixes.iter().take(count) {
+                found.remedies.push(Remedy::new(self.fill(model, holder, *fix), *needs_restart));
+            }
+            let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
+            let (path, bytes) = (path.join(" → "), exact(holder.bytes));
+            found.evidence.push(self.proof(text!("{path}: {bytes} bytes", "{path}：{bytes} 字节")));
+        }
+        found
+    }
+
+    /// A text of the table with its values.
+    fn fill(&self, model: &Model<'_>, holder: &Holder, words: [&str; 2]) -> Text {
+        let heap = self.max_bytes.unwrap_or(self.holders.live_bytes);
+        let part = |parts: u64| (heap / parts / MIB).max(1) * MIB;
+        // Kafka refuses a total below the size of one request, and exceeds the total by one request.
+        let requests = match model.facts.setting("socket.request.max.bytes") {
+            request if request <= heap / 2 => format!("queued.max.request.bytes={request}"),
+            _ => format!("queued.max.request.bytes={0} and socket.request.max.bytes={0}", part(4)),
+        };
+        let field = short_step(holder.application_field.as_ref().unwrap_or(&holder.field));
+        let [en, zh] = words.map(|text| {
+            text.replace("{requests}", &requests)
+                .replace("{eighth}", &part(8).to_string())
+                .replace("{fetch}", &part(24).min(16 * MIB).to_string())
+                .replace("{field}", &field)
+        });
+        Text { en, zh }
+    }
+}
+
+/// The dump that the JVM wrote on an OutOfMemoryError, as evidence of a heap failure.
+pub(super) fn failure(model: &Model<'_>) -> Option<Proof> {
+    let heap = model.heap.filter(|heap| heap.is_of_failure && !is_of_metaspace(model))?;
+    let says =
+        text!("the JVM wrote this dump on an OutOfMemoryError", "该转储由 JVM 在 OutOfMemoryError 时写出");
+    Some(Proof { file: heap.path.clone(), line: 0, says })
+}
+
+/// The JVM also writes a dump if Metaspace runs out.
+fn is_of_metaspace(model: &Model<'_>) -> bool {
+    Measured::of(model).is_some_and(|found| found.holders.is_loading_class && found.fills(75) == Some(false))
+}
+
+/// The method in which the failure of the dump occurred.
+pub(super) fn failed_in(model: &Model<'_>) -> Option<String> {
+    Measured::of(model)?.holders.failed_in.as_deref().map(short_step)
+}
+
+/// The explanation, if the dump is of a full heap. One from after a restart, or of a single huge allocation, shows only
+/// bystanders.
+pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
+    let found = Measured::of(model)?;
+    // An array that doubles needs three times its size in one generation, so it can fail in a heap that is mostly empty.
+    let is_growing =
+        found.holders.largest.first().is_some_and(|first| {
+            first.known.is_none() && percent(first.bytes, found.holders.live_bytes) >= 70
+        });
+    let is_full = match found.heap.is_of_failure {
+        true => !found.heap.is_complete || found.fills(if is_growing { 15 } else { 25 }) != Some(false),
+        false => found.fills(50) == Some(true),
+    };
+    is_full.then(|| found.explain(model))
+}
+
+/// Why the dump of a failure names no holder.
+pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
+    if let Err(why) = &model.heap?.holders {
+        let cause = text!("The doctor {why}.", "{why}。"; why);
+        return Some(Explanation::new(cause, Vec::new()));
+    }
+    let found = Measured::of(model).filter(|found| found.heap.is_of_failure)?;
+    let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
+    let cause = text!(
+        "Only {live} of {max} were in use at the failure, so one allocation was too large.",
+        "故障时 {max} 中只用了 {live}，说明是某一次分配过大。"
+    );
+    let check = failed_in(model).map(|method| {
+        let action = text!(
+            "check the size that {method} allocates; if it is right, raise -Xmx",
+            "检查 {method} 申请的大小；若无误，则提高 -Xmx"
+        );
+        Remedy::new(action, true)
+    });
+    Some(Explanation::new(cause, vec![check.unwrap_or_else(fixes::inspect_heap)]))
+}
+
+/// A dump of a heap that has not failed yet, but is nearly full.
+pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
+    let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
+    let Explanation { cause, remedies, evidence } = found.explain(model);
+    let (live, max) = (human(found.holders.live_bytes), human(found.max_bytes?));
+    let title = text!(
+        "The heap is nearly full: {live} of {max} are live",
+        "堆已接近占满：存活对象 {live}，上限 {max}"
+    );
+    let evidence = [found.proof(text!("live objects: {live}", "存活对象：{live}"))]
+        .into_iter()
+        .chain(evidence)
+        .collect();
+    Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
+}
+
+/// A dump that was written when a class could not be defined, although the heap had space.
+pub(super) fn metaspace(model: &Model<'_>) -> Option<Finding> {
+    let found = Measured::of(model).filter(|_| is_of_metaspace(model))?;
+    let action = text!(
+        "look for a class loader leak, or raise -XX:MaxMetaspaceSize",
+        "查找类加载器泄漏，或提高 -XX:MaxMetaspaceSize"
+    );
+    Some(Finding {
+        id: "metaspace-exhausted",
+        severity: Severity::Critical,
+        title: text!("Metaspace is exhausted", "Metaspace 耗尽"),
+        cause: text!(
+            "The JVM wrote the dump when it could not define a class, and the heap was not full.",
+            "JVM 在无法定义类时写出了该转储，而堆并未占满。"
+        ),
+        evidence: vec![
+            found.proof(text!("OutOfMemoryError in defineClass", "defineClass 中的 OutOfMemoryError")),
+        ],
+        remedies: vec![Remedy::new(action, true)],
+    })
+}

@@ -1,0 +1,277 @@
+//! The first pass: classes, fields and stacks, and the counts that size the temporary file.
+//!
+//! These tables are the only anonymous memory that follows the dump, and each has a limit.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use crate::heap::ids::IdMap;
+use crate::hprof::{ClassDump, FieldType, Place, Reading, Root, Visitor, number};
+
+const MAX_CLASSES: usize = 1 << 17;
+const MAX_LABELS: usize = 1 << 19;
+/// Beyond so many frames, a local variable is reported without its method.
+const MAX_FRAMES: usize = 1 << 17;
+/// So many arrays must have space for 8-byte references to show that they are not compressed.
+const MIN_SAMPLES: u64 = 20;
+/// The longest array whose place is kept, because it may be the text of a name.
+const MAX_TEXT_ELEMENTS: u32 = 512;
+
+/// Class 0 stands for a record that cannot be understood. The following ones are the primitive arrays, by their type's number.
+pub(super) const BUILT_IN_CLASSES: [&str; 12] = [
+    "?",
+    "?",
+    "?",
+    "?",
+    "boolean[]",
+    "char[]",
+    "float[]",
+    "double[]",
+    "byte[]",
+    "short[]",
+    "int[]",
+    "long[]",
+];
+
+/// The first labels are GC roots that no field names.
+pub(super) const BUILT_IN_LABELS: [&str; 4] =
+    ["threads", "local variables", "JVM roots", "small static fields"];
+pub(super) const THREADS: u32 = 0;
+pub(super) const LOCALS: u32 = 1;
+pub(super) const JVM_ROOTS: u32 = 2;
+pub(super) const SMALL_STATICS: u32 = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LabelKind {
+    Field(FieldType),
+    Static,
+    /// The local variables of a method.
+    Method,
+    BuiltIn,
+}
+
+/// What a reference is called in a path.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Label {
+    pub(super) symbol: u64,
+    pub(super) class: u32,
+    pub(super) kind: LabelKind,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Class {
+    pub(super) symbol: u64,
+    pub(super) super_id: u64,
+    /// Its own instance fields, as labels.
+    pub(super) fields: Range<u32>,
+    pub(super) instances: u64,
+    /// The field bytes of all its instances in the dump.
+    pub(super) dumped_bytes: u64,
+    pub(super) is_array: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Census {
+    pub(super) id_bytes: usize,
+    pub(super) classes: Vec<Class>,
+    pub(super) class_by_id: IdMap,
+    pub(super) labels: Vec<Label>,
+    /// The label and the object of each static field that is not null.
+    pub(super) statics: Vec<(u32, u64)>,
+    /// The methods of each thread by its serial, the top frame first.
+    pub(super) stacks: HashMap<u32, Box<[u32]>>,
+    pub(super) objects: u64,
+    pub(super) roots: u64,
+    /// The words that arrays need in the graph.
+    pub(super) array_words: u64,
+    /// Where the last symbol begins.
+    pub(super) symbols_end: u64,
+    pub(super) is_over_limit: bool,
+    /// The limit of direct memory. Unlike `java.nio.Bits`, its class is loaded in every JVM.
+    pub(super) direct_limit_bytes: Option<u64>,
+    /// The names of that class and of its field.
+    direct_limit_symbols: (u64, u64),
+    class_by_serial: IdMap,
+    methods: HashMap<(u32, u64), u32>,
+    method_by_frame: IdMap,
+    frames: usize,
+    stack_frames: usize,
+    at: u64,
+    /// The address and length of the previous object, if it was an array of references.
+    last_array: Option<(u64, u32)>,
+    /// The arrays that an object at a higher address follows.
+    samples: u64,
+    /// Whether such an object starts where an array of 8-byte references would still go on.
+    has_overlap: bool,
+}
+
+/// Whether the graph keeps the place of a primitive array.
+pub(super) fn may_be_text(kind: FieldType, count: u32) -> bool {
+    matches!(kind, FieldType::Byte | FieldType::Char) && count <= MAX_TEXT_ELEMENTS
+}
+
+/// A small number as a key of an [`IdMap`], which expects addresses.
+pub(super) fn key(high: u32, low: u32) -> u64 {
+    (u64::from(high) << 32 | u64::from(low)) << 2 | 1
+}
+
+impl Census {
+    pub(super) fn new(id_bytes: usize) -> Self {
+        Self {
+            id_bytes,
+            classes: vec![Class::default(); BUILT_IN_CLASSES.len()],
+            labels: vec![Label { symbol: 0, class: 0, kind: LabelKind::BuiltIn }; BUILT_IN_LABELS.len()],
+            ..Self::default()
+        }
+    }
+
+    /// Frees what only the pass itself needs.
+    pub(super) fn shrink(&mut self) {
+        self.class_by_serial = IdMap::default();
+        self.method_by_frame = IdMap::default();
+        self.methods = HashMap::new();
+        self.classes.shrink_to_fit();
+        self.labels.shrink_to_fit();
+        self.statics.shrink_to_fit();
+    }
+
+    /// The size of a reference in the JVM. A dump writes full addresses even if the JVM compressed them.
+    pub(super) fn reference_bytes(&self) -> u64 {
+        if self.id_bytes == 8 && self.samples >= MIN_SAMPLES && !self.has_overlap { 8 } else { 4 }
+    }
+
+    /// The index of a class, which may be used before it is dumped.
+    #[inline]
+    fn class_index(&mut self, id: u64) -> usize {
+        if let Some(index) = self.class_by_id.get(id) {
+            return index as usize;
+        }
+        self.is_over_limit |= self.classes.len() == MAX_CLASSES;
+        if id == 0 || self.is_over_limit {
+            return 0;
+        }
+        self.class_by_id.insert(id, self.classes.len() as u32);
+        self.classes.push(Class::default());
+        self.classes.len() - 1
+    }
+
+    fn label(&mut self, class: u32, symbol: u64, kind: LabelKind) -> u32 {
+        self.is_over_limit |= self.labels.len() == MAX_LABELS;
+        if !self.is_over_limit {
+            self.labels.push(Label { symbol, class, kind });
+        }
+        self.labels.len() as u32 - 1
+    }
+
+    #[inline]
+    fn object(&mut self, id: u64) {
+        self.objects += 1;
+        if let Some((array, count)) = self.last_array.take()
+            && id > array
+        {
+            self.samples += 1;
+            self.has_overlap |= id - array < 8 * u64::from(count);
+        }
+    }
+}
+
+impl Visitor for Census {
+    fn utf8(&mut self, id: u64, bytes: &[u8]) {
+        match bytes {
+            b"jdk/internal/misc/VM" => self.direct_limit_symbols.0 = id,
+            b"directMemory" => self.direct_limit_symbols.1 = id,
+            _ => {}
+        }
+        self.symbols_end = self.at;
+    }
+
+    fn load_class(&mut self, serial: u32, class: u64, name: u64) {
+        let index = self.class_index(class);
+        if index > 0 && self.classes[index].symbol == 0 && name != 0 {
+            self.classes[index].symbol = name;
+            self.class_by_serial.insert(key(0, serial), index as u32);
+        }
+    }
+
+    fn frame(&mut self, frame: u64, method: u64, class_serial: u32) {
+        if self.frames == MAX_FRAMES {
+            return;
+        }
+        self.frames += 1;
+        let class = self.class_by_serial.get(key(0, class_serial)).unwrap_or(0);
+        let known = self.methods.get(&(class, method)).copied();
+        let label = known.unwrap_or_else(|| self.label(class, method, LabelKind::Method));
+        self.methods.insert((class, method), label);
+        self.method_by_frame.insert(frame, label);
+    }
+
+    fn trace(&mut self, _serial: u32, thread: u32, frames: &[u8]) {
+        let frames = frames.chunks_exact(self.id_bytes);
+        self.stack_frames += frames.len();
+        if frames.len() > 0 && self.stack_frames <= MAX_FRAMES {
+            let methods = frames.map(|frame| self.method_by_frame.get(number(frame)).unwrap_or(LOCALS));
+            self.stacks.insert(thread, methods.collect());
+        }
+    }
+
+    fn root(&mut self, _at: u64, _id: u64, _root: Root) {
+        self.roots += 1;
+    }
+
+    fn class(&mut self, _at: u64, dump: ClassDump<'_>) {
+        let index = self.class_index(dump.id);
+        if index == 0 {
+            return;
+        }
+        let first = self.labels.len() as u32;
+        for (name, kind) in dump.fields() {
+            self.label(index as u32, name, LabelKind::Field(kind));
+        }
+        self.classes[index].fields = first..self.labels.len() as u32;
+        self.classes[index].super_id = dump.super_id;
+        for (name, kind, value) in dump.statics() {
+            if (self.classes[index].symbol, name) == self.direct_limit_symbols && value > 0 {
+                self.direct_limit_bytes = Some(value);
+            }
+            if kind == FieldType::Object && value != 0 && !self.is_over_limit {
+                let label = self.label(index as u32, name, LabelKind::Static);
+                self.statics.push((label, value));
+            }
+        }
+    }
+
+    #[inline]
+    fn instance(&mut self, _at: u64, id: u64, class: u64, fields: &[u8]) {
+        self.object(id);
+        let index = self.class_index(class);
+        self.classes[index].instances += 1;
+        self.classes[index].dumped_bytes += fields.len() as u64;
+    }
+
+    fn object_array(&mut self, _at: u64, id: u64, class: u64, count: u32) -> Reading {
+        self.object(id);
+        self.last_array = (count >= 16).then_some((id, count));
+        let index = self.class_index(class);
+        self.classes[index].is_array = index > 0;
+        self.array_words += 1;
+        Reading::Show
+    }
+
+    fn elements(&mut self, _first: u64, ids: &[u8]) {
+        self.array_words += ids.chunks_exact(self.id_bytes).filter(|id| number(id) != 0).count() as u64;
+    }
+
+    fn primitive_array(&mut self, _at: u64, id: u64, kind: FieldType, count: u32) -> Reading {
+        self.object(id);
+        self.array_words += if may_be_text(kind, count) { 2 } else { 0 };
+        Reading::Skip
+    }
+
+    fn boundary(&mut self, place: Place) {
+        self.at = place.at;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_over_limit
+    }
+}

@@ -1,0 +1,133 @@
+//! Chooses the few holders that explain a heap: the fields in [`crate::known_holders`], then the places where the rest
+//! accumulates.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+
+use super::census::{SMALL_STATICS, THREADS};
+use super::classes::Classes;
+use super::groups::Groups;
+use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
+
+const MAX_HOLDERS: usize = 12;
+/// A holder has at least one part in so many of the heap.
+const LEAST_SHARE: u64 = 100;
+/// Bytes accumulate in a field whose largest value is so many times its largest part.
+const ACCUMULATION: u64 = 8;
+/// An application's field is not part of a known holder if one value has one part in so many of the heap. A callback leads
+/// from Kafka's structures to anything.
+const APPLICATION_SHARE: u64 = 20;
+
+/// What makes groups on different paths one holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    /// An index of [`KNOWN_HOLDERS`].
+    Known(u8),
+    Label(u32),
+}
+
+pub(super) struct Choice {
+    /// The holders with their bytes, the largest first.
+    pub(super) holders: Vec<(Key, u64)>,
+    /// The bytes of every holder that was considered.
+    pub(super) sizes: BTreeMap<Key, u64>,
+    /// For each group, the index of the holder that it belongs to.
+    pub(super) holder_of: Vec<Option<u8>>,
+}
+
+impl Choice {
+    pub(super) fn of(classes: &Classes, groups: &Groups, process: Process) -> Self {
+        let mut keys = known_keys(classes, groups, process);
+        let mut rest = vec![0_u64; keys.len()];
+        for (index, group) in groups.0.iter().enumerate().skip(1).rev() {
+            rest[index] = rest[index].saturating_add(if keys[index].is_none() { group.own_bytes } else { 0 });
+            rest[group.parent as usize] = rest[group.parent as usize].saturating_add(rest[index]);
+        }
+        let least = (groups.0[0].bytes / LEAST_SHARE).max(1);
+        let mut children: HashMap<u32, Vec<u32>> = HashMap::new();
+        for (index, group) in (0..).zip(&groups.0).skip(1).filter(|(index, _)| rest[*index as usize] >= least)
+        {
+            children.entry(group.parent).or_default().push(index);
+        }
+        let search = Search { groups, keys: &keys, rest: &rest, children };
+        let labels: Vec<u32> = search.below(0).iter().map(|group| groups.0[*group as usize].label).collect();
+        let mut sizes = BTreeMap::new();
+        for (index, group) in groups.0.iter().enumerate().skip(1) {
+            let inherited = keys[group.parent as usize].filter(|key| matches!(key, Key::Label(_)));
+            keys[index] = keys[index]
+                .or(inherited)
+                .or(labels.contains(&group.label).then_some(Key::Label(group.label)));
+            if let Some(key) = keys[index] {
+                let bytes: &mut u64 = sizes.entry(key).or_default();
+                *bytes = bytes.saturating_add(group.own_bytes);
+            }
+        }
+        let mut holders: Vec<_> =
+            sizes.iter().map(|(key, bytes)| (*key, *bytes)).filter(|(_, bytes)| *bytes >= least).collect();
+        holders.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        holders.truncate(MAX_HOLDERS);
+        let index_of =
+            |key: &Option<Key>| holders.iter().position(|(of, _)| Some(*of) == *key).map(|index| index as u8);
+        Self { holder_of: keys.iter().map(index_of).collect(), holders, sizes }
+    }
+
+    /// The holder that begins at a group.
+    pub(super) fn begins_at(&self, groups: &Groups, group: u32) -> Option<u8> {
+        let holder = self.holder_of[group as usize];
+        holder.filter(|_| self.holder_of[groups.0[group as usize].parent as usize] != holder)
+    }
+}
+
+/// The known holder of each group. The innermost one wins, because the path to it may cross others by chance.
+fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Option<Key>> {
+    let mut keys = vec![None; groups.0.len()];
+    let is_large = |bytes: u64| bytes >= groups.0[0].bytes / APPLICATION_SHARE;
+    for (index, group) in groups.0.iter().enumerate().skip(1) {
+        let (class, field) = (classes.declaring(group.label), classes.member(group.label));
+        let above = || groups.labels_up(group.parent).map(|label| classes.declaring(label));
+        keys[index] = match is_kafka(&class) {
+            true => {
+                let row = KNOWN_HOLDERS.iter().position(|row| row.matches(process, &class, field, above()));
+                row.map(|row| Key::Known(row as u8)).or(keys[group.parent as usize])
+            }
+            false if is_large(group.largest.0) && classes.is_outside_jdk(group.label) => None,
+            false => keys[group.parent as usize],
+        };
+    }
+    keys
+}
+
+/// The search for holders among the bytes that no known holder has.
+struct Search<'a> {
+    groups: &'a Groups,
+    keys: &'a [Option<Key>],
+    /// Those bytes, in and below each group.
+    rest: &'a [u64],
+    /// The children that have enough of them.
+    children: HashMap<u32, Vec<u32>>,
+}
+
+impl Search<'_> {
+    fn below(&self, group: u32) -> Vec<u32> {
+        self.children.get(&group).into_iter().flatten().flat_map(|child| self.at_or_below(*child)).collect()
+    }
+
+    /// Descends unless more accumulates in this group than in any below it, or those explain too little of it.
+    fn at_or_below(&self, group: u32) -> Vec<u32> {
+        let (below, bytes) = (self.below(group), self.rest[group as usize]);
+        let explained = below.iter().map(|group| self.rest[*group as usize]).fold(0, u64::saturating_add);
+        let main = below.iter().max_by_key(|group| self.rest[**group as usize]);
+        let spread = self.spread(group);
+        let accumulates = spread >= ACCUMULATION
+            && (explained < bytes / 2 || main.is_some_and(|main| self.spread(*main) < spread));
+        let stops = below.is_empty() || accumulates || self.groups.0[group as usize].own_bytes > bytes / 2;
+        let is_mixture = [THREADS, SMALL_STATICS].contains(&self.groups.0[group as usize].label);
+        if stops && !is_mixture && self.keys[group as usize].is_none() { vec![group] } else { below }
+    }
+
+    /// Roughly the number of parts that the largest value of a group's field consists of.
+    fn spread(&self, group: u32) -> u64 {
+        let group = &self.groups.0[group as usize];
+        group.largest.0 / group.largest_part.max(1)
+    }
+}

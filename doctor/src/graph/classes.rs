@@ -1,0 +1,252 @@
+//! The names and layouts of a dump's classes: where an instance has its references, and what each is called.
+
+use std::io;
+use std::ops::Range;
+
+use super::census::{BUILT_IN_CLASSES, BUILT_IN_LABELS, Census, LabelKind};
+use crate::heap::Progress;
+use crate::heap::naming::{is_jdk, java_name};
+use crate::heap::pass::walk_whole;
+use crate::hprof::{FieldType, Header, Origin, Place, Visitor};
+use crate::pattern::pattern;
+use crate::report::plain;
+
+const MAX_NAME_BYTES: usize = 256;
+const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
+/// Fields of all classes that have instances, with inherited ones.
+const MAX_LAYOUT_FIELDS: usize = 1 << 20;
+/// Superclasses that are followed; more would be a cycle.
+const MAX_SUPERCLASSES: usize = 64;
+
+/// The label of a reference inside a collection, which no path shows.
+pub(super) const TRANSPARENT: u32 = u32::MAX;
+
+/// A reference field.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Slot {
+    pub(super) offset: u32,
+    pub(super) label: u32,
+}
+
+/// A word that follows an instance's references in the graph, with the offset of its field.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) enum Extra {
+    #[default]
+    None,
+    /// The referent of a soft reference or a finalizer, which counts only if nothing else holds it.
+    Referent(u32),
+    /// Whether a string is in UTF-16.
+    Coder(u32),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Layout {
+    slots: Range<u32>,
+    pub(super) extra: Extra,
+    /// The size of an instance's fields in the dump.
+    pub(super) dumped_bytes: u32,
+    /// The size of an instance in the JVM.
+    pub(super) bytes: u32,
+    pub(super) is_array: bool,
+    /// Its fields are not shown in paths.
+    pub(super) is_transparent: bool,
+    /// It only holds other objects, so it is not counted as an entry.
+    pub(super) is_container: bool,
+}
+
+pub(super) struct Classes {
+    pub(super) census: Census,
+    pub(super) layouts: Vec<Layout>,
+    slots: Vec<Slot>,
+    names: Names,
+}
+
+/// The texts of the symbols that classes and labels use.
+struct Names {
+    symbols: Vec<u64>,
+    places: Vec<Range<u32>>,
+    text: String,
+    end: u64,
+    is_past_end: bool,
+}
+
+impl Names {
+    fn get(&self, symbol: u64) -> &str {
+        let place = self.symbols.binary_search(&symbol).ok().map(|index| &self.places[index]);
+        place.filter(|place| !place.is_empty()).map_or("?", |place| &self.text[indexes(place)])
+    }
+}
+
+impl Visitor for Names {
+    const HEAP: bool = false;
+
+    fn utf8(&mut self, id: u64, bytes: &[u8]) {
+        let Ok(index) = self.symbols.binary_search(&id) else { return };
+        // A byte that is not UTF-8 becomes three.
+        if self.text.len() + 3 * MAX_NAME_BYTES <= MAX_ALL_NAMES_BYTES {
+            let start = self.text.len() as u32;
+            self.text += &plain(&String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_NAME_BYTES)]));
+            self.places[index] = start..self.text.len() as u32;
+        }
+    }
+
+    fn boundary(&mut self, place: Place) {
+        self.is_past_end = place.at > self.end;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_past_end
+    }
+}
+
+fn indexes(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
+}
+
+/// Whether a class is a collection, a wrapper or a closure. Executors, timers, threads and class loaders are holders.
+fn is_transparent(name: &str) -> bool {
+    let collection = pattern!(
+        r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.pcollections|it\.unimi\.dsi|org\.eclipse\.collections|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|^kafka\.utils\.Pool$"
+    );
+    let holder = pattern!(
+        r"^java\..*(?:PoolExecutor(?:\$Worker)?$|ForkJoinPool$|\.Timer|\.TaskQueue|\.Thread$|ClassLoader$|\.logging\.)"
+    );
+    collection.is_match(name) && !holder.is_match(name)
+}
+
+impl Classes {
+    /// Reads the names from the front of the dump. `None` if the layouts exceed their limit.
+    pub(super) fn read(origin: &Origin, header: &Header, mut census: Census) -> io::Result<Option<Self>> {
+        census.shrink();
+        let of_classes = census.classes.iter().map(|class| class.symbol);
+        let mut symbols: Vec<u64> =
+            of_classes.chain(census.labels.iter().map(|label| label.symbol)).collect();
+        symbols.sort_unstable();
+        symbols.dedup();
+        symbols.shrink_to_fit();
+        let places = vec![0..0; symbols.len()];
+        let text = String::with_capacity((symbols.len() * MAX_NAME_BYTES).min(MAX_ALL_NAMES_BYTES));
+        let mut names = Names { symbols, places, text, end: census.symbols_end, is_past_end: false };
+        walk_whole(origin, header, &Progress::default(), &mut names)?;
+        names.text.shrink_to_fit();
+        let mut classes = Self { census, layouts: Vec::new(), slots: Vec::new(), names };
+        Ok(classes.lay_out().map(|()| classes))
+    }
+
+    fn lay_out(&mut self) -> Option<()> {
+        let (mut layouts, mut slots) = (Vec::with_capacity(self.census.classes.len()), Vec::<Slot>::new());
+        let mut fields_left = MAX_LAYOUT_FIELDS;
+        for (index, class) in (0..).zip(&self.census.classes) {
+            let name = self.name(index);
+            let is_transparent = is_transparent(&name);
+            let is_value =
+                pattern!(r"^java\.(?:lang\.(?:String\w*|Long|Integer|Double)|nio\.\w+Buffer|util\.UUID)$");
+            let is_container = class.is_array || (is_transparent && !is_value.is_match(&name));
+            let mut layout =
+                Layout { is_array: class.is_array, is_transparent, is_container, ..Layout::default() };
+            if class.instances > 0 && !class.is_array {
+                let fields =
+                    self.lineage(index).map(|class| self.census.classes[class as usize].fields.len());
+                fields_left = fields_left.checked_sub(fields.sum())?;
+                self.place_fields(index, &mut layout, &mut slots);
+            }
+            layouts.push(layout);
+        }
+        slots.shrink_to_fit();
+        (self.layouts, self.slots) = (layouts, slots);
+        Some(())
+    }
+
+    fn place_fields(&self, index: u32, layout: &mut Layout, slots: &mut Vec<Slot>) {
+        let first = slots.len() as u32;
+        let mut bytes = if self.census.id_bytes == 8 { 12 } else { 8 };
+        let mut keeps_referent = false;
+        for class in self.lineage(index) {
+            let name = self.name(class);
+            keeps_referent |=
+                matches!(name.as_str(), "java.lang.ref.SoftReference" | "java.lang.ref.FinalReference");
+            for label in self.census.classes[class as usize].fields.clone() {
+                let LabelKind::Field(kind) = self.census.labels[label as usize].kind else { continue };
+                let offset = layout.dumped_bytes;
+                match (name.as_str(), self.member(label), kind) {
+                    ("java.lang.ref.Reference", "referent", FieldType::Object) if keeps_referent => {
+                        layout.extra = Extra::Referent(offset);
+                    }
+                    ("java.lang.ref.Reference", "referent" | "discovered", _) => {}
+                    ("java.lang.String", "coder", _) => layout.extra = Extra::Coder(offset),
+                    (_, _, FieldType::Object) => slots.push(Slot { offset, label }),
+                    _ => {}
+                }
+                layout.dumped_bytes += kind.size_bytes(self.census.id_bytes) as u32;
+                bytes += kind.size_bytes(self.census.reference_bytes() as usize) as u32;
+            }
+        }
+        layout.bytes = bytes.next_multiple_of(8);
+        layout.slots = first..slots.len() as u32;
+    }
+
+    /// A class and its superclasses.
+    pub(super) fn lineage(&self, class: u32) -> impl Iterator<Item = u32> {
+        let parent = |class: &u32| self.census.class_by_id.get(self.census.classes[*class as usize].super_id);
+        std::iter::successors(Some(class), parent).take(MAX_SUPERCLASSES)
+    }
+
+    #[inline]
+    pub(super) fn slots(&self, layout: &Layout) -> &[Slot] {
+        &self.slots[indexes(&layout.slots)]
+    }
+
+    /// The most words that all objects need in the graph.
+    pub(super) fn words(&self) -> u64 {
+        let of_classes = self.census.classes.iter().zip(&self.layouts).map(|(class, layout)| {
+            let each = layout.slots.len() as u64 + u64::from(!matches!(layout.extra, Extra::None));
+            // A record that is shorter than its class gets no words.
+            each * class.instances.min(class.dumped_bytes / u64::from(layout.dumped_bytes.max(1)))
+        });
+        of_classes.sum::<u64>() + self.census.array_words
+    }
+
+    /// The label under which a path shows a field: [`TRANSPARENT`] if a collection declares it.
+    #[inline]
+    pub(super) fn shown(&self, label: u32) -> u32 {
+        let class = self.census.labels[label as usize].class;
+        if self.layouts[class as usize].is_transparent { TRANSPARENT } else { label }
+    }
+
+    /// A class's name as in Java source.
+    pub(super) fn name(&self, class: u32) -> String {
+        match BUILT_IN_CLASSES.get(class as usize) {
+            Some(name) => (*name).to_owned(),
+            None => java_name(self.names.get(self.census.classes[class as usize].symbol)),
+        }
+    }
+
+    /// The name of the class that declares a label.
+    pub(super) fn declaring(&self, label: u32) -> String {
+        self.name(self.census.labels[label as usize].class)
+    }
+
+    /// The name of a label's field or method.
+    pub(super) fn member(&self, label: u32) -> &str {
+        self.names.get(self.census.labels[label as usize].symbol)
+    }
+
+    pub(super) fn kind(&self, label: u32) -> LabelKind {
+        self.census.labels[label as usize].kind
+    }
+
+    /// Whether a label is a field or a method outside the JDK.
+    pub(super) fn is_outside_jdk(&self, label: u32) -> bool {
+        self.kind(label) != LabelKind::BuiltIn && !is_jdk(&self.declaring(label))
+    }
+
+    /// A label as a step of a path: `Class.field`, with the whole name of the class.
+    pub(super) fn step(&self, label: u32) -> String {
+        let (class, member) = (self.declaring(label), self.member(label));
+        match self.kind(label) {
+            LabelKind::Field(_) | LabelKind::Static => format!("{class}.{member}"),
+            LabelKind::Method => format!("local variable in {class}.{member}"),
+            LabelKind::BuiltIn => BUILT_IN_LABELS[label as usize].to_owned(),
+        }
+    }
+}

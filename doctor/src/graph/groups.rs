@@ -1,0 +1,97 @@
+//! Merges the objects that the same path of fields reaches into one group, which makes a tree that is small enough to judge.
+
+use super::census::{LabelKind, SMALL_STATICS, key};
+use super::classes::TRANSPARENT;
+use super::objects::Graph;
+use super::tree::{ROOT, Tree};
+use crate::heap::ids::IdMap;
+
+/// Beyond these limits, an object stays in the group of its parent.
+const MAX_GROUPS: usize = 1 << 17;
+const MAX_DEPTH: usize = 48;
+/// Once half of the groups are used, a new one needs a parent object that holds one part in so many of the heap.
+const SCARCE_SHARE: u64 = 10_000;
+/// The group of all static fields that hold less than that. It has no children.
+const SMALL: u32 = 1;
+
+/// Group 0 is the whole heap. A group comes after its parent.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Group {
+    pub(super) parent: u32,
+    pub(super) label: u32,
+    /// Its own objects, without those of its children.
+    pub(super) own_bytes: u64,
+    /// With its children.
+    pub(super) bytes: u64,
+    /// The most bytes below one reference of its field, and the object that this refers to.
+    pub(super) largest: (u64, u32),
+    /// The most bytes of one of its objects that is no collection, or below one reference of a child's field.
+    pub(super) largest_part: u64,
+}
+
+pub(super) struct Groups(pub(super) Vec<Group>);
+
+impl Groups {
+    /// Replaces each live object's mark with its group.
+    pub(super) fn of(graph: &Graph<'_>, tree: &mut Tree<'_>) -> Self {
+        let mut groups = Self(vec![Group::default(), Group { label: SMALL_STATICS, ..Group::default() }]);
+        let (mut known, mut keys) = (IdMap::default(), 0);
+        let least = tree.live_bytes / SCARCE_SHARE;
+        for &object in &tree.order[..tree.live] {
+            let (parent, label, below) =
+                (tree.parent[object as usize], tree.mark[object as usize], tree.below[object as usize]);
+            let above = if parent == ROOT { 0 } else { tree.mark[parent as usize] };
+            let index = if label == TRANSPARENT || above == SMALL {
+                above
+            } else if parent == ROOT && below < least && graph.classes.kind(label) == LabelKind::Static {
+                SMALL
+            } else if let Some(index) = known.get(key(above, label)) {
+                index
+            } else if keys < MAX_GROUPS / 2
+                || (keys < MAX_GROUPS && (parent == ROOT || tree.below[parent as usize] >= least))
+            {
+                let index = groups.add(above, label);
+                known.insert(key(above, label), index);
+                keys += 1;
+                index
+            } else {
+                above
+            };
+            tree.mark[object as usize] = index;
+            let group = &mut groups.0[index as usize];
+            group.own_bytes = group.own_bytes.saturating_add(graph.bytes(object));
+            if index != above {
+                group.largest = group.largest.max((below, object));
+            }
+            if !graph.layout(object).is_container {
+                group.largest_part = group.largest_part.max(graph.bytes(object));
+            }
+        }
+        for index in (0..groups.0.len()).rev() {
+            let group = &mut groups.0[index];
+            group.bytes = group.bytes.saturating_add(group.own_bytes);
+            let (parent, bytes, largest) = (group.parent as usize, group.bytes, group.largest.0);
+            if index > 0 {
+                let parent = &mut groups.0[parent];
+                parent.bytes = parent.bytes.saturating_add(bytes);
+                parent.largest_part = parent.largest_part.max(largest);
+            }
+        }
+        groups
+    }
+
+    /// A field that is already on the path is recursion, and makes no new group.
+    fn add(&mut self, parent: u32, label: u32) -> u32 {
+        if self.labels_up(parent).count() == MAX_DEPTH || self.labels_up(parent).any(|above| above == label) {
+            return parent;
+        }
+        self.0.push(Group { parent, label, ..Group::default() });
+        self.0.len() as u32 - 1
+    }
+
+    /// The labels from a group up to its GC root.
+    pub(super) fn labels_up(&self, group: u32) -> impl Iterator<Item = u32> {
+        let up = std::iter::successors(Some(group), |group| Some(self.0[*group as usize].parent));
+        up.take_while(|group| *group != 0).map(|group| self.0[group as usize].label)
+    }
+}

@@ -1,0 +1,132 @@
+//! Measures the chosen holders on the objects: their entries, the bytes that they retain, and the application's field for each.
+
+use super::census::{LabelKind, key};
+use super::choice::Choice;
+use super::classes::TRANSPARENT;
+use super::groups::Groups;
+use super::objects::{Graph, LOCAL_RANK};
+use super::tree::{ROOT, Tree};
+use crate::heap::ids::IdMap;
+
+/// Set in the mark of an object that stays alive without its holder.
+const SHARED: u32 = 1 << 31;
+/// Pairs of a holder and a class that are counted as its entries.
+const MAX_ENTRY_CLASSES: usize = 1 << 16;
+
+/// For each holder, the class and the number of the objects in its collections that have the most bytes below them.
+pub(super) fn entries(
+    graph: &Graph<'_>,
+    tree: &Tree<'_>,
+    groups: &Groups,
+    choice: &Choice,
+) -> Vec<Option<(u32, u64)>> {
+    let begins: Vec<_> = (0..groups.0.len() as u32).map(|group| choice.begins_at(groups, group)).collect();
+    // Bytes, holder, class and count.
+    let mut tallies: Vec<(u64, u8, u32, u64)> = Vec::new();
+    let mut places = IdMap::default();
+    for object in tree.objects() {
+        let Some(holder) = begins[tree.mark[object as usize] as usize] else { continue };
+        let (class, parent) = (graph.class(object), tree.parent[object as usize]);
+        if graph.layout(object).is_container {
+            continue;
+        }
+        let place = match places.get(key(holder.into(), class)) {
+            Some(place) => place as usize,
+            None if tallies.len() == MAX_ENTRY_CLASSES => continue,
+            None => {
+                places.insert(key(holder.into(), class), tallies.len() as u32);
+                tallies.push((0, holder, class, 0));
+                tallies.len() - 1
+            }
+        };
+        let (bytes, .., count) = &mut tallies[place];
+        *count += 1;
+        if parent == ROOT || graph.class(parent) != class {
+            *bytes = bytes.saturating_add(tree.below[object as usize]);
+        }
+    }
+    let largest = |holder: usize| tallies.iter().filter(|tally| usize::from(tally.1) == holder).max();
+    (0..choice.holders.len())
+        .map(|holder| largest(holder).map(|(.., class, count)| (*class, *count)))
+        .collect()
+}
+
+/// For each holder, the bytes that become garbage if its fields are cleared. Local variables that point into it are ignored,
+/// because they end with their method.
+///
+/// Every object outside a holder has a path that avoids it. So an object inside survives exactly if a reference from outside,
+/// other than the holder's own field, leads to it. This overwrites the tree's order and marks.
+pub(super) fn retained(graph: &Graph<'_>, tree: &mut Tree<'_>, groups: &Groups, choice: &Choice) -> Vec<u64> {
+    let mut retained: Vec<u64> = choice.holders.iter().map(|(_, bytes)| *bytes).collect();
+    let holder_of =
+        |tree: &Tree<'_>, object: u32| choice.holder_of[(tree.mark[object as usize] & !SHARED) as usize];
+    let mut share = |tree: &mut Tree<'_>, first: u32| {
+        let Some(holder) = holder_of(tree, first).filter(|_| tree.mark[first as usize] & SHARED == 0) else {
+            return;
+        };
+        tree.mark[first as usize] |= SHARED;
+        tree.order[0] = first;
+        let mut pending = 1;
+        while pending > 0 {
+            pending -= 1;
+            let object = tree.order[pending];
+            retained[usize::from(holder)] = retained[usize::from(holder)].saturating_sub(graph.bytes(object));
+            for target in graph.references(object).iter().copied().chain(graph.referent(object)) {
+                if tree.mark[target as usize] & SHARED == 0 && holder_of(tree, target) == Some(holder) {
+                    tree.mark[target as usize] |= SHARED;
+                    tree.order[pending] = target;
+                    pending += 1;
+                }
+            }
+        }
+    };
+    for &[_, object, label] in graph.roots.iter().take_while(|[rank, ..]| *rank < LOCAL_RANK) {
+        if groups.0[(tree.mark[object as usize] & !SHARED) as usize].label != label {
+            share(tree, object);
+        }
+    }
+    for object in 1..graph.count() {
+        if tree.parent[object as usize] == 0 {
+            continue;
+        }
+        let (holder, references) = (holder_of(tree, object), graph.references(object));
+        for (slot, &target) in references.iter().enumerate() {
+            if target != 0
+                && holder_of(tree, target) != holder
+                && (tree.parent[target as usize] != object || references[..slot].contains(&target))
+            {
+                share(tree, target);
+            }
+        }
+    }
+    retained
+}
+
+/// The label of a field outside the JDK that refers to an object, directly or through one of the wrappers of `Executors`.
+/// The shortest path to an executor is through its own threads, and does not show whose it is.
+pub(super) fn application_field(graph: &Graph<'_>, tree: &Tree<'_>, mut target: u32) -> Option<u32> {
+    let classes = graph.classes;
+    for _ in 0..2 {
+        let statics = graph
+            .roots
+            .iter()
+            .filter(|[_, object, label]| *object == target && classes.kind(*label) == LabelKind::Static);
+        if let Some(label) = statics.map(|[.., label]| *label).find(|label| classes.is_outside_jdk(*label)) {
+            return Some(label);
+        }
+        let mut wrapper = None;
+        for object in tree.objects() {
+            let fields = classes.slots(graph.layout(object)).iter().zip(graph.references(object));
+            for (slot, _) in fields.filter(|(_, value)| **value == target) {
+                if classes.shown(slot.label) != TRANSPARENT && classes.is_outside_jdk(slot.label) {
+                    return Some(slot.label);
+                }
+                if classes.declaring(slot.label).starts_with("java.util.concurrent.Executors$") {
+                    wrapper = Some(object);
+                }
+            }
+        }
+        target = wrapper?;
+    }
+    None
+}

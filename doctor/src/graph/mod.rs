@@ -1,0 +1,236 @@
+//! What holds the heap, found in the object graph of a dump.
+//!
+//! `census` counts, `objects` stores the graph in a mapped temporary file, `tree` gives each live object one parent, `groups`
+//! merges objects by their path of fields, and `choice` picks the holders. The file takes about 45 bytes per object; anonymous
+//! memory follows the classes, not the objects. Input is untrusted.
+
+mod census;
+mod choice;
+mod classes;
+mod failure;
+mod groups;
+mod icicle;
+mod measure;
+mod objects;
+mod scratch;
+mod sources;
+mod summary;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use crate::evidence::{Bundle, MemoryKind};
+use crate::heap::pass::walk_whole;
+use crate::heap::{Heap, Options, Progress};
+use crate::hprof::{Header, Origin};
+use crate::known_holders::KnownHolder;
+use crate::language::{Text, text};
+use crate::report::{bytes, plain, size};
+
+use census::Census;
+use classes::Classes;
+pub(crate) use icicle::Icicle;
+use objects::{Graph, Lengths};
+use scratch::Scratch;
+pub(crate) use sources::SourceKind;
+use tree::Tree;
+
+/// Which dumps get an object graph.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Scope {
+    /// All except those of a direct memory failure, which the graph does not help with.
+    Relevant,
+    /// All.
+    All,
+}
+
+/// What one dump says about its heap.
+#[derive(Debug, Clone)]
+pub(crate) struct HeapUse {
+    pub(crate) path: PathBuf,
+    pub(crate) time_ms: u64,
+    /// The size of the dump.
+    pub(crate) size_bytes: u64,
+    /// The JVM wrote the dump on an OutOfMemoryError.
+    pub(crate) is_of_failure: bool,
+    /// No part of the dump is missing.
+    pub(crate) is_complete: bool,
+    /// The holders, or why the graph could not be built.
+    pub(crate) holders: Result<Holders, Text>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Holders {
+    /// What the GC roots reach, in the sizes of HotSpot's default object layout.
+    pub(crate) live_bytes: u64,
+    pub(crate) live_objects: u64,
+    pub(crate) max_heap_bytes: Option<u64>,
+    /// The first method outside the JDK on the stack of the thread that failed.
+    pub(crate) failed_in: Option<String>,
+    /// The thread failed while it defined a class.
+    pub(crate) is_loading_class: bool,
+    /// The largest first. No byte counts for two of them.
+    pub(crate) largest: Vec<Holder>,
+    pub(crate) icicles: Vec<Icicle>,
+    /// Bytes by [`Holder::key`], also of fields that are too small to be holders.
+    pub(crate) sizes: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Holder {
+    pub(crate) known: Option<&'static KnownHolder>,
+    /// `package.Class.field`.
+    pub(crate) field: String,
+    /// If the field is the JDK's, the application's field that refers to its object.
+    pub(crate) application_field: Option<String>,
+    /// From a GC root to the field. If there are several, the one with the most bytes.
+    pub(crate) path: Vec<String>,
+    /// The bytes that are reached through it.
+    pub(crate) bytes: u64,
+    /// The part that no other field keeps alive.
+    pub(crate) retained_bytes: u64,
+    /// The class and the number of its entries.
+    pub(crate) entries: Option<(String, u64)>,
+    pub(crate) sources: Option<Sources>,
+}
+
+impl Holder {
+    /// What identifies it in another dump.
+    pub(crate) fn key(&self) -> &str {
+        self.known.map_or(&self.field, |known| known.id)
+    }
+}
+
+/// Who is behind the largest entries of a holder.
+#[derive(Debug, Clone)]
+pub(crate) struct Sources {
+    pub(crate) kind: SourceKind,
+    /// The number of entries that were looked at.
+    pub(crate) examined: u64,
+    pub(crate) largest: Vec<Source>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Source {
+    /// A name, or a prefix and `*`.
+    pub(crate) name: String,
+    pub(crate) entries: u64,
+    pub(crate) bytes: u64,
+}
+
+/// A class's name without its package.
+pub(crate) fn short(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}
+
+/// A step of a path without the package.
+pub(crate) fn short_step(step: &str) -> String {
+    let (words, name) = step.split_at(step.rfind(' ').map_or(0, |blank| blank + 1));
+    let start = name.rmatch_indices('.').nth(1).map_or(0, |(dot, _)| dot + 1);
+    format!("{words}{}", &name[start..])
+}
+
+/// The dump that says most about a failure: the last one that was written on an error, or else the last one.
+pub(crate) fn most_telling(heaps: &[HeapUse]) -> Option<&HeapUse> {
+    heaps.iter().max_by_key(|heap| (heap.is_of_failure, heap.holders.is_ok(), heap.time_ms))
+}
+
+/// As [`Bundle::read_dump`], and also finds what holds the heap, for [`crate::diagnosis::Diagnosis`] and
+/// [`crate::compare::Growth`].
+///
+/// The graph is kept in an unnamed file in [`std::env::temp_dir`]. `tell` gets its size before it is created, and the reason if
+/// that fails; the dump is then analyzed without holders.
+pub fn read_dump(
+    bundle: &mut Bundle,
+    file: usize,
+    options: &Options,
+    scope: Scope,
+    progress: &Progress,
+    tell: &dyn Fn(&Text),
+) -> Option<Heap> {
+    let (heap, origin) = bundle.open_dump(file, options, progress)?;
+    let is_wanted = scope == Scope::All || !is_direct_failure(bundle, &heap);
+    bundle.heaps.extend(analyze(&origin, &heap, is_wanted, progress, tell));
+    Some(heap)
+}
+
+/// Whether only direct memory has failed, or the dump shows it half full and nothing else has failed.
+fn is_direct_failure(bundle: &Bundle, heap: &Heap) -> bool {
+    let failures = || bundle.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
+    let pool = heap.statics.direct.zip(heap.statics.max_direct_bytes);
+    failures().all(|failure| failure.kind != MemoryKind::Heap)
+        && (failures().any(|failure| matches!(failure.kind, MemoryKind::Direct | MemoryKind::NettyDirect))
+            || pool.is_some_and(|(pool, limit)| pool.used_bytes > limit / 2))
+}
+
+/// A dump that was written on an OutOfMemoryError is analyzed even if it is not wanted.
+pub(crate) fn analyze(
+    origin: &Origin,
+    heap: &Heap,
+    is_wanted: bool,
+    progress: &Progress,
+    tell: &dyn Fn(&Text),
+) -> Option<HeapUse> {
+    let header = Header::read(origin).ok()?;
+    let failed_thread = failure::failed_thread(origin, &header).ok()?;
+    if !is_wanted && failed_thread.is_none() {
+        return None;
+    }
+    let path = plain(&origin.path().display().to_string());
+    let found = find((origin, &header), failed_thread, progress, tell)
+        .unwrap_or_else(|error| Err(error.to_string().into()));
+    let holders = found.map_err(|why| text!("cannot find what holds the heap in {path}: {why}", "无法确定 {path} 中是谁占用堆：{why}"; why));
+    if let Err(why) = &holders {
+        tell(why);
+    }
+    let condition = &heap.condition;
+    Some(HeapUse {
+        path: origin.path().to_path_buf(),
+        time_ms: header.time_ms,
+        size_bytes: condition.size_bytes,
+        is_of_failure: failed_thread.is_some(),
+        is_complete: condition.truncated.is_none() && !condition.end_missing && condition.problems.is_empty(),
+        holders,
+    })
+}
+
+fn find(
+    dump: (&Origin, &Header),
+    failed_thread: Option<u32>,
+    progress: &Progress,
+    tell: &dyn Fn(&Text),
+) -> io::Result<Result<Holders, Text>> {
+    let (origin, header) = dump;
+    let mut census = Census::new(header.id_bytes);
+    walk_whole(origin, header, progress, &mut census)?;
+    let classes = if census.is_over_limit { None } else { Classes::read(origin, header, census)? };
+    let Some((lengths, classes)) = classes.and_then(|classes| Some((Lengths::of(&classes)?, classes))) else {
+        return Ok(Err(text!("it has too many classes, fields or objects", "其中的类、字段或对象过多")));
+    };
+    let of_tree = Tree::NUMBERS_PER_OBJECT * lengths.objects;
+    let file_bytes = 8 * lengths.objects as u64 + 4 * (of_tree as u64 + lengths.numbers() as u64);
+    let directory = std::env::temp_dir();
+    let (needed, place) = (size(file_bytes), plain(&directory.display().to_string()));
+    tell(&text!(
+        "the graph of {objects} objects takes {needed} of temporary space in {place}",
+        "{objects} 个对象的引用图需要 {place} 中 {needed} 的临时空间",
+        objects = bytes(classes.census.objects)
+    ));
+    let mut scratch = match Scratch::new(&directory, file_bytes) {
+        Ok(scratch) => scratch,
+        Err(error) => {
+            return Ok(Err(text!(
+                "{place} has no room for a temporary file of {needed} ({error}); set TMPDIR to a directory that has",
+                "无法在 {place} 中创建 {needed} 的临时文件（{error}）；请把 TMPDIR 设为空间足够的目录"
+            )));
+        }
+    };
+    let (wide, numbers) = scratch.split(lengths.objects);
+    let (of_tree, of_graph) = numbers.split_at_mut(of_tree);
+    let graph = Graph::read(dump, &classes, lengths, (&mut *wide, of_graph), progress)?;
+    let tree = Tree::grow(&graph, wide, of_tree, progress);
+    summary::of(origin, &graph, tree, failed_thread).map(Ok)
+}

@@ -1,0 +1,387 @@
+//! The object graph: two passes number the objects by address and store their references as 32-bit indexes.
+//!
+//! Object 0 is null, and also stands for anything that the dump lacks.
+
+use std::io;
+
+use super::census::{JVM_ROOTS, LOCALS, THREADS, may_be_text};
+use super::classes::{Classes, Extra, Layout};
+use crate::heap::Progress;
+use crate::heap::naming::is_jdk;
+use crate::heap::pass::walk_whole;
+use crate::heap::text::decode;
+use crate::hprof::{FieldType, Header, Origin, Reading, Root, Visitor, number};
+
+/// The mean number of objects for each entry of the address directory.
+const OBJECTS_PER_BUCKET: usize = 8;
+/// The most bytes of a string that are read.
+const MAX_TEXT_BYTES: usize = 200;
+
+/// A GC root as `[rank, object, label]`. Roots claim objects in the order of their rank.
+pub(super) type RankedRoot = [u32; 3];
+/// The lowest rank of a local variable. Below it are threads, static fields and the JVM's own roots.
+pub(super) const LOCAL_RANK: u32 = 3;
+/// Added for a local variable of a JDK class. It is usually part of a collection that is being changed, whose field says more.
+const JDK_RANK: u32 = 1 << 30;
+
+/// The lengths of the graph's arrays.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lengths {
+    pub(super) objects: usize,
+    words: usize,
+    roots: usize,
+}
+
+impl Lengths {
+    /// `None` if an index would not fit in 31 bits, or an offset in 32.
+    pub(super) fn of(classes: &Classes) -> Option<Self> {
+        let census = &classes.census;
+        Some(Self {
+            objects: i32::try_from(census.objects + 1).ok()? as usize,
+            words: u32::try_from(classes.words()).ok()? as usize,
+            roots: u32::try_from(census.roots + census.statics.len() as u64).ok()? as usize,
+        })
+    }
+
+    fn buckets(self) -> usize {
+        self.objects / OBJECTS_PER_BUCKET + 3
+    }
+
+    /// The 32-bit numbers that [`Graph::read`] takes.
+    pub(super) fn numbers(self) -> usize {
+        3 * self.objects + self.words + 3 * self.roots + self.buckets()
+    }
+}
+
+pub(super) struct Graph<'a> {
+    pub(super) classes: &'a Classes,
+    class: &'a [u32],
+    /// In units of 8 bytes.
+    size: &'a [u32],
+    /// Where an object's words begin.
+    start: &'a [u32],
+    /// For an instance: its slots and its extra word. For an array of references: the number of elements that are not
+    /// null, and those. For a short array of bytes or chars: its place in the dump.
+    words: &'a [u32],
+    pub(super) roots: &'a [RankedRoot],
+}
+
+impl<'a> Graph<'a> {
+    /// `addresses` has one element for each object and is free again afterwards.
+    pub(super) fn read(
+        (origin, header): (&Origin, &Header),
+        classes: &'a Classes,
+        lengths: Lengths,
+        (addresses, numbers): (&mut [u64], &'a mut [u32]),
+        progress: &Progress,
+    ) -> io::Result<Self> {
+        let (class, rest) = numbers.split_at_mut(lengths.objects);
+        let (size, rest) = rest.split_at_mut(lengths.objects);
+        let (start, rest) = rest.split_at_mut(lengths.objects);
+        let (words, rest) = rest.split_at_mut(lengths.words);
+        let (buckets, roots) = rest.split_at_mut(lengths.buckets());
+        walk_whole(origin, header, progress, &mut Addresses(addresses[1..].iter_mut()))?;
+        addresses.sort_unstable();
+        let index = Index::new(addresses, buckets);
+        let roots = roots.as_chunks_mut().0;
+        let mut linker = Linker {
+            classes,
+            index,
+            class,
+            size,
+            start,
+            words,
+            roots,
+            used: 0,
+            rooted: 0,
+            last: 0,
+            array: 0,
+        };
+        walk_whole(origin, header, progress, &mut linker)?;
+        for (label, id) in &classes.census.statics {
+            linker.add_root(1, *id, *label);
+        }
+        let Linker { class, size, start, words, roots, rooted, .. } = linker;
+        let roots = &mut roots[..rooted];
+        let of_jdk: Vec<bool> = (0..classes.layouts.len() as u32)
+            .map(|class| classes.layouts[class as usize].is_container || is_jdk(&classes.name(class)))
+            .collect();
+        for [rank, object, _] in roots.iter_mut() {
+            if *rank >= LOCAL_RANK && of_jdk[class[*object as usize] as usize] {
+                *rank += JDK_RANK;
+            }
+        }
+        roots.sort_unstable();
+        Ok(Self { classes, class, size, start, words, roots })
+    }
+
+    /// The number of objects, with null.
+    pub(super) fn count(&self) -> u32 {
+        self.class.len() as u32
+    }
+
+    #[inline]
+    pub(super) fn class(&self, object: u32) -> u32 {
+        self.class[object as usize]
+    }
+
+    #[inline]
+    pub(super) fn layout(&self, object: u32) -> &'a Layout {
+        &self.classes.layouts[self.class(object) as usize]
+    }
+
+    /// The size of the object itself.
+    #[inline]
+    pub(super) fn bytes(&self, object: u32) -> u64 {
+        u64::from(self.size[object as usize]) * 8
+    }
+
+    /// The strong references of an object. Those of an instance are in the order of its slots, and include nulls.
+    #[inline]
+    pub(super) fn references(&self, object: u32) -> &'a [u32] {
+        let (layout, words) = (self.layout(object), &self.words[self.start[object as usize] as usize..]);
+        match layout.is_array {
+            true => &words[1..=words[0] as usize],
+            false => &words[..self.classes.slots(layout).len()],
+        }
+    }
+
+    fn extra(&self, object: u32) -> u32 {
+        self.words[self.start[object as usize] as usize + self.references(object).len()]
+    }
+
+    /// The object that a soft reference or a finalizer keeps.
+    #[inline]
+    pub(super) fn referent(&self, object: u32) -> Option<u32> {
+        matches!(self.layout(object).extra, Extra::Referent(_)).then(|| self.extra(object))
+    }
+
+    /// The value of a reference field, unless it is null.
+    pub(super) fn field(&self, object: u32, name: &str) -> Option<u32> {
+        let slots = self.classes.slots(self.layout(object));
+        let slot = slots.iter().position(|slot| self.classes.member(slot.label) == name)?;
+        Some(self.references(object)[slot]).filter(|value| *value != 0)
+    }
+
+    /// The place in the dump and the coder of a short `String`.
+    fn text_place(&self, object: u32) -> Option<(u64, Option<i64>)> {
+        let array = self
+            .field(object, "value")
+            .filter(|_| self.classes.name(self.class(object)) == "java.lang.String")?;
+        let is_text = [FieldType::Byte as u32, FieldType::Char as u32].contains(&self.class(array));
+        // A long array has no words, and starts at their end.
+        let [high, low] =
+            *self.words.get(self.start[array as usize] as usize..)?.first_chunk().filter(|_| is_text)?;
+        let coder =
+            matches!(self.layout(object).extra, Extra::Coder(_)).then(|| i64::from(self.extra(object)));
+        Some((u64::from(high) << 32 | u64::from(low), coder))
+    }
+
+    /// The text of each object that is a short `String`. The dump is read in order, so gzip is decompressed at most once.
+    pub(super) fn texts(&self, origin: &Origin, objects: &[u32]) -> io::Result<Vec<Option<String>>> {
+        let places =
+            objects.iter().enumerate().filter_map(|(index, object)| Some((self.text_place(*object)?, index)));
+        let mut places: Vec<_> = places.collect();
+        places.sort_unstable();
+        let (mut texts, mut reader) = (vec![None; objects.len()], origin.reader());
+        for same in places.chunk_by(|one, other| one.0 == other.0) {
+            let (at, coder) = same[0].0;
+            let mut header = [0; 5];
+            let at = at + self.classes.census.id_bytes as u64 + 5;
+            reader.fill(at, &mut header)?;
+            let Some(kind) = FieldType::from_number(header[4]) else { continue };
+            let mut bytes = vec![0; (number(&header[..4]) as usize * kind.size_bytes(0)).min(MAX_TEXT_BYTES)];
+            reader.fill(at + 5, &mut bytes)?;
+            let text = decode(kind, &bytes, coder);
+            same.iter().for_each(|(_, index)| texts[*index] = Some(text.clone()));
+        }
+        Ok(texts)
+    }
+}
+
+/// Writes down the address of every object.
+struct Addresses<'a>(std::slice::IterMut<'a, u64>);
+
+impl Addresses<'_> {
+    #[inline]
+    fn add(&mut self, id: u64) -> Reading {
+        if let Some(address) = self.0.next() {
+            *address = id;
+        }
+        Reading::Skip
+    }
+}
+
+impl Visitor for Addresses<'_> {
+    #[inline]
+    fn instance(&mut self, _at: u64, id: u64, _class: u64, _fields: &[u8]) {
+        self.add(id);
+    }
+
+    fn object_array(&mut self, _at: u64, id: u64, _class: u64, _count: u32) -> Reading {
+        self.add(id)
+    }
+
+    fn primitive_array(&mut self, _at: u64, id: u64, _kind: FieldType, _count: u32) -> Reading {
+        self.add(id)
+    }
+}
+
+/// Finds an object by its address. Unlike a hash table it keeps neighbours together, and most references are to neighbours.
+struct Index<'a> {
+    addresses: &'a [u64],
+    /// The first object of each of equal ranges of addresses.
+    buckets: &'a [u32],
+    lowest: u64,
+    shift: u32,
+}
+
+impl<'a> Index<'a> {
+    fn new(addresses: &'a [u64], buckets: &'a mut [u32]) -> Self {
+        let mut next = addresses.partition_point(|address| *address == 0);
+        let lowest = addresses.get(next).copied().unwrap_or(0);
+        let span = addresses.last().map_or(0, |highest| highest - lowest);
+        let shift = (0..63).find(|shift| span >> shift < buckets.len() as u64 - 1).unwrap_or(63);
+        for (bucket, first) in (0..).zip(buckets.iter_mut()) {
+            while addresses.get(next).is_some_and(|address| (address - lowest) >> shift < bucket) {
+                next += 1;
+            }
+            *first = next as u32;
+        }
+        Self { addresses, buckets, lowest, shift }
+    }
+
+    #[inline]
+    fn find(&self, id: u64) -> u32 {
+        let bucket =
+            id.checked_sub(self.lowest).and_then(|offset| usize::try_from(offset >> self.shift).ok());
+        let Some(&[from, to]) = bucket.and_then(|bucket| self.buckets.get(bucket..)?.first_chunk()) else {
+            return 0;
+        };
+        self.addresses[from as usize..to as usize].binary_search(&id).map_or(0, |place| from + place as u32)
+    }
+}
+
+/// Fills the graph's arrays. It checks every length, because the file may have changed since it was counted.
+struct Linker<'a, 'i> {
+    classes: &'a Classes,
+    index: Index<'i>,
+    class: &'a mut [u32],
+    size: &'a mut [u32],
+    start: &'a mut [u32],
+    words: &'a mut [u32],
+    roots: &'a mut [RankedRoot],
+    used: usize,
+    rooted: usize,
+    /// The previous object. The next one usually follows it in memory.
+    last: usize,
+    /// The word that counts the elements of the current array.
+    array: usize,
+}
+
+impl Linker<'_, '_> {
+    /// Records an object that needs so many words; false if it is left out.
+    #[inline]
+    fn begin(&mut self, id: u64, class: u32, bytes: u64, words: usize) -> bool {
+        let is_next = id != 0 && self.index.addresses.get(self.last + 1) == Some(&id);
+        self.last = if is_next { self.last + 1 } else { self.index.find(id) as usize };
+        if self.last == 0 || self.used + words > self.words.len() {
+            return false;
+        }
+        self.class[self.last] = class;
+        self.size[self.last] = u32::try_from(bytes.div_ceil(8)).unwrap_or(u32::MAX);
+        self.start[self.last] = if words == 0 { self.words.len() } else { self.used } as u32;
+        true
+    }
+
+    #[inline]
+    fn push(&mut self, word: u32) {
+        self.words[self.used] = word;
+        self.used += 1;
+    }
+
+    fn array_bytes(&self, count: u32, element_bytes: u64) -> u64 {
+        u64::from(count) * element_bytes + if self.classes.census.id_bytes == 8 { 16 } else { 12 }
+    }
+
+    fn add_root(&mut self, rank: u32, id: u64, label: u32) {
+        let object = self.index.find(id);
+        if let Some(root) = self.roots.get_mut(self.rooted).filter(|_| object != 0) {
+            *root = [rank, object, label];
+            self.rooted += 1;
+        }
+    }
+}
+
+impl Visitor for Linker<'_, '_> {
+    fn root(&mut self, _at: u64, id: u64, root: Root) {
+        let (rank, label) = match root {
+            Root::Thread { .. } => (0, THREADS),
+            Root::JniGlobal | Root::StickyClass | Root::Unknown => (2, JVM_ROOTS),
+            Root::JavaFrame { thread, frame } | Root::JniLocal { thread, frame } => {
+                let stack = self.classes.census.stacks.get(&thread).map_or(&[][..], |stack| &stack[..]);
+                // The outermost frame comes first: it owns what it passes to the methods that it calls.
+                match usize::try_from(frame).ok().filter(|frame| *frame < stack.len()) {
+                    Some(frame) => (LOCAL_RANK + (stack.len() - frame) as u32, stack[frame]),
+                    None => (JDK_RANK - 1, LOCALS),
+                }
+            }
+            Root::NativeStack { .. } | Root::ThreadBlock { .. } | Root::Monitor => (JDK_RANK - 1, LOCALS),
+        };
+        self.add_root(rank, id, label);
+    }
+
+    #[inline]
+    fn instance(&mut self, _at: u64, id: u64, class: u64, fields: &[u8]) {
+        let classes = self.classes;
+        let class = classes.census.class_by_id.get(class).unwrap_or(0);
+        let layout = &classes.layouts[class as usize];
+        let slots = classes.slots(layout);
+        let words = slots.len() + usize::from(!matches!(layout.extra, Extra::None));
+        if layout.is_array
+            || fields.len() < layout.dumped_bytes as usize
+            || !self.begin(id, class, layout.bytes.into(), words)
+        {
+            return;
+        }
+        let reference = |offset: u32| number(&fields[offset as usize..][..classes.census.id_bytes]);
+        for slot in slots {
+            self.push(self.index.find(reference(slot.offset)));
+        }
+        match layout.extra {
+            Extra::None => {}
+            Extra::Referent(offset) => self.push(self.index.find(reference(offset))),
+            Extra::Coder(offset) => self.push(fields[offset as usize].into()),
+        }
+    }
+
+    fn object_array(&mut self, _at: u64, id: u64, class: u64, count: u32) -> Reading {
+        let class = self.classes.census.class_by_id.get(class).unwrap_or(0);
+        let bytes = self.array_bytes(count, self.classes.census.reference_bytes());
+        if !self.classes.layouts[class as usize].is_array || !self.begin(id, class, bytes, 1) {
+            return Reading::Skip;
+        }
+        self.array = self.used;
+        self.push(0);
+        Reading::Show
+    }
+
+    fn elements(&mut self, _first: u64, ids: &[u8]) {
+        for id in ids.chunks_exact(self.classes.census.id_bytes) {
+            let object = self.index.find(number(id));
+            if object != 0 && self.used < self.words.len() {
+                self.push(object);
+                self.words[self.array] += 1;
+            }
+        }
+    }
+
+    fn primitive_array(&mut self, at: u64, id: u64, kind: FieldType, count: u32) -> Reading {
+        let (bytes, is_text) = (self.array_bytes(count, kind.size_bytes(0) as u64), may_be_text(kind, count));
+        if self.begin(id, kind as u32, bytes, if is_text { 2 } else { 0 }) && is_text {
+            self.push((at >> 32) as u32);
+            self.push(at as u32);
+        }
+        Reading::Skip
+    }
+}

@@ -1,0 +1,50 @@
+//! The temporary file that holds the graph. It has no name, so nothing remains after any kind of exit.
+//!
+//! Mapping a file and viewing its bytes as numbers are the only reasons for the `unsafe` code here.
+#![allow(unsafe_code)]
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use memmap2::MmapMut;
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+
+use crate::report::size;
+
+/// Disk space that is left to others: the doctor may run beside a broker.
+const SPARE_BYTES: u64 = 16 << 20;
+
+/// Zeroed memory that the kernel can write to disk, so it does not count as anonymous memory.
+pub(super) struct Scratch(MmapMut);
+
+impl Scratch {
+    /// Reserves every block at once, because a full disk would otherwise end the process with SIGBUS.
+    pub(super) fn new(directory: &Path, bytes: u64) -> io::Result<Self> {
+        // Exceeding this limit raises a signal instead of returning an error.
+        if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|limit| *limit < bytes) {
+            return Err(io::Error::other(format!("ulimit -f allows only {}", size(limit))));
+        }
+        let mut file: File = tempfile::tempfile_in(directory)?;
+        let disk = fstatvfs(&file)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if disk.f_blocks > 0 && free < bytes.saturating_add(SPARE_BYTES) {
+            return Err(io::Error::other(format!("only {} is free", size(free))));
+        }
+        match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+            Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(0).take(bytes), &mut file).map(drop)?,
+            other => other?,
+        }
+        // SAFETY: the file has no name and its descriptor is closed below, so nothing else can change or shorten it.
+        unsafe { MmapMut::map_mut(&file) }.map(Self)
+    }
+
+    /// The first `wide` numbers of 64 bits, and the rest as numbers of 32 bits.
+    pub(super) fn split(&mut self, wide: usize) -> (&mut [u64], &mut [u32]) {
+        let (first, rest) = self.0.split_at_mut(wide * 8);
+        // SAFETY: every bit pattern is a valid integer. A mapping starts at a page boundary, so no prefix is cut off.
+        unsafe { (first.align_to_mut().1, rest.align_to_mut().1) }
+    }
+}

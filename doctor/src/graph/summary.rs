@@ -1,0 +1,147 @@
+//! Turns the graph of a dump into its [`Holders`].
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+
+use super::census::LabelKind;
+use super::choice::{Choice, Key};
+use super::groups::Groups;
+use super::objects::Graph;
+use super::tree::{ROOT, Tree};
+use super::{Holder, Holders, icicle, measure, short, sources};
+use crate::heap::naming::is_jdk;
+use crate::hprof::Origin;
+use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
+
+/// The largest fields whose sizes are kept for a comparison.
+const MAX_SIZES: usize = 2_000;
+/// The objects of the JDK's saved system properties that are searched.
+const MAX_PROPERTY_OBJECTS: usize = 2_000;
+
+pub(super) fn of(
+    origin: &Origin,
+    graph: &Graph<'_>,
+    mut tree: Tree<'_>,
+    failed_thread: Option<u32>,
+) -> io::Result<Holders> {
+    let classes = graph.classes;
+    let instances = kafka_instances(graph, &tree);
+    let count = |class: &str| instances.get(class).copied().unwrap_or(0);
+    let groups = Groups::of(graph, &mut tree);
+    let choice = Choice::of(classes, &groups, Process::of(count));
+    let known =
+        |key: Key| if let Key::Known(row) = key { Some(&KNOWN_HOLDERS[usize::from(row)]) } else { None };
+    let has_groups: Vec<_> =
+        choice.holders.iter().map(|(key, _)| known(*key).is_some_and(|row| row.id == "groups")).collect();
+    let sources = sources::of(origin, graph, &tree, &choice, &has_groups)?;
+    let entries = measure::entries(graph, &tree, &groups, &choice);
+    let mut holders = Vec::new();
+    for (((index, &(key, bytes)), sources), entries) in (0..).zip(&choice.holders).zip(sources).zip(entries) {
+        let tops =
+            (1..groups.0.len() as u32).filter(|group| choice.begins_at(&groups, *group) == Some(index));
+        let Some(top) = tops.max_by_key(|group| groups.0[*group as usize].bytes) else { continue };
+        let mut path: Vec<_> = groups.labels_up(top).map(|label| classes.step(label)).collect();
+        path.reverse();
+        let group = &groups.0[top as usize];
+        let owner = tree.parent[group.largest.1 as usize];
+        let is_jdk_field = index == 0 && owner != ROOT && !classes.is_outside_jdk(group.label);
+        let application_field =
+            is_jdk_field.then(|| measure::application_field(graph, &tree, owner)).flatten();
+        let entries = match known(key) {
+            Some(row) if row.id == "leaked-clients" => {
+                Some(("org.apache.kafka.common.network.Selector".to_owned(), count("Selector")))
+            }
+            _ => entries.map(|(class, count)| (classes.name(class), count)),
+        };
+        holders.push(Holder {
+            known: known(key),
+            field: classes.step(group.label),
+            application_field: application_field.map(|label| classes.step(label)),
+            path,
+            bytes,
+            retained_bytes: 0,
+            entries,
+            sources,
+        });
+    }
+    for (holder, retained) in holders.iter_mut().zip(measure::retained(graph, &mut tree, &groups, &choice)) {
+        holder.retained_bytes = retained;
+    }
+    let mut sizes = field_sizes(graph, &groups);
+    sizes.extend(choice.sizes.iter().filter_map(|(key, bytes)| Some((known(*key)?.id.to_owned(), *bytes))));
+    let stack = failed_thread
+        .and_then(|thread| classes.census.stacks.get(&thread))
+        .into_iter()
+        .flat_map(|stack| stack.iter().skip(1));
+    let mut methods = stack.copied().filter(|label| classes.kind(*label) == LabelKind::Method);
+    let is_loading_class =
+        methods.clone().next().is_some_and(|label| classes.member(label).starts_with("defineClass"));
+    let failed_in = methods.find(|label| !is_jdk(&classes.declaring(*label)));
+    Ok(Holders {
+        live_bytes: tree.live_bytes,
+        live_objects: tree.live as u64,
+        max_heap_bytes: if has_default_direct_limit(origin, graph)? {
+            classes.census.direct_limit_bytes
+        } else {
+            None
+        },
+        failed_in: failed_in.map(|label| format!("{}.{}", classes.declaring(label), classes.member(label))),
+        is_loading_class,
+        icicles: icicle::of(classes, &groups, &choice),
+        largest: holders,
+        sizes,
+    })
+}
+
+/// The live instances of each class of Kafka, by its name without the package.
+fn kafka_instances(graph: &Graph<'_>, tree: &Tree<'_>) -> HashMap<String, u64> {
+    let mut counts = vec![0_u64; graph.classes.layouts.len()];
+    tree.objects().for_each(|object| counts[graph.class(object) as usize] += 1);
+    let mut instances = HashMap::new();
+    for (class, count) in (0..).zip(counts).filter(|(_, count)| *count > 0) {
+        let name = graph.classes.name(class);
+        if is_kafka(&name) {
+            *instances.entry(short(&name).to_owned()).or_default() += count;
+        }
+    }
+    instances
+}
+
+/// The bytes that are reached through each of the largest fields, on whatever path.
+fn field_sizes(graph: &Graph<'_>, groups: &Groups) -> BTreeMap<String, u64> {
+    let mut by_label: BTreeMap<u32, u64> = BTreeMap::new();
+    for group in &groups.0[1..] {
+        let bytes = by_label.entry(group.label).or_default();
+        *bytes = bytes.saturating_add(group.bytes);
+    }
+    let mut largest: Vec<_> = by_label.into_iter().collect();
+    largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    // Of two classes with one name, the larger one is inserted last.
+    largest.iter().take(MAX_SIZES).rev().map(|(label, bytes)| (graph.classes.step(*label), *bytes)).collect()
+}
+
+/// Whether the JVM ran without `-XX:MaxDirectMemorySize`. Its limit of direct memory is then the size of its heap, which a dump
+/// does not show otherwise.
+fn has_default_direct_limit(origin: &Origin, graph: &Graph<'_>) -> io::Result<bool> {
+    let classes = graph.classes;
+    let saved = graph.roots.iter().find(|[.., label]| {
+        classes.member(*label) == "savedProps" && classes.declaring(*label) == "jdk.internal.misc.VM"
+    });
+    let mut objects: Vec<u32> = saved.map(|[_, object, _]| *object).into_iter().collect();
+    let mut next = 0;
+    while let Some(&object) = objects.get(next) {
+        for &target in graph.references(object).iter().take(MAX_PROPERTY_OBJECTS) {
+            if target != 0 && !objects.contains(&target) {
+                objects.push(target);
+            }
+        }
+        if objects.len() > MAX_PROPERTY_OBJECTS {
+            return Ok(false);
+        }
+        next += 1;
+    }
+    let texts = graph.texts(origin, &objects)?;
+    let has = |name: &str| texts.iter().flatten().any(|text| text == name);
+    Ok(has("java.home") && !has("sun.nio.MaxDirectMemorySize"))
+}

@@ -1,0 +1,128 @@
+//! Gives every live object one parent by a breadth-first search from the GC roots, and sums the bytes below each.
+
+use super::classes::TRANSPARENT;
+use super::objects::{Graph, LOCAL_RANK};
+use crate::heap::Progress;
+
+/// The parent of an object that a root refers to. The parent of garbage is 0.
+pub(super) const ROOT: u32 = u32::MAX;
+/// Objects between two reports of progress.
+const STEP: usize = 1 << 16;
+
+pub(super) struct Tree<'a> {
+    pub(super) parent: &'a mut [u32],
+    /// The label of the reference from the parent. Grouping replaces it with the object's group.
+    pub(super) mark: &'a mut [u32],
+    /// The live objects, each after its parent.
+    pub(super) order: &'a mut [u32],
+    /// The bytes of an object and of all that is below it.
+    pub(super) below: &'a mut [u64],
+    pub(super) live: usize,
+    pub(super) live_bytes: u64,
+    /// The objects of `order` whose transparent references have been followed.
+    unpacked: usize,
+    /// Those whose fields have been followed too.
+    followed: usize,
+}
+
+impl<'a> Tree<'a> {
+    /// The 32-bit numbers that a tree takes for each object.
+    pub(super) const NUMBERS_PER_OBJECT: usize = 3;
+
+    /// `numbers` must be zero.
+    pub(super) fn grow(
+        graph: &Graph<'_>,
+        below: &'a mut [u64],
+        numbers: &'a mut [u32],
+        progress: &Progress,
+    ) -> Self {
+        let (parent, rest) = numbers.split_at_mut(below.len());
+        let (mark, order) = rest.split_at_mut(below.len());
+        parent[0] = ROOT;
+        progress.begin(below.len() as u64 * 8);
+        let mut tree = Self { parent, mark, order, below, live: 0, live_bytes: 0, unpacked: 0, followed: 0 };
+        for &[rank, object, label] in graph.roots {
+            // A local variable gets only what no field holds, or the failing thread would seem to own the collection that it
+            // was adding to.
+            if rank >= LOCAL_RANK {
+                tree.follow(graph, progress);
+            }
+            tree.reach(object, ROOT, label);
+        }
+        tree.follow(graph, progress);
+        let mut next = 0;
+        while next < tree.live {
+            let object = tree.order[next];
+            if let Some(referent) = graph.referent(object) {
+                tree.reach(referent, object, TRANSPARENT);
+                tree.follow(graph, progress);
+            }
+            next += 1;
+        }
+        tree.sum(graph);
+        tree
+    }
+
+    #[inline]
+    fn reach(&mut self, object: u32, parent: u32, label: u32) {
+        if self.parent[object as usize] == 0 {
+            self.parent[object as usize] = parent;
+            self.mark[object as usize] = label;
+            self.order[self.live] = object;
+            self.live += 1;
+        }
+    }
+
+    /// Follows the fields of each object in turn. A collection is taken whole before that, so its entries belong to it
+    /// however long it is, and only fields count for the length of a path.
+    fn follow(&mut self, graph: &Graph<'_>, progress: &Progress) {
+        while self.followed < self.live {
+            while self.unpacked < self.live {
+                self.reach_from(graph, self.order[self.unpacked], true);
+                self.unpacked += 1;
+            }
+            let object = self.order[self.followed];
+            if !graph.layout(object).is_array {
+                self.reach_from(graph, object, false);
+            }
+            self.followed += 1;
+            if self.followed.is_multiple_of(STEP) {
+                progress.add(STEP as u64 * 8);
+            }
+        }
+    }
+
+    #[inline]
+    fn reach_from(&mut self, graph: &Graph<'_>, object: u32, only_transparent: bool) {
+        let (class, slots) = (graph.class(object), graph.classes.slots(graph.layout(object)));
+        for (slot, &target) in graph.references(object).iter().enumerate() {
+            if self.parent[target as usize] == 0 {
+                // Objects that link to their own class form a collection too.
+                let field = slots.get(slot).filter(|_| graph.class(target) != class);
+                let label = field.map_or(TRANSPARENT, |field| graph.classes.shown(field.label));
+                if label == TRANSPARENT || !only_transparent {
+                    self.reach(target, object, label);
+                }
+            }
+        }
+    }
+
+    fn sum(&mut self, graph: &Graph<'_>) {
+        for (object, below) in (0..).zip(self.below.iter_mut()) {
+            *below = graph.bytes(object);
+        }
+        for &object in self.order[..self.live].iter().rev() {
+            let bytes = self.below[object as usize];
+            let sum = match self.parent[object as usize] {
+                ROOT => &mut self.live_bytes,
+                parent => &mut self.below[parent as usize],
+            };
+            *sum = sum.saturating_add(bytes);
+        }
+    }
+
+    /// The live objects in the order of their addresses, which is the cheapest order to visit them in.
+    pub(super) fn objects(&self) -> impl Iterator<Item = u32> {
+        (0..).zip(self.parent.iter()).skip(1).filter(|(_, parent)| **parent != 0).map(|(object, _)| object)
+    }
+}

@@ -1,0 +1,156 @@
+//! What holds a heap, as sentences, as a section and as JSON.
+
+use serde_json::{Value, json};
+
+use super::format::{bytes, size};
+use super::model::{Block, Cell, Chart, Kind, Note, Section, Table, Tone};
+use crate::graph::{HeapUse, Holder, SourceKind, Sources, short, short_step};
+use crate::known_holders::KnownHolder;
+use crate::language::{Language, Text, text};
+
+/// The holders that a report lists; JSON has all.
+const ROWS: usize = 5;
+/// The holders whose paths it shows.
+const PATHS: usize = 3;
+
+pub(crate) fn percent(part: u64, whole: u64) -> u128 {
+    u128::from(part) * 100 / u128::from(whole.max(1))
+}
+
+/// "Cache.entries holds 80 MiB (76 % of the live heap) in 49,017 × Entry."
+pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
+    let field = short_step(&holder.field);
+    let field = match (holder.application_field.as_deref().map(short_step), holder.known) {
+        (Some(owner), _) => text!("{field} of {owner}", "{owner} 的 {field}"),
+        (None, Some(known)) if known.id == "leaked-clients" => {
+            text!("The state of Kafka clients", "Kafka 客户端的状态")
+        }
+        (None, _) => field.into(),
+    };
+    let entries = holder.entries.as_ref().map_or(Text::verbatim(""), |(class, count)| {
+        text!(" in {count} × {class}", "，含 {count} 个 {class}", count = bytes(*count), class = short(class))
+    });
+    text!(
+        "{field} holds {size} ({share} % of the live heap){entries}.",
+        "{field} 持有 {size}（存活对象的 {share} %）{entries}。",
+        size = size(holder.bytes),
+        share = percent(holder.bytes, live_bytes);
+        field, entries
+    )
+}
+
+fn source_kind(kind: SourceKind) -> (&'static str, Text) {
+    match kind {
+        SourceKind::Topic => ("topic", text!("topic", "主题")),
+        SourceKind::GroupId => ("group_id", text!("group id", "消费组 ID")),
+        SourceKind::TransactionalId => ("transactional_id", text!("transactional id", "事务 ID")),
+        SourceKind::ClientId => ("client_id", text!("client id", "客户端 ID")),
+        SourceKind::Address => ("address", text!("client address", "客户端地址")),
+        SourceKind::Store => ("store", text!("store", "状态存储")),
+    }
+}
+
+/// "The 1,000 largest entries by topic: "orders" (990, 30 MiB)."
+pub(crate) fn sources(sources: &Sources) -> Text {
+    let largest = sources.largest.iter();
+    let list: Vec<_> = largest
+        .map(|source| format!("\"{}\" ({}, {})", source.name, bytes(source.entries), size(source.bytes)))
+        .collect();
+    let (kind, count, list) = (source_kind(sources.kind).1, bytes(sources.examined), list.join(", "));
+    text!("The {count} largest entries by {kind}: {list}.", "最大的 {count} 个条目按{kind}划分：{list}。"; kind)
+}
+
+fn note(tone: Tone, text: Text) -> Block {
+    Block::Note(Note { tone, text })
+}
+
+pub(crate) fn section(heap: &HeapUse) -> Section {
+    let title = text!("What holds the heap in {path}", "{path} 中是谁占用堆", path = heap.path.display());
+    let holders = match &heap.holders {
+        Ok(holders) => holders,
+        Err(why) => return Section { id: "holders", title, blocks: vec![note(Tone::Warning, why.clone())] },
+    };
+    let rows = holders.largest.iter().take(ROWS).map(|holder| {
+        vec![
+            Cell::Text(short_step(&holder.field).into()),
+            Cell::Text(size(holder.bytes).into()),
+            Cell::Share(holder.bytes as f64 / holders.live_bytes.max(1) as f64),
+            Cell::Text(size(holder.retained_bytes).into()),
+            holder.entries.as_ref().map_or(Cell::Nothing, |(_, count)| Cell::Count(*count)),
+        ]
+    });
+    let heads = vec![
+        (Kind::Words, text!("holder", "持有者")),
+        (Kind::Count, text!("reached", "可达")),
+        (Kind::Share, text!("share", "占比")),
+        (Kind::Count, text!("retained", "独占")),
+        (Kind::Count, text!("entries", "条目")),
+    ];
+    let mut blocks = vec![
+        Block::Chart(Chart::Icicle { icicles: holders.icicles.clone(), live_bytes: holders.live_bytes }),
+        Block::Table(Table {
+            heads,
+            rows: rows.collect(),
+            more: holders.largest.len().saturating_sub(ROWS) as u64,
+        }),
+    ];
+    for (holder, rank) in holders.largest.iter().take(PATHS).zip(1..) {
+        let path: Vec<_> = holder.path.iter().map(|step| short_step(step)).collect();
+        blocks.push(note(
+            Tone::Plain,
+            text!("path {rank}: {path}", "路径 {rank}：{path}", path = path.join(" → ")),
+        ));
+    }
+    blocks.push(note(
+        Tone::Plain,
+        text!(
+            "Reached bytes are on the shortest path through the holder. Retained bytes are those that no other field keeps alive.",
+            "可达：最短路径经过该持有者的字节。独占：没有其他字段使其存活的字节。"
+        ),
+    ));
+    if !heap.is_complete {
+        blocks.push(note(
+            Tone::Warning,
+            text!(
+                "Part of the dump is missing, so holders may be larger or absent.",
+                "转储不完整，持有者可能更大或缺失。"
+            ),
+        ));
+    }
+    Section { id: "holders", title, blocks }
+}
+
+fn holder_json(holder: &Holder, live_bytes: u64) -> Value {
+    let sources = holder.sources.as_ref().map(|sources| {
+        let largest = sources.largest.iter().map(|source| json!({ "name": source.name, "entries": source.entries, "bytes": source.bytes }));
+        json!({ "kind": source_kind(sources.kind).0, "entries_examined": sources.examined, "largest": largest.collect::<Vec<_>>() })
+    });
+    json!({
+        "field": holder.field,
+        "kind": KnownHolder::of(holder).id,
+        "application_field": holder.application_field,
+        "path": holder.path,
+        "reached_bytes": holder.bytes,
+        "retained_bytes": holder.retained_bytes,
+        "share": holder.bytes as f64 / live_bytes.max(1) as f64,
+        "entry_class": holder.entries.as_ref().map(|(class, _)| class),
+        "entries": holder.entries.as_ref().map(|(_, count)| count),
+        "sources": sources,
+    })
+}
+
+pub(crate) fn json(heap: &HeapUse, language: Language) -> Value {
+    let found = heap.holders.as_ref().ok();
+    let holders = found
+        .iter()
+        .flat_map(|found| found.largest.iter().map(|holder| holder_json(holder, found.live_bytes)));
+    json!({
+        "path": heap.path.to_string_lossy(),
+        "written_on_out_of_memory": heap.is_of_failure,
+        "problem": heap.holders.as_ref().err().map(|why| why.get(language)),
+        "live_bytes": found.map(|found| found.live_bytes),
+        "live_objects": found.map(|found| found.live_objects),
+        "max_heap_bytes": found.and_then(|found| found.max_heap_bytes),
+        "holders": holders.collect::<Vec<_>>(),
+    })
+}

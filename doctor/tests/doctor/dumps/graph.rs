@@ -1,0 +1,403 @@
+//! What holds the heap: generated heaps with a known holder, and the structures of Kafka. `WEIR_SEED` replays a run.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+
+use fastrand::Rng;
+use serde_json::{Value as Json, json};
+use weir_doctor::compare::{Comparison, Growth};
+use weir_doctor::diagnosis::Diagnosis;
+use weir_doctor::evidence::{Bundle, FileKind};
+use weir_doctor::findings::{Language, Layout};
+use weir_doctor::graph::{Scope, read_dump};
+use weir_doctor::heap::{Options, Progress};
+
+use super::writer::{Shape, Value, Writer, broker, gzip};
+
+const OBJECT: &str = "java/lang/Object";
+const ARRAY: &str = "[Ljava/lang/Object;";
+const WEAK: &str = "java/lang/ref/WeakReference";
+
+/// A dump under construction, with the size and the strong references of each object for an independent count.
+struct Jvm {
+    writer: Writer,
+    objects: HashMap<u64, (u64, Vec<u64>)>,
+    declared: HashSet<String>,
+    roots: Vec<u64>,
+}
+
+impl Jvm {
+    fn new(id_bytes: usize) -> Self {
+        let mut writer = Writer::new(id_bytes);
+        writer.class(OBJECT, "", &[], &[]);
+        writer.class(ARRAY, OBJECT, &[], &[]);
+        writer.class("java/lang/String", OBJECT, &[("value", 2)], &[]);
+        writer.class("java/lang/ref/Reference", OBJECT, &[("referent", 2)], &[]);
+        writer.class(WEAK, "java/lang/ref/Reference", &[], &[]);
+        Self { writer, objects: HashMap::new(), declared: HashSet::new(), roots: Vec::new() }
+    }
+
+    /// The sizes are those of HotSpot with references of 4 bytes.
+    fn record(&mut self, id: u64, bytes_after_header: usize, references: Vec<u64>) -> u64 {
+        let header = if self.writer.id_bytes == 8 { 12 } else { 8 };
+        self.objects.insert(id, ((header + bytes_after_header as u64).next_multiple_of(8), references));
+        id
+    }
+
+    fn object_at(&mut self, id: u64, class: &str, fields: &[(&str, u64)]) -> u64 {
+        if self.declared.insert(class.to_owned()) {
+            let declared: Vec<_> = fields.iter().map(|(name, _)| (*name, 2)).collect();
+            self.writer.class(class, OBJECT, &declared, &[]);
+        }
+        let values: Vec<_> = fields.iter().map(|(_, value)| Value::Ref(*value)).collect();
+        self.writer.instance(id, class, &values);
+        self.record(id, 4 * fields.len(), fields.iter().map(|(_, value)| *value).collect())
+    }
+
+    fn object(&mut self, class: &str, fields: &[(&str, u64)]) -> u64 {
+        let id = self.writer.new_id();
+        self.object_at(id, class, fields)
+    }
+
+    fn bytes(&mut self, count: usize) -> u64 {
+        let id = self.writer.new_id();
+        let header =
+            [vec![0x23], self.writer.id(id), vec![0; 4], (count as u32).to_be_bytes().to_vec(), vec![8]];
+        self.writer
+            .objects
+            .push([header.concat(), b"secret".iter().copied().cycle().take(count).collect()].concat());
+        self.record(id, 4 + count, Vec::new())
+    }
+
+    fn list(&mut self, elements: &[u64]) -> u64 {
+        let array = self.writer.new_id();
+        self.writer.array(array, ARRAY, elements);
+        self.record(array, 4 + 4 * elements.len(), elements.to_vec());
+        self.object("java/util/ArrayList", &[("elementData", array)])
+    }
+
+    fn weak(&mut self, referent: u64) -> u64 {
+        let id = self.writer.new_id();
+        self.writer.instance(id, WEAK, &[Value::Ref(referent)]);
+        self.record(id, 4, Vec::new())
+    }
+
+    /// A list of objects that `make` creates from their number and a payload of 1,000 bytes.
+    fn many(&mut self, count: usize, make: impl Fn(&mut Self, usize, u64) -> u64) -> u64 {
+        let mut elements = Vec::new();
+        for number in 0..count {
+            let payload = self.bytes(1_000);
+            elements.push(make(self, number, payload));
+        }
+        self.list(&elements)
+    }
+
+    fn root(&mut self, class: &str, field: &str, object: u64) {
+        self.writer.class(class, OBJECT, &[], &[(field, Value::Ref(object))]);
+        self.roots.push(object);
+    }
+
+    /// Makes it the dump of a failure, in which the top method has `local` as a variable.
+    fn fail(&mut self, local: u64) {
+        let thread = self.object("java/lang/Thread", &[]);
+        self.roots.push(thread);
+        self.writer.stack(thread, 1, &[("java/lang/OutOfMemoryError", "<init>"), ("app/Main", "add")]);
+        self.writer.java_frame(local, 1, 1);
+    }
+
+    /// The bytes that the roots reach without passing through `cut`.
+    fn reached(&self, cut: u64) -> u64 {
+        let (mut seen, mut pending, mut bytes) = (HashSet::from([0, cut]), self.roots.clone(), 0);
+        while let Some(id) = pending.pop() {
+            if seen.insert(id) {
+                bytes += self.objects[&id].0;
+                pending.extend(&self.objects[&id].1);
+            }
+        }
+        bytes
+    }
+
+    fn dump(&self) -> Vec<u8> {
+        self.writer.finish(Shape { id_bytes: self.writer.id_bytes, segment: Some(100), ..Shape::JDK_17 })
+    }
+}
+
+/// The evidence with its holders, and what the user was told meanwhile.
+fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("heap.hprof"), dump).unwrap();
+    if !log.is_empty() {
+        std::fs::write(directory.path().join("jvm.log"), log).unwrap();
+    }
+    let mut bundle = Bundle::collect(&[directory.path().to_path_buf()]).unwrap();
+    let file = bundle.evidence().files.iter().position(|file| file.kinds == [FileKind::HeapDump]).unwrap();
+    let told = RefCell::new(Vec::new());
+    read_dump(&mut bundle, file, &Options::default(), scope, &Progress::default(), &|text| {
+        told.borrow_mut().push(text.en.clone())
+    })
+    .unwrap();
+    (bundle, told.into_inner())
+}
+
+fn diagnose(dump: &[u8], log: &str) -> (Diagnosis, Json) {
+    let diagnosis = Diagnosis::of(&read(dump, log, Scope::Relevant).0, &[]);
+    let heap = diagnosis.heaps_json(Language::English)[0].take();
+    (diagnosis, heap)
+}
+
+fn why_and_fix(diagnosis: &Diagnosis) -> (&str, &str) {
+    (&diagnosis.headline.why.as_ref().unwrap().en, &diagnosis.headline.cure.as_ref().unwrap().action.en)
+}
+
+/// Fills `Cache.entries` with entries that refer to each other, to their cache and to weakly held bytes. Others share some.
+fn generate(random: &mut Rng) -> (Jvm, u64, usize) {
+    let mut jvm = Jvm::new(random.choice([4, 8]).unwrap());
+    let cache = jvm.writer.new_id();
+    let entries: Vec<u64> = (0..random.usize(200..600)).map(|_| jvm.writer.new_id()).collect();
+    let mut payloads = Vec::new();
+    for entry in &entries {
+        let (payload, weakly_held) = (jvm.bytes(random.usize(300..900)), jvm.bytes(random.usize(..3_000)));
+        let (weak, peer) = (jvm.weak(weakly_held), *random.choice(&entries).unwrap());
+        let link = jvm.object("app/Link", &[("peer", peer)]);
+        jvm.object_at(
+            *entry,
+            "app/Entry",
+            &[("payload", payload), ("cache", cache), ("weak", weak), ("link", link)],
+        );
+        payloads.push(payload);
+    }
+    let collection = match random.bool() {
+        true => jvm.list(&entries),
+        false => entries.iter().fold(0, |next, entry| {
+            jvm.object("java/util/LinkedList$Node", &[("item", *entry), ("next", next)])
+        }),
+    };
+    jvm.object_at(cache, "app/Cache", &[("entries", collection)]);
+    let top = (0..random.usize(..6))
+        .fold(cache, |inner, depth| jvm.object(&format!("app/Layer{depth}"), &[("inner", inner)]));
+    jvm.root("app/Main", "APPLICATION", top);
+    let mut shared: Vec<_> = (0..random.usize(..40)).map(|_| *random.choice(&payloads).unwrap()).collect();
+    shared.extend(random.bool().then_some(entries[0]));
+    // The second owner is far from the roots, so the shortest paths stay in the cache.
+    let far = (0..20)
+        .fold(jvm.list(&shared), |next, depth| jvm.object(&format!("app/Far{depth}"), &[("next", next)]));
+    jvm.root("app/Other", "SHARED", far);
+    jvm.fail(collection);
+    random.shuffle(&mut jvm.writer.objects);
+    (jvm, collection, entries.len())
+}
+
+#[test]
+fn the_holder_of_a_generated_heap_is_found_with_its_exact_sizes() {
+    let mut random = weir_testkit::rng();
+    for _ in 0..30 {
+        let (jvm, collection, count) = generate(&mut random);
+        let shape = Shape {
+            id_bytes: jvm.writer.id_bytes,
+            segment: random.bool().then_some(50),
+            roots_first: random.bool(),
+            classes_last: random.bool(),
+        };
+        let dump = jvm.writer.finish(shape);
+        let (diagnosis, heap) = diagnose(&if random.bool() { gzip(&dump, 100_000) } else { dump }, "");
+        let holder = &heap["holders"][0];
+        assert_eq!(heap["live_bytes"], jvm.reached(0), "{heap:#}");
+        assert_eq!(holder["field"], "app.Cache.entries", "{heap:#}");
+        assert_eq!(holder["path"][0], "app.Main.APPLICATION");
+        assert_eq!((&holder["entry_class"], &holder["entries"]), (&json!("app.Entry"), &json!(count)));
+        let mut alone = Jvm { roots: vec![collection], ..jvm };
+        let cache =
+            alone.objects.iter().find(|(_, (_, references))| *references == [collection]).map(|(id, _)| *id);
+        assert_eq!(holder["reached_bytes"], alone.reached(cache.unwrap()), "{heap:#}");
+        alone.roots = jvm.roots;
+        assert_eq!(holder["retained_bytes"], alone.reached(0) - alone.reached(collection), "{heap:#}");
+        let (why, fix) = why_and_fix(&diagnosis);
+        assert!(
+            diagnosis.headline.what.en.contains("exhausted: an allocation failed in Main.add"),
+            "{diagnosis:?}"
+        );
+        assert!(why.starts_with("Cache.entries holds") && fix.contains("Cache.entries"), "{why} {fix}");
+    }
+}
+
+/// The dump of a failure in which `class.field` has 200 entries, and `others` have an instance each.
+fn held_by(class: &str, field: &str, entry: &str, others: &[&str]) -> Vec<u8> {
+    let mut jvm = Jvm::new(8);
+    let entries = jvm.many(200, |jvm, _, payload| jvm.object(entry, &[("payload", payload)]));
+    let mut all = vec![jvm.object(class, &[(field, entries)])];
+    all.extend(others.iter().map(|other| jvm.object(other, &[])));
+    let all = jvm.list(&all);
+    jvm.root("app/Main", "ALL", all);
+    jvm.fail(entries);
+    jvm.dump()
+}
+
+/// The log blames a consumer's fetch, which was only the last to allocate.
+const VICTIM: &str = "java.lang.OutOfMemoryError: Java heap space\n\
+    \tat org.apache.kafka.common.network.NetworkReceive.readFrom(NetworkReceive.java:1)\n\
+    \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\
+    group.id=a\nfetch.max.bytes=500000000\n";
+
+#[test]
+fn each_known_holder_gets_its_fix_whatever_the_log_suggests() {
+    let (broker, leaked) =
+        (&["kafka/network/SocketServer"][..], &["org/apache/kafka/common/network/Selector"; 12][..]);
+    for (holder, entry, others, fix) in [
+        ("storage/ProducerStateManager.producers", "Entry", broker, "reuse producers"),
+        ("group/GroupMetadataManager.groupMetadataCache", "Entry", broker, "stable group.id"),
+        ("group/OffsetMetadataManager.offsets", "Entry", broker, "stable group.id"),
+        ("server/FetchSessionCacheShard.sessions", "Entry", broker, "session.cache.slots"),
+        ("network/KafkaChannel.receive", "Entry", broker, "queued.max.request.bytes=1048576 and socket"),
+        ("network/KafkaChannel.receive", "Entry", &[], "fetch.max.bytes=1048576 in the consumer"),
+        ("network/KafkaChannel.send", "Entry", broker, "max.connections"),
+        ("server/DelayedProduce.status", "Entry", broker, "producer.purgatory"),
+        ("server/DelayedFetch.status", "Entry", broker, "fetch.purgatory"),
+        ("server/DelayedRemoteFetch.remoteFetchResults", "Entry", broker, "remote.log.reader.threads"),
+        ("storage/RemoteIndexCache.internalCache", "Entry", broker, "index.file.cache"),
+        ("storage/SkimpyOffsetMap.bytes", "Entry", broker, "dedupe.buffer.size"),
+        ("clients/FetchBuffer.completedFetches", "Entry", &[], "in the consumer"),
+        ("clients/RecordAccumulator.topicInfoMap", "Entry", &[], "buffer.memory"),
+        ("common/network/KafkaChannel.receive", "Entry", leaked, "close every consumer"),
+        ("streams/NamedCache.cache", "Entry", &[], "statestore.cache.max.bytes"),
+        ("sink/Writer.openFiles", "SinkRecord", &[], "flushes Writer.openFiles"),
+        ("shop/Indexer.pending", "ConsumerRecord", &[], "bound Indexer.pending, or pause"),
+    ] {
+        let (class, field) = holder.split_once('.').unwrap();
+        let dump = held_by(
+            &format!("org/apache/kafka/{class}"),
+            field,
+            &format!("org/apache/kafka/{entry}"),
+            others,
+        );
+        for log in ["", VICTIM] {
+            let (diagnosis, heap) = diagnose(&dump, log);
+            let (why, first) = why_and_fix(&diagnosis);
+            assert!(
+                first.contains(fix) && why.contains(" of the live heap"),
+                "{holder}: {why} {first} {heap:#}"
+            );
+            assert!(
+                diagnosis.fixes.iter().skip(1).all(|fix| !fix.action.en.contains("fetch.max.bytes=")),
+                "{holder}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_librarys_field_gets_the_librarys_setting() {
+    let (diagnosis, _) =
+        diagnose(&held_by("io/debezium/connector/base/ChangeEventQueue", "queue", "app/Event", &[]), VICTIM);
+    assert!(why_and_fix(&diagnosis).1.starts_with("set max.queue.size.in.bytes="), "{diagnosis:?}");
+}
+
+#[test]
+fn an_executors_queue_is_named_by_the_applications_field() {
+    let mut jvm = Jvm::new(8);
+    let queue = jvm
+        .many(100, |jvm, _, payload| jvm.object("java/util/concurrent/FutureTask", &[("callable", payload)]));
+    let executor = jvm.object("java/util/concurrent/ThreadPoolExecutor", &[("workQueue", queue)]);
+    let wrapper = jvm.object("java/util/concurrent/Executors$DelegatedExecutorService", &[("e", executor)]);
+    let indexer = jvm.object("app/Indexer", &[("workers", wrapper)]);
+    jvm.writer.sticky(executor);
+    jvm.fail(indexer);
+    let (diagnosis, _) = diagnose(&jvm.dump(), "");
+    let (why, fix) = why_and_fix(&diagnosis);
+    assert!(
+        why.starts_with("ThreadPoolExecutor.workQueue of Indexer.workers")
+            && fix.starts_with("bound the queue of Indexer.workers"),
+        "{why} {fix}"
+    );
+}
+
+#[test]
+fn the_sources_are_named_as_text_and_no_content_is_shown() {
+    let mut jvm = Jvm::new(8);
+    let groups = jvm.many(300, |jvm, number, offsets| {
+        let id = jvm.writer.text(&if number < 5 {
+            "<img src=x>\u{1b}".into()
+        } else {
+            format!("report-{:08x}-0000-1", number * 7919)
+        });
+        jvm.object("kafka/coordinator/group/GroupMetadata", &[("groupId", id), ("offsets", offsets)])
+    });
+    let manager =
+        jvm.object("kafka/coordinator/group/GroupMetadataManager", &[("groupMetadataCache", groups)]);
+    jvm.root("app/Main", "MANAGER", manager);
+    jvm.fail(manager);
+    let (bundle, _) = read(&gzip(&jvm.dump(), 10_000), "", Scope::Relevant);
+    let diagnosis = Diagnosis::of(&bundle, &[]);
+    assert!(why_and_fix(&diagnosis).0.contains("by group id: \"report-*\" (295, "), "{diagnosis:?}");
+    let (text, page) = (
+        diagnosis.summary_text(Layout::default()),
+        diagnosis.html(bundle.evidence(), &[], Language::English),
+    );
+    assert!(
+        page.contains("&lt;img src=x&gt;") && !page.contains("<img") && !text.contains('\u{1b}'),
+        "{page}"
+    );
+    assert!(page.find("class=\"icicle\"").unwrap() < page.find("id=\"findings\"").unwrap());
+    assert!(
+        text.find("[GroupMetadataManager.groupMetadataCache===").unwrap() < text.find("grows with").unwrap(),
+        "{text}"
+    );
+    assert!(!(text + &page + &diagnosis.heaps_json(Language::English).to_string()).contains("secret"));
+}
+
+#[test]
+fn a_heap_that_was_not_full_has_no_culprit() {
+    let dump = held_by("app/Cache", "entries", "app/Entry", &[]);
+    let (diagnosis, _) = diagnose(&dump, "java -Xmx1g app.Main\n");
+    let (why, fix) = why_and_fix(&diagnosis);
+    assert!(
+        why.contains("one allocation was too large") && fix.contains("Main.add allocates"),
+        "{why} {fix}"
+    );
+    let (diagnosis, _) = diagnose(&dump, "java.lang.OutOfMemoryError: Metaspace\n");
+    assert!(diagnosis.findings.iter().all(|finding| finding.id != "heap-exhausted"), "{diagnosis:?}");
+}
+
+#[test]
+fn only_a_direct_memory_failure_gets_no_graph() {
+    let (dump, direct) =
+        (broker(8).finish(Shape::JDK_17), "java.lang.OutOfMemoryError: Direct buffer memory\n");
+    assert_eq!(read(&dump, direct, Scope::Relevant).1, [""; 0]);
+    for (log, scope) in [("", Scope::Relevant), (direct, Scope::All)] {
+        let (bundle, told) = read(&dump, log, scope);
+        assert!(told.len() == 1 && told[0].contains("KiB of temporary space"), "{told:?}");
+        let diagnosis = Diagnosis::of(&bundle, &[]);
+        assert_eq!(diagnosis.heaps_json(Language::English)[0]["written_on_out_of_memory"], false);
+        assert!(diagnosis.findings.iter().all(|finding| finding.id != "heap-exhausted"));
+    }
+}
+
+#[test]
+fn a_comparison_names_the_holder_that_grew() {
+    let capture = |sessions: usize| {
+        let mut jvm = Jvm::new(8);
+        for (class, count) in [("app/Sessions", sessions), ("app/Catalog", 500)] {
+            let list = jvm.many(count, |_, _, payload| payload);
+            jvm.root(class, "ALL", list);
+        }
+        read(&jvm.dump(), "", Scope::Relevant).0
+    };
+    let (before, after) = (capture(2), capture(102));
+    let growth = Growth::of(&before, &after).unwrap();
+    let holders = &growth.to_json()["holders"];
+    assert_eq!(
+        (&holders[0]["field"], &holders[0]["reached_bytes"]["change"]),
+        (&json!("app.Sessions.ALL"), &json!(100 * 1_020))
+    );
+    assert_eq!(holders[1]["reached_bytes"]["change"], 0);
+    assert!(growth.text(&Comparison::default(), Layout::default()).contains("Sessions.ALL grew most"));
+    assert!(Growth::of(&before, &Bundle::of_reader(Path::new("log"), &b"-Xmx1g"[..])).is_none());
+}
+
+#[test]
+fn a_truncated_dump_of_a_failure_is_still_one() {
+    let dump = held_by("app/Cache", "entries", "app/Entry", &[]);
+    let (diagnosis, _) = diagnose(&dump[..dump.len() / 2], "");
+    assert_eq!(diagnosis.findings[0].id, "heap-exhausted");
+    assert!(why_and_fix(&diagnosis).0.contains("Part of the dump is missing"), "{diagnosis:?}");
+}
