@@ -1,6 +1,6 @@
 //! The broker fails at its start because the log cleaner's map does not fit into a small heap.
 
-use super::{Facts, Finding, Remedy, Severity, exact, text};
+use super::{Facts, Finding, Proof, Remedy, Severity, exact, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
 
 const SIZE: &str = "log.cleaner.dedupe.buffer.size";
@@ -12,7 +12,37 @@ pub(super) fn explains(facts: &Facts<'_>, failure: &OutOfMemory) -> bool {
             .stack
             .iter()
             .any(|frame| frame.ends_with("SkimpyOffsetMap.<init>") || frame.ends_with("SkimpyOffsetMap."))
-        && facts.max_heap.as_ref().is_none_or(|heap| facts.setting(SIZE) >= heap.value / 4)
+        && (exceeds_array(failure)
+            || facts.max_heap.as_ref().is_none_or(|heap| facts.setting(SIZE) >= heap.value / 4))
+}
+
+/// Whether the JVM refused an array of about 2 GiB, which no heap allows.
+fn exceeds_array(failure: &OutOfMemory) -> bool {
+    failure.message.contains("Requested array size exceeds VM limit")
+}
+
+fn above_array_limit(facts: &Facts<'_>, evidence: Vec<Proof>) -> Finding {
+    let size = facts.max_heap.as_ref().map_or(256 << 20, |heap| (heap.value >> 22).clamp(16, 1024) << 20);
+    let action =
+        text!("set log.cleaner.dedupe.buffer.size={size}", "设置 log.cleaner.dedupe.buffer.size={size}");
+    Finding {
+        id: "cleaner-map",
+        severity: Severity::Critical,
+        title: text!(
+            "The log cleaner's dedupe buffer is 2 GiB or more for each thread, which exceeds the largest Java array",
+            "日志清理器每个线程的去重缓冲区达到 2 GiB，超过了 Java 数组的上限"
+        ),
+        cause: text!(
+            "Each cleaner thread allocates its part of log.cleaner.dedupe.buffer.size as one array, so a larger heap does not \
+             help.",
+            "每个清理线程把自己那份 log.cleaner.dedupe.buffer.size 分配为一个数组，加大堆无济于事。"
+        ),
+        evidence,
+        remedies: vec![Remedy::new(action, true).caution(text!(
+            "a larger buffer needs enough log.cleaner.threads to stay below 2 GiB for each",
+            "若需更大的缓冲区，须增加 log.cleaner.threads，使每个线程低于 2 GiB"
+        ))],
+    }
 }
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
@@ -28,6 +58,9 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         failures.iter().map(|(file, failure)| facts.failure_proof(*file, failure)).collect();
     evidence.extend(settings.map(|settings| facts.setting_proof(settings, SIZE)));
     evidence.extend(facts.max_heap.iter().flat_map(|heap| heap.proofs.clone()));
+    if failures.iter().any(|(_, failure)| exceeds_array(failure)) {
+        return vec![above_array_limit(facts, evidence)];
+    }
     // Kafka wants at least 1 MiB a cleaner thread.
     let small = (facts.setting("log.cleaner.threads") << 20).max(16 << 20);
     vec![Finding {

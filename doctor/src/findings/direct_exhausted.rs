@@ -15,6 +15,7 @@ use super::{
 use crate::evidence::{MemoryKind, Metric, OutOfMemory, ThreadRole, as_bytes};
 use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::known_owners::Area;
+use crate::report::holders::percent;
 
 /// Network threads of a listener that do for most brokers: Kafka's default.
 const FEW_THREADS: u64 = 3;
@@ -344,8 +345,14 @@ fn thread_cache(
         ),
     };
     let mut causes = plan.as_ref().map(largest_terms).unwrap_or_default();
-    let why = if dump.is_some() {
-        text!("The cause, as the heap dump shows, is {cache}.", "堆转储证实了原因：{cache}。"; cache)
+    let why = if let Some(dump) = dump {
+        text!(
+            "The cause, as the heap dump shows, is {cache}. These buffers are {share} % of the memory held. A GC does not free \
+             them, and a higher limit only delays the failure.",
+            "堆转储证实了原因：{cache}。这些缓冲区占已占用内存的 {share} %。GC 不会释放它们，提高上限也只会推迟故障。",
+            share = percent(kept_or_used(dump.account), dump.account.whole_bytes);
+            cache
+        )
     } else if causes.is_empty() {
         text!("The most likely cause is {cache}.", "最可能的原因：{cache}。"; cache)
     } else {

@@ -29,7 +29,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
         .or_else(|| {
             failures.iter().find_map(|(_, failure)| known_owner::by_stack(model, Area::Threads, failure))
         });
-    let Explanation { cause, remedies, evidence: shown } = known.unwrap_or_else(|| limit_reached(is_leak));
+    let Explanation { cause, remedies, evidence: shown } =
+        known.unwrap_or_else(|| limit_reached(is_leak || facts.evidence.thread_prints.is_empty()));
     evidence.extend(shown);
     Some(Finding {
         id: "no-more-threads",
@@ -44,8 +45,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     })
 }
 
-/// `is_leak`: the number in a thread's name shows that the JVM has created very many.
-fn limit_reached(is_leak: bool) -> Explanation {
+/// `may_leak`: no thread dump was given, or the number in a thread's name shows that the JVM has created very many.
+fn limit_reached(may_leak: bool) -> Explanation {
     let cause = text!(
         "The evidence does not show which thread limit was reached: the user's process limit, the cgroup's pids.max, or the \
          machine's memory for stacks. A larger heap does not help, because stacks are outside it.",
@@ -56,11 +57,11 @@ fn limit_reached(is_leak: bool) -> Explanation {
         "提高上限：LimitNPROC 或 ulimit -u、服务单元的 TasksMax、容器的 pids 限额"
     );
     let look = text!(
-        "look for a thread leak in a thread dump: jcmd PID Thread.print",
-        "用线程转储查找线程泄漏：jcmd PID Thread.print"
+        "look for a thread leak in a thread dump: jcmd PID Thread.print; a higher limit only delays a leak",
+        "用线程转储查找线程泄漏：jcmd PID Thread.print；提高上限只会推迟泄漏造成的故障"
     );
     let mut remedies = vec![Remedy::new(raise, true), Remedy::new(look, false)];
-    remedies.rotate_left(usize::from(is_leak));
+    remedies.rotate_left(usize::from(may_leak));
     Explanation::new(cause, remedies)
 }
 

@@ -103,8 +103,8 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
         ),
         cause: text!(
             "The JDK caches the largest temporary buffer that each thread has used for I/O on a heap buffer. \
-             Garbage collection cannot free it while the thread lives.{more}",
-            "每个线程都会保留它读写堆缓冲区时用过的最大临时缓冲区；线程存活期间任何回收都不会释放它。{more}"; more
+             Garbage collection cannot free it while the thread lives, and a higher limit only delays the failure.{more}",
+            "每个线程都会保留它读写堆缓冲区时用过的最大临时缓冲区；线程存活期间任何回收都不会释放它，提高上限也只会推迟故障。{more}"; more
         ),
         evidence,
         remedies: remedies(facts, dump.heap, dump.account),
