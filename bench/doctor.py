@@ -232,6 +232,9 @@ def main():
     wanted = options.only or ["plain", "members", "single", "tenfold", "buffers", "log"]
     dump = options.dump.resolve() if options.dump else None if set(wanted) <= {"buffers", "log"} else make_dump("heap")
 
+    # The gates are for the analysis of a direct memory failure, which builds no object graph.
+    failure = WORK / "failure.log"
+    failure.write_text("java.lang.OutOfMemoryError: Direct buffer memory\n")
     rows, wrong, report = [("input", "who", "wall s", "CPU s", "peak RssAnon MiB", "against weir")], [], {}
 
     def note(kind, path, figures, least=None):
@@ -250,19 +253,19 @@ def main():
             wrong.append(f"{kind}: {ours['peak'] / MIB:.1f} MiB of anonymous memory, more than {MEMORY // MIB}")
 
     if "plain" in wanted:
-        commands = {"weir": [WEIR, "doctor", dump], f"hprof-slurp {SLURP_VERSION}": [slurp(), dump]}
+        commands = {"weir": [WEIR, "doctor", dump, failure], f"hprof-slurp {SLURP_VERSION}": [slurp(), dump]}
         warm(dump)
         note("plain", dump, in_turns(commands, options.rounds), least=FASTER)
     for kind, make in (("members", of_members), ("single", of_one_member)):
         if kind in wanted:
             path = make(dump)
             warm(path)
-            commands = {"weir": [WEIR, "doctor", path], **inflaters(path)}
+            commands = {"weir": [WEIR, "doctor", path, failure], **inflaters(path)}
             note(kind, path, in_turns(commands, max(1, options.rounds // 2)))
     if "tenfold" in wanted:
         path = tenfold(dump)
         warm(path)
-        note("tenfold", path, in_turns({"weir": [WEIR, "doctor", path]}, 1))
+        note("tenfold", path, in_turns({"weir": [WEIR, "doctor", path, failure]}, 1))
     if "buffers" in wanted:
         path = make_dump("buffers")
         note("buffers", path, in_turns({"weir": [WEIR, "doctor", path], "weir --format json": [WEIR, "doctor", path, "--format", "json"]}, 1))
