@@ -120,7 +120,7 @@ def test_no_config_shows_what_a_provider_gave(test):
     names = [f"listener.name.ssl.{name}" if name.startswith("ssl.") else name for name in [*table("broker"), "ssl.crl.location"]]
     # Two forms, because a message may repeat a part of a value, or escape it.
     for secret in (CANARY.title(), f"{CANARY.title()} 'ü\"\\:1, {CANARY}\n{CANARY}=\t\n"):
-        for name in set(names) - {"config.providers", "max.connections.per.ip.overrides"}:
+        for name in sorted(set(names) - {"config.providers", "max.connections.per.ip.overrides"}):
             said.append(alter(client, BROKER, 1, PROVIDER | references(test.scratch / "secrets", {name: secret}))[1])
         said.append(describe(client, BROKER, 1))
     shown = [text for text in (*map(str, said), server.log.read_text()) if CANARY in text.lower()]

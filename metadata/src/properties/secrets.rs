@@ -87,7 +87,13 @@ impl PropertySet {
         for (value, reference) in sets.iter().flat_map(|set| set.provided.values().flatten()) {
             // A message may repeat one element of a list, or a value with escapes.
             for piece in value.split(',').chain([value.as_str()]).map(str::trim) {
-                for form in [piece.to_owned(), piece.escape_debug().to_string()] {
+                // Unlike `escape_debug`, `{:?}` leaves an apostrophe as it is.
+                let quoted = format!("{piece:?}");
+                for form in [
+                    piece.to_owned(),
+                    piece.escape_debug().to_string(),
+                    quoted[1..quoted.len() - 1].to_owned(),
+                ] {
                     if form.len() >= MIN_HIDDEN_BYTES && message.contains(&form) {
                         pieces.insert((Reverse(form.len()), form), reference);
                     }
