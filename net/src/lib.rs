@@ -22,6 +22,7 @@ mod transport;
 
 pub use buffers::SocketBuffers;
 pub use frame::{Frame, FrameError};
+pub use java::jvm_property;
 pub use principal::Principal;
 pub use progress::{ConnectionState, HoldGuard, MemoryWait};
 pub use receive::{ReceiveError, Receiver, SMALL_BYTES, WINDOW_BYTES};

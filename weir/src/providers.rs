@@ -84,10 +84,9 @@ impl Provider {
         };
         let class = get("class")
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
-        let options = std::env::var("KAFKA_OPTS").unwrap_or_default().replace(['"', '\''], "");
         if is_dynamic
-            && let Some(allowed) = weir_net::sasl::system_property(&options, ALLOWLIST)
-            && !list(allowed).any(|it| it == class)
+            && let Some(allowed) = weir_net::jvm_property(ALLOWLIST)
+            && !list(&allowed).any(|it| it == class)
         {
             return Err(format!(
                 "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"

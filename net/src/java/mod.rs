@@ -6,6 +6,7 @@ mod revocation;
 mod syntax;
 
 pub(crate) use options::JvmOptions;
+pub use options::jvm_property;
 pub(crate) use pattern::{Pattern, Replacement};
 pub(crate) use revocation::Revocation;
 

@@ -66,6 +66,12 @@ impl JvmOptions {
     }
 }
 
+/// The system property `name` as a JVM that Kafka's scripts start in this environment would have it.
+#[doc(hidden)]
+pub fn jvm_property(name: &str) -> Option<String> {
+    JvmOptions::of_environment().property(name).map(|(_, value)| value.to_owned())
+}
+
 pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
