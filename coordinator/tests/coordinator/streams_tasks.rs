@@ -357,9 +357,7 @@ fn a_rolling_restart_ends_with_every_task_at_its_state() {
             app.join(&rng.u64(..).to_string(), process);
             app.settle();
             assert!(before.iter().all(|(id, tasks)| app.threads[id].running[0].is_subset(tasks)));
-            assert!(
-                app.without_state(0) == 0 || !app.disks.get(&process).is_some_and(|disk| !disk.is_empty())
-            );
+            assert!(app.without_state(0) == 0 || app.disks.get(&process).is_none_or(|disk| disk.is_empty()));
             app.process(0);
         }
     }
