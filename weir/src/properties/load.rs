@@ -167,5 +167,7 @@ fn read(path: &Path) -> Result<PropertySet, String> {
         ),
         _ => format!("cannot read {shown}: {error}"),
     })?;
-    PropertySet::parse(&bytes).map_err(|error| format!("{shown}: {error}"))
+    let mut properties = PropertySet::parse(&bytes).map_err(|error| format!("{shown}: {error}"))?;
+    super::older_paths::keep_store(&mut properties, &bytes);
+    Ok(properties)
 }

@@ -35,10 +35,47 @@ fn older_spelling(dir: &str) -> Option<String> {
     if is_formatted(dir) {
         return None;
     }
-    let in_1252 =
-        |c: char| (c as usize).checked_sub(0x80).and_then(|it| WINDOWS_1252.chars().nth(it)).unwrap_or(c);
-    let bytes: Option<Vec<u8>> = dir.chars().map(|c| u8::try_from(c).ok()).collect();
-    let spellings =
-        [Some(dir.chars().map(in_1252).collect()), bytes.and_then(|it| String::from_utf8(it).ok())];
+    let spellings = [Some(in_1252(dir)), in_utf_8(dir)];
     spellings.into_iter().flatten().map(|it| it.trim().to_owned()).find(|it| is_formatted(it))
+}
+
+/// Gives the remote store's URL in `file` its older reading. Kafka has no such property, so there is no reading to match.
+pub(super) fn keep_store(properties: &mut PropertySet, file: &[u8]) {
+    let name = keys::REMOTE_LOG_STORAGE_URL.name;
+    let Some(setting) = properties.get(name).filter(|it| !it.value.is_ascii()).cloned() else { return };
+    let has_mark = file.starts_with(b"\xef\xbb\xbf");
+    let older = if has_mark { in_utf_8(&setting.value) } else { Some(in_1252(&setting.value)) };
+    if let Some(older) = older {
+        properties.insert(name, older.trim(), setting.origin);
+    }
+}
+
+fn in_1252(text: &str) -> String {
+    let mapped = |c: char| (c as usize).checked_sub(0x80).and_then(|it| WINDOWS_1252.chars().nth(it));
+    text.chars().map(|c| mapped(c).unwrap_or(c)).collect()
+}
+
+fn in_utf_8(text: &str) -> Option<String> {
+    let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
+    String::from_utf8(bytes?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remote_store_stays_where_it_was() {
+        let name = keys::REMOTE_LOG_STORAGE_URL.name;
+        for (mark, written, expected) in [
+            ("", "s3://b/\u{dc}", "s3://b/\u{c3}\u{153}"),
+            ("\u{feff}", "s3://b/\u{e9}", "s3://b/\u{e9}"),
+            ("\u{feff}", "s3://b/\\u00e9", "s3://b/\u{e9}"),
+        ] {
+            let file = format!("{mark}{name}={written}");
+            let mut properties = PropertySet::parse(file.as_bytes()).unwrap();
+            keep_store(&mut properties, file.as_bytes());
+            assert_eq!(properties.get(name).unwrap().value, expected);
+        }
+    }
 }
