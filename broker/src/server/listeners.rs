@@ -29,9 +29,11 @@ pub(super) async fn bind_listeners(
     for (listener, known) in config.listeners().bind.iter().zip(&mut known) {
         let fail = |error| ServerError::Listener { listener: listener.clone(), error };
         // Java takes 0.0.0.0 for all interfaces of both families too.
+        // That would take the port from a listener on an IPv6 address.
+        let shares_port = |it: &Listener| it.port != 0 && it.port == listener.port && it.host.contains(':');
         let address = match listener.host.as_str() {
             "" | "0.0.0.0" if host::prefers_ipv4_stack() => "0.0.0.0",
-            "0.0.0.0" => "",
+            "0.0.0.0" if !config.listeners().bind.iter().any(shares_port) => "",
             address => address,
         };
         let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
