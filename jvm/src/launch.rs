@@ -195,7 +195,7 @@ impl Launch {
         command
             .args(OPTIONS)
             .args((self.program == Program::StorageTool).then_some("-XX:TieredStopAtLevel=1"))
-            .args(options::of_kafka_opts(&env::var("KAFKA_OPTS").unwrap_or_default()))
+            .args(options::of_scripts(|name| env::var(name).ok()))
             .args(options::with_one_collector(&self.options))
             .arg(format!("-Xmx{}m", self.heap.0 / MIB))
             .arg(format!("-XX:MaxDirectMemorySize={}", direct_bytes(self.heap.0)))

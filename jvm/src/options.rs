@@ -19,6 +19,17 @@ const SIZES: [&str; 10] = [
 ];
 /// The variables from which a JVM takes options by itself.
 pub(crate) const JVM_VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
+/// The variables that Kafka's scripts put on the command line, in their order there.
+const SCRIPT_VARIABLES: [&str; 8] = [
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "JAVA_DEBUG_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+];
 
 fn starts_with_any(option: &str, beginnings: &[&str]) -> bool {
     beginnings.iter().any(|it| option.starts_with(it))
@@ -44,8 +55,19 @@ pub(crate) fn with_one_collector(options: &[String]) -> impl Iterator<Item = &st
 }
 
 /// `KAFKA_OPTS` without the options that size a broker's JVM, open its ports or name its log files.
-pub(crate) fn of_kafka_opts(text: &str) -> impl Iterator<Item = &str> {
+fn of_kafka_opts(text: &str) -> impl Iterator<Item = &str> {
     text.split_whitespace().filter(|it| !is_agent_option(it) && !starts_with_any(it, &["-X", "-Dlog4j"]))
+}
+
+/// What a child gets of [`SCRIPT_VARIABLES`]. Apart from `KAFKA_OPTS` these are only system properties, which weir reads too.
+pub(crate) fn of_scripts(variable: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let mut options = Vec::new();
+    for name in SCRIPT_VARIABLES {
+        let text = variable(name).unwrap_or_default();
+        let kept = of_kafka_opts(&text).filter(|it| name == "KAFKA_OPTS" || it.starts_with("-D"));
+        options.extend(kept.map(str::to_owned));
+    }
+    options
 }
 
 /// One of [`JVM_VARIABLES`] without a collector and sizes. It stays a variable, because it may hold secrets.
@@ -78,6 +100,18 @@ mod tests {
             "-Xmx16g -Djava.security.krb5.conf=/k  -javaagent:jmx.jar=7071 -XX:+UseG1GC --add-opens a/b=c";
         let kept: Vec<_> = of_kafka_opts(options).collect();
         assert_eq!(kept, ["-Djava.security.krb5.conf=/k", "--add-opens", "a/b=c"]);
+    }
+
+    #[test]
+    fn a_child_gets_the_system_properties_of_every_variable_of_the_scripts() {
+        let options = of_scripts(|name| match name {
+            "EXTRA_ARGS" => Some("-name kafkaServer -loggc -Da=3".to_owned()),
+            "KAFKA_OPTS" => Some("-ea -Da=2".to_owned()),
+            "KAFKA_JMX_OPTS" => Some("-Dcom.sun.management.jmxremote.port=1".to_owned()),
+            "KAFKA_JVM_PERFORMANCE_OPTS" => Some("-server -XX:+UseG1GC -Da=1".to_owned()),
+            _ => None,
+        });
+        assert_eq!(options, ["-Da=1", "-ea", "-Da=2", "-Da=3"]);
     }
 
     #[test]
