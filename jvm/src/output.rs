@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::Launch;
+use crate::options::JVM_VARIABLES;
 
 const MAX_LINE_BYTES: u64 = 4096;
 const LINES_PER_PERIOD: u64 = 200;
@@ -16,6 +17,9 @@ pub(crate) fn forward(output: impl Read, launch: &Launch, last: &Mutex<String>) 
     let (mut output, process) = (BufReader::new(output), launch.program.id());
     let (mut since, mut count) = (Instant::now(), 0_u64);
     while let Some(line) = next_line(&mut output) {
+        if is_echo_of_options(&line) {
+            continue;
+        }
         if since.elapsed() >= PERIOD {
             if count > LINES_PER_PERIOD {
                 tracing::warn!(process, suppressed = count - LINES_PER_PERIOD, "lines were left out");
@@ -33,6 +37,13 @@ pub(crate) fn forward(output: impl Read, launch: &Launch, last: &Mutex<String>) 
     }
 }
 
+/// A JVM prints the variables that it takes options from. They may hold secrets, and `-XX:+HeapDumpOnOutOfMemoryError`
+/// would be taken for the reason of an exit.
+fn is_echo_of_options(line: &[u8]) -> bool {
+    let echoed = line.strip_prefix(b"NOTE: ").unwrap_or(line).strip_prefix(b"Picked up ");
+    echoed.is_some_and(|it| JVM_VARIABLES.iter().any(|name| it.starts_with(name.as_bytes())))
+}
+
 /// The rest of a long line is dropped.
 fn next_line(output: &mut impl BufRead) -> Option<Vec<u8>> {
     let mut line = Vec::new();
@@ -46,6 +57,13 @@ fn next_line(output: &mut impl BufRead) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_echo_of_a_jvms_options_is_recognized() {
+        assert!(is_echo_of_options(b"Picked up JAVA_TOOL_OPTIONS: -XX:+HeapDumpOnOutOfMemoryError\n"));
+        assert!(is_echo_of_options(b"NOTE: Picked up JDK_JAVA_OPTIONS: -Dpassword=p\n"));
+        assert!(!is_echo_of_options(b"Picked up a segment\n"));
+    }
 
     #[test]
     fn a_long_line_is_cut() {
