@@ -106,6 +106,7 @@ impl Log {
         }
         let Some(first) = first else { return Ok(Replicated::default()) };
         let config = self.config();
+        let _reserve = self.reserve_for_appends();
         let mut writer = self.begin_replicated(&first, &config, now_ms)?;
         let mut rest = &bytes[..size_bytes];
         while !rest.is_empty() {
@@ -135,6 +136,7 @@ impl Log {
         let (config, body, size_bytes) = (self.config(), Body::Spooled(body), header.size_bytes());
         let marker = body.marker(header)?;
         let _turn = self.spool_turn();
+        let _reserve = self.reserve_for_appends();
         let mut writer = self.begin_replicated(header, &config, now_ms)?;
         self.note_gap(header);
         self.append_locked(&mut writer, header, body, size_bytes as u64, marker.as_ref(), now_ms, &config)?;
@@ -155,7 +157,6 @@ impl Log {
             self.truncate_fully_and_start_at(first.base_offset, now_ms)?;
         }
         self.free_segment_for_deferred_roll(config, now_ms);
-        let _reserve = self.reserve_for_appends();
         let mut writer = self.writer.lock();
         self.ensure_writable(&mut writer, now_ms)?;
         let expected = self.log_end_offset().get();
