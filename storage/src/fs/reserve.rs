@@ -170,8 +170,13 @@ impl Reserve {
     /// Sizes the file for this many logs. With `has_child`, a part of it is given up as the disk fills, for a child process
     /// that writes in the directory and cannot ask for space.
     pub(crate) fn maintain(&self, logs: usize, has_child: bool) {
-        // Some network and FUSE file systems report no size.
-        let Some((total_bytes, free_bytes)) = self.space().filter(|(total, _)| *total > 0) else { return };
+        let Some((total_bytes, free_bytes)) = self.space() else {
+            // A file that came with the directory may have been used.
+            if self.is_short.load(Ordering::Relaxed) {
+                self.refill(&mut self.state.lock());
+            }
+            return;
+        };
         let mut state = self.state.lock();
         self.is_maintained.store(true, Ordering::Relaxed);
         let wanted_bytes = (BASE_BYTES + logs as u64 * CLOSE_BYTES / 3 * 4).next_multiple_of(1 << 20);
@@ -282,9 +287,9 @@ impl Reserve {
         fs::metadata(self.path()).map_or(0, |metadata| metadata.len())
     }
 
-    /// The size of the file system and its free bytes.
+    /// The size of the file system and its free bytes. Some network and FUSE file systems report none.
     fn space(&self) -> Option<(u64, u64)> {
-        let stat = rustix::fs::statvfs(&self.dir).ok()?;
+        let stat = rustix::fs::statvfs(&self.dir).ok().filter(|stat| stat.f_blocks > 0)?;
         Some((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
     }
 }
