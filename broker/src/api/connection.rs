@@ -35,10 +35,10 @@ use crate::runtime::lease_or_retry;
 use crate::security::sasl::Login;
 use crate::telemetry::metrics::Took;
 
-/// Lease of a produce request while it is received, beside its batches: its future, and the start of its response.
+/// Bytes leased for a produce request while it is received, excluding its batches: its future and the start of its response.
 const STREAM_BYTES: u64 = (1632 + sizes::HEAP_BYTES + FREE_RESPONSE_BYTES) as u64;
 
-/// What a connection's task owns; dropped in this order, so that a connection counts until all else of it is gone.
+/// What a connection's task owns. Fields are dropped in this order, so the connection stays counted until everything else is freed.
 struct Connection {
     pipeline: Pipeline,
     receiver: Receiver,
@@ -55,7 +55,7 @@ pub(crate) fn serve(
     let (windows, pool) = (broker.budgets.windows.clone(), broker.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
     let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
-    // Counted before the next connection is admitted. TLS limits its own handshakes.
+    // The login is counted before the next connection is admitted. TLS limits its own handshakes.
     let mut login = if is_tls { None } else { begin_login(&broker, &registered.state) };
     let mut connection = Connection { pipeline: Pipeline::default(), receiver, broker, registered };
     async move {
@@ -87,7 +87,8 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
             tracing::debug!(connection = state.id, peer = %state.peer, "connection closed: {error}");
         }
         ConnectionError::Encode(_) | ConnectionError::ResponseChanged(_) => {
-            // A client can bring it about by texts that an error repeats: no more lines than of other complaints.
+            // A client can cause this error with strings that an error message repeats, so the line is rate-limited like other
+            // client errors.
             if let Some(suppressed) = broker.telemetry.client_log.allow() {
                 tracing::error!(
                     connection = state.id, peer = %state.peer, suppressed,
@@ -120,8 +121,8 @@ fn note_end(broker: &Broker, state: &ConnectionState, error: ConnectionError) {
     }
 }
 
-/// The loop over frames; returns when the peer has closed between two of them. Its future is what an idle connection
-/// costs: whatever takes more is on the heap while it runs, under a lease where it waits for the peer.
+/// The request loop. Returns when the peer closes between two frames. This future is the memory cost of an idle connection: anything
+/// larger is boxed while it runs, and is leased if it waits for the peer.
 async fn run(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
@@ -163,7 +164,7 @@ async fn run(
         let size = size as usize;
         receiver.consume(4);
         broker.telemetry.metrics.requests.inc();
-        // A small frame is complete before anything is made for it: the small buffer may wait for the peer.
+        // A small frame is received in full before anything is allocated for it, because the small buffer may wait for the peer.
         receiver.ensure(if size <= SMALL_BYTES { size } else { FIXED_HEADER_BYTES }).await?;
         let (api, version, correlation_id) = route(receiver.available(), size, broker.role.is_member())?;
         if pipeline.is_busy() && api.key != ApiKey::Produce {
@@ -246,7 +247,7 @@ async fn serve_produce(
     throttle: &mut Throttle,
 ) -> Result<Option<Took>, ConnectionError> {
     let began = Instant::now();
-    // One that has arrived whole waits for nobody between its batches.
+    // A request that has arrived in full never waits for the peer between its batches.
     let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
     let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
         0 => None,
@@ -274,8 +275,8 @@ async fn serve_produce(
     Ok(None)
 }
 
-/// Streams a produce request under a lease for what it takes beside its batches. In a cluster, a part of the lease stays with
-/// the response.
+/// Streams a produce request under a lease for the memory that it needs in addition to its batches. In a cluster, a part of the
+/// lease stays with the response.
 async fn stream(
     broker: &Arc<Broker>,
     receiver: &mut Receiver,
@@ -343,13 +344,13 @@ async fn serve_request(
     Ok(took)
 }
 
-/// Waits for the handler, unless the peer goes before it is done.
+/// Waits for the handler, unless the peer disconnects first.
 pub(crate) async fn unless_gone(
     handling: Handling,
     receiver: &Receiver,
 ) -> Result<Option<Response>, ConnectionError> {
     tokio::select! {
-        // First, so that an immediate response needs no poll of the socket.
+        // The handler is polled first, so that an immediate response needs no poll of the socket.
         biased;
         response = handling => response,
         () = receiver.peer_gone() => Err(ReceiveError::Closed.into()),
@@ -457,7 +458,7 @@ mod tests {
 
     #[test]
     fn a_connection_fits_in_its_charge() {
-        // The runtime's: a socket's registration. Ours: state, entry in the registry.
+        // The runtime allocates a socket registration. The broker allocates the connection state and a registry entry.
         const RUNTIME_BYTES: usize = 256;
         const STATE_BYTES: usize = size_of::<ConnectionState>() + 16 + 64 + size_of::<Transport>() + 16;
         let task = crate::runtime::task::task_bytes(size_of_task(serve));

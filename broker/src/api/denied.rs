@@ -7,7 +7,7 @@ use super::request::Request;
 use super::response::Response;
 use crate::security::authorizer::denial_message;
 
-/// One item of a response with its message. Names are moved from the request.
+/// Bytes for one item of a response, including its message. Names are moved from the request.
 const ITEM_BYTES: usize = 256;
 
 pub(super) type Responded = Result<Option<Response>, ConnectionError>;
@@ -15,7 +15,7 @@ pub(super) type Responded = Result<Option<Response>, ConnectionError>;
 /// The error, which goes wherever the API's response has a field for it.
 pub(super) struct Refusal {
     pub(super) code: ErrorCode,
-    /// At most about 100 bytes.
+    /// The error message, of at most about 100 bytes.
     pub(super) message: Option<String>,
 }
 

@@ -16,13 +16,13 @@ pub(crate) enum ConnectionError {
     /// Sending failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Not Kafka's protocol.
+    /// The peer does not speak the Kafka protocol.
     #[error("the peer sent {0}, not the Kafka protocol; check its port and its security.protocol")]
     Foreign(&'static str),
     /// The size prefix is out of range.
     #[error("request size {size} is not between 1 and {limit} bytes (socket.request.max.bytes)")]
     FrameSize {
-        /// The prefix.
+        /// The value of the size prefix.
         size: i32,
         /// `socket.request.max.bytes`.
         limit: i32,
@@ -42,11 +42,11 @@ pub(crate) enum ConnectionError {
     /// A request is malformed.
     #[error("invalid {api:?} v{version} request: {error}")]
     Decode {
-        /// Which API.
+        /// The API of the malformed request.
         api: ApiKey,
-        /// Which version.
+        /// The version of the malformed request.
         version: i16,
-        /// What is wrong.
+        /// Why decoding failed.
         error: DecodeError,
     },
     /// The header is malformed.
@@ -55,19 +55,19 @@ pub(crate) enum ConnectionError {
     /// A batch sent with acks=0 was refused: the end of the connection is the client's only signal.
     #[error("a produce request with acks=0 was rejected: {0:?}")]
     Unacknowledged(ErrorCode),
-    /// A request or response that can never fit its share, or not now where it may not wait.
+    /// A request or response can never fit its budget, or does not fit now and may not wait.
     #[error("{0}; raise memory.budget.bytes or ask for less in one request")]
     Budget(#[from] BudgetError),
-    /// A response that cannot be expressed in the request's version: our fault.
+    /// A response cannot be encoded in the request's version. This is a bug in the broker.
     #[error("cannot encode the response: {0}")]
     Encode(#[from] EncodeError),
     /// A response that no frame can hold: the request repeats names whose results are large.
     #[error("the {0:?} response would exceed the maximum frame size; ask for less in one request")]
     TooLarge(ApiKey),
-    /// A response did not come out as it was counted: our fault.
+    /// The encoded size of a response differs from its counted size. This is a bug in the broker.
     #[error("{0:?} response size differs from its length prefix")]
     ResponseChanged(ApiKey),
-    /// A response was made of metadata that have changed since, and its reader is slow.
+    /// The client reads a response slowly, and the metadata image that it is encoded from has been replaced.
     #[error("the client is not reading its {0:?} response, and the metadata in it is outdated")]
     Outdated(ApiKey),
 }

@@ -95,7 +95,7 @@ async fn exchange(
     if let Some(suppressed) = broker.telemetry.client_log.allow() {
         tracing::warn!(suppressed, "cannot forward {} to the controller: {error}", api.name());
     }
-    // The cause may name hosts and accounts, which are not the client's to know.
+    // The cause may name hosts and accounts, which must not be disclosed to the client.
     let (code, message) = match error {
         ForwardError::Peer(error) if !error.is_permanent() => {
             (ErrorCode::REQUEST_TIMED_OUT, "The active controller did not respond in time.")
@@ -158,7 +158,7 @@ macro_rules! alter_configs {
                     .map(|it| refused((it.resource_type, &it.resource_name), &refusal))
                     .collect()
             } else {
-                // It may read key stores.
+                // Validation may read key stores.
                 let (image, config) = (request.broker.image(), request.broker.config.load_full());
                 let lease = request
                     .lease_work(local.resources.iter().map($module::work_bytes).sum::<usize>() as u64)

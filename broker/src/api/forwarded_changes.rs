@@ -28,7 +28,7 @@ pub(super) fn log_response(request: &Request, response: &[u8]) {
         _ => return,
     };
     let limits = [request.body(), response].map(|bytes| DECODE_FACTOR * bytes.len());
-    // The response holds a lease already, so this one is not waited for.
+    // The response already holds a lease, so do not wait for this one.
     let bytes = limits.iter().sum::<usize>().saturating_sub(SMALL_WORK_BYTES) as u64;
     let holder = Holder::new(request.api.name(), request.connection.id);
     let lease = (bytes > 0).then(|| request.broker.budgets.work.try_lease(bytes, holder)).transpose();

@@ -1,7 +1,7 @@
-//! The gate of a SASL listener: it serves ApiVersions and the SASL exchange itself, and closes the connection on anything
-//! else. The request loop starts only after it, and comes back for re-authentication (KIP-368).
+//! The authentication phase of a SASL listener: it serves ApiVersions and the SASL exchange itself, and closes the
+//! connection on anything else. The request loop starts only after it, and comes back for re-authentication (KIP-368).
 //!
-//! Invariant: while it waits for the peer, it holds no memory but that of its [`Login`].
+//! Invariant: while a login waits for the peer, it holds no memory except that of its [`Login`].
 
 use tokio::time::{sleep, timeout};
 use weir_net::sasl::{Identity, MAX_NAME_BYTES, Mechanism, Refusal, Step, oauthbearer};
@@ -30,7 +30,7 @@ const MIN_REAUTHENTICATION_INTERVAL_MS: u64 = 1000;
 pub(super) struct Session {
     mechanism: Mechanism,
     expires_ms: u64,
-    /// From when it may be renewed.
+    /// The earliest time at which the session may be renewed.
     renewable_ms: u64,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn authenticate(
     let Some(listener) = broker.sasl.listener(receiver.state.listener) else {
         return Err(ConnectionError::Refused);
     };
-    // Before the gate's future, which this lease is for, is allocated.
+    // Take the lease before allocating the authentication future that it covers.
     let covered =
         Box::pin(timeout(listener.timeout, login.cover(LOGIN_BYTES, &broker.registry, &broker.telemetry)))
             .await;
@@ -88,7 +88,7 @@ struct Gate<'a> {
     receiver: &'a mut Receiver,
     login: Box<Login>,
     renewal: Option<(Session, usize)>,
-    /// What is leased beside frames.
+    /// Bytes leased in addition to those for frames.
     fixed_bytes: u64,
     mechanism: Option<Mechanism>,
     is_refused: bool,
@@ -366,7 +366,8 @@ impl<'a> Gate<'a> {
         Ok(frame)
     }
 
-    /// Receives a request of one of the gate's three APIs; of any other, only the key is read.
+    /// Receives a request of one of the three APIs that are allowed during authentication. Of any other request, only the
+    /// API key is read.
     async fn request(&mut self, size: Option<usize>) -> Result<Received, ConnectionError> {
         let size = match size {
             Some(size) => size,

@@ -27,15 +27,15 @@ use crate::security::authorizer::Access;
 use crate::security::quotas::Mutations;
 use crate::telemetry::audit::Caller;
 
-/// A handler's future, on the heap while it runs.
+/// Bytes for a handler's future, which is on the heap while it runs.
 const FUTURE_BYTES: u64 = 2048;
 
-/// The futures and timers of a wait for other nodes.
+/// Bytes for the futures and timers of a wait for other nodes.
 const PEER_WAIT_BYTES: u64 = 2048;
 
 /// What decoding a frame of up to [`SMALL_BYTES`] bytes may allocate.
 const SMALL_DECODE_BYTES: u64 = 15 * 1024;
-/// What handling a request may take beside its decoded values without a lease of its own.
+/// Bytes that a handler may use in addition to the decoded values without taking another lease.
 pub(super) const SMALL_WORK_BYTES: usize = 8 * 1024;
 
 /// Bytes to lease for a frame and what is decoded from it.
@@ -47,8 +47,7 @@ pub(crate) fn lease_bytes(decode_factor: u64, frame_bytes: usize) -> u64 {
     }
 }
 
-/// A decoded request that others than its connection's task use too, with the lease that covers it: whoever is last
-/// gives it back.
+/// A decoded request that is shared with other tasks, with the lease that covers it. The last owner releases the lease.
 pub(crate) struct Shared<T>(Arc<(T, Lease)>);
 
 impl<T> Clone for Shared<T> {
@@ -65,8 +64,8 @@ impl<T> std::ops::Deref for Shared<T> {
     }
 }
 
-/// What a request holds, also on behalf of work for it that goes on when its connection is gone: given back when both are
-/// done.
+/// The leases of a request, shared with work that may outlive its connection. They are released when both the request and the
+/// work are done.
 #[derive(Debug)]
 struct Held {
     #[expect(dead_code, reason = "held for its drop")]
@@ -77,29 +76,28 @@ struct Held {
     before: Option<Arc<Held>>,
 }
 
-/// Runs `work` on a thread that may block. `held` is dropped after it and after its result, where nobody takes that.
+/// Runs `work` on a blocking thread. `held` is dropped after `work` ends, and after its result if nobody takes the result.
 pub(super) async fn block_holding<R: Send + 'static>(
     held: impl Send + 'static,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, ConnectionError> {
     let done = tokio::task::spawn_blocking(move || (work(), held)).await;
-    // A panic in there ends this connection, as it would have without the thread.
+    // A panic in `work` closes this connection, as it would have on the connection's own task.
     done.map(|(result, _held)| result).map_err(|error| std::io::Error::other(error).into())
 }
 
 /// One request whose frame has arrived.
 pub(crate) struct Request {
-    /// The server.
     pub(crate) broker: Arc<Broker>,
     context: RequestContext,
     body: Vec<u8>,
     lease: Lease,
-    /// Bytes of `lease` that the decoded values left.
+    /// Bytes of `lease` that the decoded values do not use.
     spare: usize,
-    /// Bytes of `lease` that work beside the decoded values took of what they left.
+    /// Bytes of `lease` that the handler's work has taken from the spare bytes.
     taken: usize,
     work: Option<Lease>,
-    /// What it shares with work that was begun for it.
+    /// The leases that the request shares with work started for it.
     held: Option<Arc<Held>>,
     /// The handler has asked for the client's access, or its API needs none.
     is_authorized: AtomicBool,
@@ -197,8 +195,8 @@ impl Request {
         }
     }
 
-    /// Lets others use the decoded request beyond the life of this one. Its part of the lease goes with it; what the work
-    /// took stays here, for its results outlive the shared value.
+    /// Shares the decoded request with tasks that may outlive this request. The decoded values' part of the lease moves with it.
+    /// The bytes taken for work stay here, because the work's results outlive the shared value.
     pub(crate) fn share<T>(&mut self, value: T) -> Shared<T> {
         let stays = (self.taken as u64).saturating_add(FUTURE_BYTES);
         let lease = self.lease.split(self.lease.bytes().saturating_sub(stays));
@@ -206,8 +204,8 @@ impl Request {
         Shared(Arc::new((value, lease)))
     }
 
-    /// Before a wait that no other request should wait for too: moves what the request holds to the share of those that
-    /// wait, which is never waited for. False without free memory; then it must not wait. To be asked once.
+    /// Moves the request's memory to the `waiting` budget before a long wait, so that it does not block other requests. That
+    /// budget is never waited for: if it is full, this returns false and the request must not wait. Call it at most once.
     pub(crate) fn may_wait(&mut self) -> bool {
         let bytes = self.lease.bytes().saturating_sub(self.spare as u64);
         let holder = Holder::new(self.api.name(), self.connection.id);
@@ -229,10 +227,11 @@ impl Request {
         Ok(lease)
     }
 
-    /// In a cluster, before a wait for replication or for the controller. A follower's fetch needs the budgets that the
-    /// request holds, so all of it moves to that of waiting requests. False without free memory; then it must not wait.
+    /// Prepares a cluster member's request to wait for replication or for the controller. A follower's fetch needs the budgets
+    /// that the request holds, so all of the request's memory moves to the budget of waiting requests. Returns false if no memory
+    /// is free; the request must then not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
-        // Long polls can fill the first, and must not stop all commits.
+        // Long polls can fill `waiting`, and that must not block all commits.
         let (waiting, markers) = (&self.broker.budgets.waiting, &self.broker.budgets.markers);
         if !self.broker.role.is_member()
             || [waiting.name(), markers.name()].contains(&self.lease.budget().name())
@@ -267,8 +266,8 @@ impl Request {
         self.spare = (self.lease.bytes() as usize).saturating_sub(held);
     }
 
-    /// Lets the controller decide for this request. The memory that was leased for that, and for its response, is held until
-    /// the controller is done, also when the connection goes before.
+    /// Runs `decide` on the controller. The memory leased for the command and its response is held until the controller is done,
+    /// even if the connection closes first.
     pub(crate) async fn command<R: Send + 'static>(
         &mut self,
         controller: &ControllerHandle,
@@ -278,8 +277,7 @@ impl Request {
         controller.on_behalf_of(Some(Caller::of(&self.connection))).run_holding(held, decide).await
     }
 
-    /// Runs work for this request that blocks, on a thread for such. As with [`Request::command`] the memory that was
-    /// leased for it is held until it is done.
+    /// Runs `work` on a blocking thread. As with [`Request::command`], the memory leased for the work is held until it is done.
     pub(crate) async fn block<R: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> R + Send + 'static,
@@ -301,9 +299,9 @@ impl Request {
         };
         match self.broker.role {
             Role::Member(_) => self.prepare_to_replicate()?,
-            // Its member's charge covers it.
+            // The group member's charge covers the waiting request.
             Role::Standalone(_) if waits_for_members => self.park(),
-            // The disk needs none of its budgets, so it can also wait with its own lease.
+            // A disk write needs none of the request's budgets, so the request can also wait under its own lease.
             Role::Standalone(_) => _ = self.may_wait(),
         }
         let began = Instant::now();
@@ -329,8 +327,8 @@ impl Request {
         self.held = None;
     }
 
-    /// Leases memory for work beside the request's own lease, from a share of its own: those who hold it wait for
-    /// responses' memory at most, so that requests which all have their own lease cannot keep each other from going on.
+    /// Leases work memory in addition to the request's own lease, from a separate budget. Holders of that budget wait only for
+    /// response memory, so requests that each hold their own lease cannot deadlock.
     pub(crate) async fn lease_work(&self, bytes: u64) -> Result<Lease, ConnectionError> {
         let holder = Holder::new(self.api.name(), self.connection.id);
         let budgets = &self.broker.budgets;
@@ -338,13 +336,13 @@ impl Request {
         Ok(lease_with_timeout(budget, bytes, holder).await?)
     }
 
-    /// As [`Request::lease_work`], where it is more than a request may take without a lease of its own.
+    /// Like [`Request::lease_work`], but takes no lease if `bytes` is at most `SMALL_WORK_BYTES`.
     pub(crate) async fn lease_some(&self, bytes: usize) -> Result<Option<Lease>, ConnectionError> {
         if bytes <= SMALL_WORK_BYTES { Ok(None) } else { self.lease_work(bytes as u64).await.map(Some) }
     }
 
-    /// Leases memory for work that follows from the request, until it has its response or is parked: what its own lease has left,
-    /// and more where that is not enough.
+    /// Leases memory for the request's work until the request has its response or is parked. Uses the spare bytes of the
+    /// request's own lease first, and leases more if they are not enough.
     pub(crate) async fn lease_more(&mut self, bytes: usize) -> Result<(), ConnectionError> {
         let more = bytes.saturating_sub(self.spare);
         self.taken += bytes - more;
@@ -381,7 +379,7 @@ mod tests {
             goes_on.recv().unwrap_err();
         });
         let connection = tokio::spawn(work);
-        // Not on this thread, which the connection's task needs.
+        // Wait on another thread, because the connection's task needs this one.
         tokio::task::spawn_blocking(move || begins.recv().unwrap()).await.unwrap();
         connection.abort();
         assert!(connection.await.unwrap_err().is_cancelled());

@@ -15,16 +15,15 @@ use crate::api::error::ConnectionError;
 use crate::net::Holding;
 use crate::runtime::lease_with_timeout;
 
-/// What [`Request::try_respond`] came to.
+/// The result of [`Request::try_respond`].
 pub(crate) enum Tried {
-    /// The response.
     Response(Response),
-    /// There is no memory now for this many bytes.
+    /// The response needs this many bytes, which are not free now.
     Needs(u64),
 }
 
 impl Request {
-    /// Leases memory for a response of so many bytes.
+    /// Leases `bytes` of memory for a response.
     pub(crate) async fn lease_response(&self, bytes: u64) -> Result<Lease, ConnectionError> {
         let holder = Holder::new("reply", self.connection.id);
         Ok(lease_with_timeout(&self.broker.budgets.replies, bytes, holder).await?)
@@ -63,7 +62,7 @@ impl Request {
         Ok(Tried::Response(Response::write(header, lease, size, &encode)?))
     }
 
-    /// Encodes a response under a lease that is there already; `None` if it is larger than the lease.
+    /// Encodes a response under an existing lease. Returns `None` if the response is larger than the lease.
     pub(crate) fn respond_under(
         &self,
         lease: Lease,
@@ -77,9 +76,10 @@ impl Request {
         Response::write(header, Some(lease), size, &encode).map(Some)
     }
 
-    /// Encodes a response straight from state that others change meanwhile, so that no copy of it is held: counted, leased
-    /// with a margin, written; once more if it has outgrown the lease. `body` may differ from call to call; `front`
-    /// writes what stands before it and depends on what `body` returned.
+    /// Encodes a response directly from state that may change concurrently, so that no copy of the state is held. The
+    /// response is counted, leased with a margin and written, and this repeats if it has outgrown the lease. `body` may
+    /// write different bytes on each call. `front` writes the fields that precede the body and depend on what `body`
+    /// returned.
     pub(crate) async fn respond_with_state<T>(
         &self,
         body: impl Fn(&mut dyn Sink) -> Result<T, EncodeError>,
@@ -98,8 +98,8 @@ impl Request {
         }
     }
 
-    /// As [`Request::respond_with_state`], item by item, between which others get their turn: a request may name what is
-    /// large very often. Ends with the first item that makes the response larger than any may be.
+    /// Like [`Request::respond_with_state`], but encodes item by item and yields to other tasks between items, because a
+    /// request may name a large item many times. Stops at the first item that takes the response above the maximum size.
     pub(crate) async fn respond_with_items(
         &self,
         items: usize,
@@ -119,7 +119,7 @@ impl Request {
         }
     }
 
-    /// A response with capacity for so many bytes of a body, and some more.
+    /// Allocates a response with capacity for `body_bytes` plus a margin.
     async fn state_response(&self, body_bytes: usize) -> Result<StateResponse, BudgetError> {
         let size = body_bytes + body_bytes / 8 + 2 * FRONT_BYTES;
         let lease = match size {

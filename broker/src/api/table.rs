@@ -20,10 +20,10 @@ use super::response::Response;
 use super::{denied, forward, handlers, tokens};
 use crate::broker::{MemberRole, Role, StandaloneRole};
 
-/// What a handler comes to.
+/// The boxed future of a handler.
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
-/// What waits beside a handler for its peer to go, on the heap meanwhile.
+/// Bytes for the boxed future that watches for the peer's disconnect while a handler runs.
 #[cfg(test)]
 pub(crate) const LOOK_BYTES: usize = 384;
 
@@ -66,7 +66,7 @@ pub(super) struct Api {
     pub(super) versions: VersionRange,
     advertised_min: i16,
     pub(super) handler: Handler,
-    /// A standalone server does not support it.
+    /// Whether only cluster members support the API. A standalone server does not.
     is_for_members: bool,
     /// The handler may wait for minutes, and is cancelled when the peer disconnects.
     pub(super) is_delayed: bool,
@@ -335,7 +335,8 @@ mod tests {
 
     #[test]
     fn a_waiting_request_fits_in_what_its_member_is_charged_with() {
-        // Besides its future: a channel, an entry in a table, the names that it keeps, the look at its peer.
+        // In addition to its future, the request holds a channel, a table entry, the names that it keeps, and the watch for a
+        // disconnect.
         const OTHERWISE_BYTES: usize = 128 + 96 + 2 * 256 + LOOK_BYTES;
         for future in [size_of_future(k11_join_group::handle), size_of_future(k14_sync_group::handle)] {
             assert!(future + OTHERWISE_BYTES <= weir_coordinator::WAITING_REQUEST_BYTES, "{future}");
@@ -344,7 +345,7 @@ mod tests {
 
     #[test]
     fn a_fetch_that_waits_fits_in_what_the_plan_charges() {
-        // Besides its future, of which a timer is part: what it is woken by, the look at its peer.
+        // In addition to its future, which includes a timer, the request holds its waker and the watch for a disconnect.
         const OTHERWISE_BYTES: usize = 112 + LOOK_BYTES + k01_fetch::PREPAID_BYTES;
         let future = size_of_future(k01_fetch::handle);
         assert!((future + OTHERWISE_BYTES) as u64 <= crate::plan::WAITING_BYTES, "{future}");

@@ -19,16 +19,16 @@ const TICK_MS: u32 = 250;
 /// A connection's state of throttling.
 #[derive(Default)]
 pub(super) struct Throttle {
-    /// Whom the current request is metered for.
+    /// The client that the current request is metered for.
     client: Option<Client>,
     /// Time that threads worked for this connection since it was last recorded.
     busy_us: u32,
-    /// The pause that is owed.
+    /// The throttle delay that has not been applied yet.
     delay_ms: u32,
 }
 
 impl Throttle {
-    /// A request has arrived. Those that precede authentication are exempt.
+    /// Starts metering a request. Requests that precede authentication are exempt.
     #[inline]
     pub(super) fn begin(&mut self, broker: &Broker, context: &RequestContext) {
         let is_exempt =
@@ -75,7 +75,8 @@ impl Throttle {
         response
     }
 
-    /// The pause to make now. It is put off while requests are left in a read window, so that a muted connection holds none.
+    /// Returns the throttle delay to apply now. The delay is postponed while requests remain in a read window, so that a
+    /// muted connection holds no window.
     #[inline]
     pub(super) fn due(&mut self, receiver: &mut Receiver) -> Option<u32> {
         (self.delay_ms > 0 && receiver.release_window()).then(|| std::mem::take(&mut self.delay_ms))

@@ -27,7 +27,8 @@ pub(super) struct TransactionalId {
 }
 
 impl TransactionalId {
-    /// Reads its `length` bytes. An id that no record could hold reads as empty, which every coordinator refuses.
+    /// Reads a transactional id of `length` bytes. An id that no record could hold reads as empty, which every
+    /// coordinator refuses.
     pub(super) async fn read(
         broker: &Broker,
         frame: &mut Frame<'_>,

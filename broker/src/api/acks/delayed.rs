@@ -16,7 +16,8 @@ use crate::replica::append::Uncommitted;
 use crate::runtime::lease_beside;
 use crate::telemetry::metrics::Took;
 
-/// Lease of a request with a short response: itself, its first batches, and the task that responds.
+/// Bytes leased for a request with a short response: its state, its first batches, and the task that
+/// responds.
 pub(in crate::api) const DELAYED_BYTES: u64 = 2560;
 /// Batches that [`DELAYED_BYTES`] covers.
 pub(super) const FREE_BATCHES: usize = 8;
@@ -27,7 +28,7 @@ const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(250);
 
 struct Batch {
     uncommitted: Uncommitted,
-    /// Of its error code in the response.
+    /// Position of the batch's error code in the response.
     error_position: usize,
 }
 
@@ -40,11 +41,11 @@ pub(in crate::api) struct DelayedProduce {
     timeout: Duration,
     /// When the last batch was appended.
     began: Instant,
-    /// Counts it in the purgatory's size.
+    /// Counts this request in the purgatory size while it is held.
     waiting: Option<Arc<()>>,
-    /// Of `replies`, for a list beyond [`FREE_BATCHES`].
+    /// Lease from `replies` for a batch list longer than [`FREE_BATCHES`].
     list_lease: Option<Lease>,
-    /// It could not move from `replies` to `streams`.
+    /// Whether the response's memory could not be moved from `replies` to `streams`.
     occupies_replies: bool,
     lease: Lease,
 }
@@ -96,7 +97,7 @@ impl DelayedProduce {
         !self.batches.is_empty()
     }
 
-    /// The request is read and appended; its timeout begins.
+    /// Starts the request's timeout, once the request has been read and appended.
     pub(in crate::api) fn begin(&mut self, broker: &Broker, response: Response, local_us: u32) {
         (self.response, self.took.local_us, self.began) = (response, local_us, Instant::now());
         self.waiting =
@@ -111,7 +112,7 @@ impl DelayedProduce {
         }
     }
 
-    /// Whether it holds memory that other kinds of requests need too.
+    /// Whether the response holds memory that other kinds of requests need too.
     pub(super) fn occupies_replies(&self) -> bool {
         self.occupies_replies
     }

@@ -23,7 +23,7 @@ const MAX_RESPONSES: u16 = 64;
 /// How long responses are still sent after the peer's last request, for a client that has closed only its sending side.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Dropping it discards the outstanding responses.
+/// A connection's queue of delayed produce responses. Dropping it discards the outstanding responses.
 #[derive(Default)]
 pub(in crate::api) struct Pipeline(Option<Arc<Shared>>);
 
@@ -42,9 +42,9 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Box<DelayedProduce>>,
-    /// Those in `waiting` and those that the task has taken. The task ends when it reaches 0.
+    /// The responses in `waiting` plus those that the task has taken. The task ends when this reaches 0.
     unsent: u16,
-    /// The connection reads on once at most so many are unsent.
+    /// The connection resumes reading once at most this many responses are unsent.
     resume_at: u16,
     /// Removed with the last response, so that an idle connection keeps nothing of it.
     task: Option<Task>,
@@ -105,7 +105,7 @@ impl Pipeline {
         self.ready()
     }
 
-    /// Gives the outstanding responses of a connection that ends a moment to be sent.
+    /// Waits briefly for the outstanding responses of a closing connection to be sent.
     pub(in crate::api) async fn linger(&self) {
         let _ = tokio::time::timeout(LINGER, self.drain()).await;
     }
@@ -198,7 +198,7 @@ mod tests {
         fn size_of_task<A, B, F>(_: fn(A, B) -> F) -> usize {
             size_of::<F>()
         }
-        // What it is woken by, its place in the queue, the timer of a connection that lingers.
+        // The waker, the entry in the queue, and the timer of a lingering connection.
         const OTHERWISE_BYTES: usize = 64 + 32 + 256;
         let sum = task_bytes(size_of_task(Responder::run))
             + size_of::<DelayedProduce>()

@@ -30,14 +30,14 @@ use crate::replica::append::{PartitionResponse, PendingBatch, Uncommitted};
 use crate::runtime::watchdog::yield_now;
 use crate::telemetry::metrics::Traffic;
 
-/// The request loop writes the delay of a quota over it.
+/// A placeholder. The request loop overwrites it with the quota's delay.
 const THROTTLE_TIME_MS: i32 = 0;
 /// Bytes of one request after which other connections get a turn.
 const TURN_BYTES: usize = 512 << 10;
 /// First version whose clients may send zstd (KIP-110).
 const FIRST_ZSTD: i16 = 7;
 
-/// Reads one produce request, behind its correlation id, and appends its batches. `None`: the client wants no response
+/// Reads one produce request, after its correlation id, and appends its batches. `None`: the client wants no response
 /// (acks=0). A cluster member passes `delayed`, which collects the batches that the response must wait for.
 pub(in crate::api) async fn stream(
     broker: &Arc<Broker>,
@@ -152,7 +152,7 @@ pub(in crate::api) async fn stream(
     }
 }
 
-/// Asks the current ACLs: a slow sender must not keep old ones in memory.
+/// Checks against the current ACLs, so that a slow sender does not keep an old metadata image in memory.
 fn may_write(broker: &Broker, context: &RequestContext, resource: Resource<'_>) -> Result<(), ErrorCode> {
     broker.authorizer.access(&context.connection, context.api).check(Operation::Write, resource)
 }
@@ -190,7 +190,7 @@ impl Target<'_> {
     }
 }
 
-/// Reads the `length` bytes of one partition and appends them; what is wrong with them goes into the response.
+/// Reads the `length` bytes of one partition and appends them. Validation errors go into the response.
 async fn one_batch(
     broker: &Arc<Broker>,
     frame: &mut Frame<'_>,
@@ -209,7 +209,7 @@ async fn one_batch(
     }
 }
 
-/// What can be decided before the body is read.
+/// Runs the checks that do not need the batch's body.
 async fn admit<'a>(
     broker: &'a Broker,
     frame: &mut Frame<'_>,
@@ -262,7 +262,7 @@ async fn admit<'a>(
         return refuse(ErrorCode::INVALID_RECORD, text);
     }
     if header.is_transactional() && target.transactional_id.is_none() {
-        // Without a transactional id nobody may write it.
+        // Nobody is authorized to write a transactional batch without a transactional id.
         return refuse(
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             "a transactional batch without a transactional id".to_string(),
@@ -296,11 +296,11 @@ async fn admit<'a>(
     Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard, awaits_replicas)))
 }
 
-/// The responses of a request, in its order.
+/// The partition responses of a request, in the request's order.
 struct Responses<'a> {
     replies: &'a Budget,
     version: i16,
-    /// `None` where the client wants none.
+    /// The encoded response, or `None` if the client wants no response (acks=0).
     bytes: Option<Growing>,
     first_error: Option<ErrorCode>,
 }
@@ -310,8 +310,8 @@ impl Responses<'_> {
         self.bytes.as_ref().is_some_and(Growing::is_leased)
     }
 
-    /// Waits for memory where it must: no batch is held here, but the responses so far are, so the wait is limited, and
-    /// requests that fill the share with responses end instead of waiting for each other.
+    /// Appends to the response, waiting for memory if necessary. No batch is held here, but the response so far is. The wait
+    /// therefore has a timeout, so requests that fill the budget with responses fail instead of deadlocking.
     async fn put(
         &mut self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
@@ -322,7 +322,7 @@ impl Responses<'_> {
         }
     }
 
-    /// As [`Responses::put`], for what always can be encoded.
+    /// Like [`Responses::put`], for an encoder that cannot fail.
     async fn write(&mut self, encode: impl Fn(&mut dyn Sink)) -> Result<(), ConnectionError> {
         self.put(|w| {
             encode(w);

@@ -1,11 +1,11 @@
 //! Fetch: the response is a list of headers and file ranges. Records are sent with `sendfile`; they enter this process only
 //! with TLS, and where a range is small.
 //!
-//! Method: the partitions of the session (or of the request) are asked for file ranges until the bytes run out; if
-//! that is less than the client's minimum, the request waits with its partitions watched and asks again when one of them
-//! grows. Invariants: headers are built under a lease of the `fetch` share, and whoever holds one waits for its peer only;
-//! a request that waits for data or for that share holds a lease of the `waiting` term, which is never waited for: where
-//! `max.waiting.requests` wait already, the response has what is available, with a throttle time.
+//! Method: file ranges are collected from the partitions of the session (or of the request) up to the byte limit. If they are
+//! less than the client's minimum, the request watches its partitions and tries again when one of them grows. Invariants:
+//! headers are built under a lease of the `fetch` budget, whose holder waits only for its peer. A request that waits for data or
+//! for that budget holds a lease of the `waiting` budget, which is never waited for. If `max.waiting.requests` requests are
+//! already waiting, the response has what is available, with a throttle time.
 
 mod follower;
 mod response;
@@ -33,7 +33,8 @@ use crate::replica::subscription::{Changes, POSITION_BYTES};
 use crate::runtime::lease_or_retry;
 use crate::runtime::lease_with_timeout;
 
-/// Most bytes of records in one response, whatever client and broker allow: with its headers it must fit the frame's size field.
+/// The maximum bytes of records in one response, whatever the client and the broker allow. With its headers, the response must
+/// fit the frame's size field.
 const MOST_RECORD_BYTES: i32 = i32::MAX - (512 << 20);
 
 /// From this version on a consumer may read from followers (KIP-392).
@@ -46,12 +47,11 @@ const MAX_NAME_BYTES: usize = 249;
 pub(crate) const PREPAID_BYTES: usize = 192;
 /// Plans up to this size do not wait for larger ones.
 const SMALL_PLAN_BYTES: u64 = 16 * 1024;
-/// Throttle time of a response that should have waited.
+/// The throttle time of a response to a fetch that was not allowed to wait.
 const THROTTLE: Duration = Duration::from_millis(500);
 
-/// Handles one fetch request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
-    // Also responses that name no topic are covered by the check of each plan.
+    // The check of each fetch plan also covers responses that name no topic.
     request.authorized();
     let broker = Arc::clone(&request.broker);
     let fetch = request.decode(FetchRequest::decode)?;
@@ -100,7 +100,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                         lease
                     }
                     (None, Context::Incremental(_)) => return nothing_new(&request, &context, &params).await,
-                    // All partitions must be named. What it wants lies under the request's lease meanwhile.
+                    // The response must name all partitions, so wait for the memory. The request's own lease covers the wanted
+                    // partitions meanwhile.
                     _ => lease_with_timeout(share, needs.plan_bytes, holder).await?,
                 }
             }
@@ -130,7 +131,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         }
         drop(plan);
         let (began, _counted) = (Instant::now(), broker.telemetry.metrics.waiting_fetch());
-        // After a timeout too, the plan is made once more.
+        // The fetch is planned once more, even after a timeout.
         if tokio::time::timeout_at(params.deadline.into(), changes.wait()).await.is_err() {
             broker.telemetry.metrics.expired_fetches.inc();
         }
@@ -138,7 +139,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
 }
 
-/// A broker in a consumer's rack, if the consumer is to be sent there. It stands for the rack while the fetch waits.
+/// A broker in a consumer's rack, if the consumer is to be sent there. The broker represents the rack while the fetch waits.
 fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
     let selects = broker.role.member().is_some_and(|member| member.leaders.selects_by_rack);
     if !selects || rack.is_empty() || broker.rack.as_deref() == Some(rack) {
@@ -179,7 +180,8 @@ fn make_plan(
     )
 }
 
-/// The check of one plan. It covers every partition that is read, so a revoked ACL stops incremental and waiting fetches.
+/// Returns the authorization check for one fetch plan. It covers every partition that is read, so a revoked ACL stops
+/// incremental and waiting fetches.
 fn authorize(request: &Request, is_follower: bool) -> impl Fn(&TopicKey) -> Result<(), ErrorCode> {
     let access = request.access();
     move |key| {
@@ -209,7 +211,7 @@ impl FetchParams {
             connection: request.connection.id,
             version: request.version,
             read_committed: fetch.isolation_level == 1,
-            // More than there may be in a response is never there.
+            // A minimum above the response's maximum could never be reached.
             min_bytes: (fetch.min_bytes.max(0) as u64).min(max_bytes),
             max_bytes,
             deadline: Instant::now() + Duration::from_millis(fetch.max_wait_ms.max(0) as u64),
@@ -217,18 +219,18 @@ impl FetchParams {
         }
     }
 
-    /// How long the client is asked to stay away where it may not wait here.
+    /// The throttle time for a client whose fetch may not wait on the broker.
     fn throttle(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).min(THROTTLE)
     }
 }
 
-/// Memory of a request in its two states.
+/// The memory that a fetch request needs in each of its two states.
 #[derive(Clone, Copy)]
 struct Needs {
-    /// While the response is made and sent.
+    /// Bytes needed while the response is built and sent.
     plan_bytes: u64,
-    /// While it waits.
+    /// Bytes needed while the request waits.
     waiting_bytes: u64,
 }
 
@@ -243,10 +245,10 @@ impl Needs {
         let (most, own) = match context {
             Context::Incremental(_) => (count.min(MAX_INCREMENTAL_RESULTS), 0),
             Context::Full(_) => (count, 0),
-            // What it wants is its own.
+            // Without a session, the request itself is charged for its partition list.
             Context::Sessionless(_) => (count, count * (size_of::<Cached>() + POSITION_BYTES) + names),
         };
-        // The response that is being built, and the few results that it began with.
+        // Count the results of the response being built, plus the few that the list started with.
         let results = (most + FEW_RESULTS) * RESULT_BYTES + names.min(most * MAX_NAME_BYTES);
         Needs {
             plan_bytes: (RESPONSE_BYTES + results + own) as u64,
@@ -255,11 +257,11 @@ impl Needs {
     }
 }
 
-/// Leave to wait, unless as many wait as may.
+/// Takes the lease that allows a fetch to wait. Returns `None` if the limit on waiting requests is reached.
 fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
     let waiting = &request.broker.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
-    // Those that take the place of several leave a quarter to those that take one.
+    // Large requests must leave a quarter of the budget to requests of the usual size.
     let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
     let fits = !is_large || waiting.used() + needs.waiting_bytes <= waiting.limit() / 4 * 3;
     let lease = fits.then(|| waiting.try_lease(needs.waiting_bytes, holder).ok()).flatten();
@@ -285,7 +287,7 @@ fn note_limit(request: &Request, property: Option<&'static str>) {
     );
 }
 
-/// The empty response to a client that is over its quota. Only an incremental session goes on.
+/// The empty response to a client that is over its quota. Only an incremental session is kept.
 fn over_quota(request: &Request, context: &Context) -> Result<Response, ConnectionError> {
     let mut session_id = context.session_id();
     if matches!(context, Context::Full(_)) {
@@ -309,8 +311,8 @@ async fn nothing_new(
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// Memory of a request's partitions as they are decoded and as a session has them, and `extra_bytes` for each: at least
-/// that of sorting them.
+/// The memory for a request's partitions, decoded and in session form, plus `extra_bytes` for each. The result is at least the
+/// memory for sorting them.
 fn session_request_bytes(fetch: &FetchRequest, extra_bytes: usize) -> usize {
     let partitions: usize = fetch.topics.iter().map(|topic| topic.partitions.len()).sum();
     let forgotten: usize = fetch.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum();

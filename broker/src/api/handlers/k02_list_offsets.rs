@@ -35,7 +35,7 @@ const FIRST_WITH_NOT_AVAILABLE: i16 = 5;
 /// "No offset" and "no timestamp" in a response.
 const NONE: i64 = -1;
 const NO_EPOCH: i32 = -1;
-/// `replica_id` of a client; a replica, or a tool that plays one, sees up to the log end.
+/// The `replica_id` of a client. A replica, or a tool that acts as one, sees offsets up to the log end.
 const CONSUMER: i32 = -1;
 /// `replica_id` of a tool that compares replicas; followers respond to it too.
 const DEBUGGER: i32 = -2;
@@ -61,7 +61,6 @@ impl Found {
     }
 }
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ListOffsetsRequest::decode)?;
     request.authorized();
@@ -186,7 +185,7 @@ async fn list_segments(
     response(ErrorCode::NONE, offsets.iter().rev().skip(skipped).take(count).copied().collect())
 }
 
-/// The partitions that are named more than once, in order.
+/// The partitions that the request names more than once, sorted.
 fn repeated(asked: &ListOffsetsRequest) -> Vec<(&str, i32)> {
     let all = asked.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.partition_index))
@@ -226,7 +225,7 @@ async fn find_offset(
     if !(role.is_leader || (asked.replica_id == DEBUGGER && partition.is_replicated())) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    // Offsets must not go back after an election (KIP-207). Asked before the high watermark is read.
+    // Offsets must not go back after an election (KIP-207). This is checked before the high watermark is read.
     let is_behind = asked.replica_id == CONSUMER && !partition.has_current_high_watermark();
     let last_fetchable = match (asked.replica_id, asked.isolation_level) {
         (CONSUMER, READ_COMMITTED) => partition.last_stable_offset().get(),
@@ -272,7 +271,7 @@ async fn find_offset(
     }
 }
 
-/// `waits` is whether the request already has a place among those that wait.
+/// `waits` is whether the request has already moved to the budget of waiting requests.
 async fn look_up(
     request: &mut Request,
     waits: &mut bool,
@@ -323,7 +322,7 @@ async fn look_up(
     })
 }
 
-/// What a client takes as an order to ask again.
+/// The error code that makes a client of this version retry.
 fn try_again(version: i16) -> ErrorCode {
     if version >= FIRST_WITH_NOT_AVAILABLE {
         ErrorCode::OFFSET_NOT_AVAILABLE

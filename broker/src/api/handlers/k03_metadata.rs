@@ -26,17 +26,16 @@ use crate::broker::Broker;
 use crate::replica::is_internal;
 use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
-/// First version in which topics can be asked for by id; the field is there two versions before.
+/// The first version in which topics can be requested by id. The field exists two versions earlier.
 const FIRST_BY_ID: i16 = 12;
 /// First version whose clients know LISTENER_NOT_FOUND.
 const FIRST_WITH_LISTENER_ERROR: i16 = 6;
 
-/// Topics that are created on demand at once.
+/// The maximum number of topics that are auto-created at once.
 const CREATED_AT_ONCE: usize = 64;
-/// Memory of one of them while it is created.
+/// The memory for one topic while it is auto-created.
 const CREATION_BYTES: usize = 2048;
 
-/// Handles one metadata request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let broker = Arc::clone(&request.broker);
     let version = request.version;
@@ -124,7 +123,8 @@ fn once_each(topics: &mut Vec<MetadataRequestTopic>) {
     topics.dedup_by(|a, b| a.topic_id == b.topic_id && a.name == b.name);
 }
 
-/// Creates the named topics that do not exist, where the client may. What fails stays unknown in the response.
+/// Creates the named topics that do not exist, if the client is authorized. A topic whose creation fails is reported as
+/// unknown.
 async fn create_missing(
     request: &Request,
     access: &Access,
@@ -155,7 +155,7 @@ async fn create_missing(
     Ok(())
 }
 
-/// Some names that no topic has and one may have, and what is behind them.
+/// Returns the next batch of missing topic names that may be created, and the rest of `asked`.
 fn some_missing<'a>(
     image: &MetadataImage,
     asked: &'a [MetadataRequestTopic],
@@ -174,10 +174,10 @@ fn some_missing<'a>(
     (missing, &[])
 }
 
-/// What the parts of a response are made from.
+/// The state from which the parts of a response are encoded.
 struct Body {
     access: Access,
-    /// Missing topics were to be created.
+    /// Whether missing topics were to be auto-created.
     creates: bool,
     broker: Arc<Broker>,
     listener: usize,
@@ -220,7 +220,8 @@ impl Body {
         put_array_len(w, flexible, Some(topic_count))
     }
 
-    /// The head of the response to a request that names topics by id in a version that has the field and not its meaning.
+    /// Writes the start of the error response to a request that names topics by id, in a version that has the field but
+    /// does not support it.
     fn head_of_refusal(&self, w: &mut dyn Sink, topic_count: usize) -> Result<(), EncodeError> {
         let flexible = self.is_flexible();
         put_i32(w, 0);
@@ -263,7 +264,7 @@ impl Body {
         if let Some(topic) = resource(image, asked).filter(|topic| !self.may_see(image, *topic)) {
             return MetadataResponseTopic {
                 error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-                // An id must not reveal its name.
+                // A request by id must not reveal the topic's name.
                 name: asked.name.clone().filter(|_| asked.topic_id.is_zero()),
                 topic_id: asked.topic_id,
                 is_internal: self.access.allows(Operation::Describe, topic) && is_internal(topic.name()),

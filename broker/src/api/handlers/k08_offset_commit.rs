@@ -1,7 +1,7 @@
 //! OffsetCommit: offsets of a group, by topic name or (from version 10) topic id.
 //!
 //! Method: partitions that are denied or do not exist get their results here, the others go to the group's shard as one command. In the
-//! response a topic's refused partitions stand before the others, and refused topics before the others, as in Kafka.
+//! response a topic's refused partitions come before the others, and refused topics before the others, as in Kafka.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -25,16 +25,15 @@ use crate::broker::Broker;
 use crate::coordinators::errors::group_result;
 use crate::security::authorizer::Access;
 
-/// From this version on topics go by id.
+/// From this version on, topics are identified by id.
 const FIRST_BY_ID: i16 = 10;
 /// From this version on a member of the consumer protocol may commit.
 const FIRST_WITH_MEMBER_EPOCH: i16 = 9;
 /// Up to this version a request has a retention time.
 const LAST_WITH_RETENTION: i16 = 4;
-/// Memory of one offset on its way into the log, beside its names: as a command, a record, a change, a result.
+/// The memory for one committed offset, excluding its names: its command, record, state change and result.
 const OFFSET_BYTES: usize = 512;
 
-/// Handles one commit.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(OffsetCommitRequest::decode)?;
     request.lease_more(work_bytes(&request, &asked)).await?;
@@ -127,13 +126,13 @@ fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {
     count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
 }
 
-/// A commit's topics, sorted by what becomes of them.
+/// A commit's topics, split into refused and accepted partitions.
 struct Sorted {
-    /// Decided without the coordinator.
+    /// The results that are decided without the coordinator.
     refused: Vec<OffsetCommitResponseTopic>,
-    /// For each topic of `command` its future result.
+    /// The pending result for each topic of `command`.
     accepted: Vec<OffsetCommitResponseTopic>,
-    /// For the coordinator.
+    /// The offsets to send to the coordinator.
     command: Vec<OffsetCommitTopic>,
 }
 
@@ -199,7 +198,7 @@ fn sort(
     sorted
 }
 
-/// Refused partitions first; where there are any, a topic has one entry however often it was named.
+/// Merges the results, refused partitions first. If there are any, each topic gets one entry, however often the request named it.
 fn merge(
     refused: Vec<OffsetCommitResponseTopic>,
     accepted: Vec<OffsetCommitResponseTopic>,

@@ -24,20 +24,19 @@ use crate::security::authorizer::Access;
 
 /// From this version on a request names several groups.
 const FIRST_WITH_GROUPS: i16 = 8;
-/// From this version on topics go by id.
+/// From this version on, topics are identified by id.
 const FIRST_BY_ID: i16 = 10;
-/// From this version on there is an error for all of a group.
+/// From this version on, the response has a group-level error code.
 const FIRST_WITH_GROUP_ERROR: i16 = 2;
 /// From this version on an offset has its leader epoch.
 const FIRST_WITH_EPOCH: i16 = 5;
-/// What stands for an offset that is not committed.
+/// The offset that is reported if none is committed.
 const NO_OFFSET: i64 = -1;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(OffsetFetchRequest::decode)?;
     let version = request.version;
-    // One group after the other.
+    // Groups are encoded one at a time, so lease for the largest.
     let groups = asked.groups.iter().filter_map(|group| group.topics.as_ref().map(Vec::len));
     let most = groups.chain(asked.topics.as_ref().map(Vec::len)).max().unwrap_or(0);
     request.lease_more(most.saturating_mul(size_of::<AskedTopic<'_>>())).await?;
@@ -55,7 +54,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_with_items(groups, |part, w| body.encode(part, w, &asked)).await?))
 }
 
-/// The partitions of one topic that are asked for, in the words of any version.
+/// The requested partitions of one topic, independent of the request version.
 struct AskedTopic<'a> {
     /// `None` if the id is not known.
     name: Option<&'a str>,
@@ -158,7 +157,7 @@ impl Body<'_> {
     ) -> Result<ErrorCode, EncodeError> {
         let failed = |w: &mut dyn Sink, code| {
             match &topics {
-                // Here the error has no place of its own.
+                // This version has no group-level error code, so each partition carries the error.
                 Some(topics) if self.version < FIRST_WITH_GROUP_ERROR => self.refused(w, topics, code)?,
                 _ => put_array_len(w, self.is_flexible(), Some(0))?,
             }
@@ -295,7 +294,7 @@ impl Body<'_> {
         is_unstable: impl Fn(&str, i32) -> bool,
     ) -> Result<(), EncodeError> {
         let id_of = |name: &str| self.image.topics().by_name(name).map(|topic| topic.id());
-        // Where topics go by id, one that has none any more is omitted.
+        // If topics are identified by id, a topic that no longer has an id is omitted.
         let is_included =
             |name: &str| (self.version < FIRST_BY_ID || id_of(name).is_some()) && self.may_describe(name);
         let count = offsets.by_topic().filter(|(name, _)| is_included(name)).count();

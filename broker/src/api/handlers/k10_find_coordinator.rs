@@ -1,7 +1,7 @@
-//! FindCoordinator: where the coordinator of a group or transactional id is: on the leader of its partition.
+//! FindCoordinator: locates the coordinator of a group or transactional id, which is the leader of the id's partition.
 //!
-//! Method: the first look-up creates the coordinator's topic; every one waits a little for the id's partition to be
-//! loaded, so that a client that learns of the coordinator finds it ready.
+//! Method: the first lookup creates the coordinator's topic. Every lookup waits briefly for the id's partition to load,
+//! so that a client that learns of the coordinator finds it ready.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,10 +33,9 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// Key type of a share group's partition.
 const SHARE: i8 = 2;
-/// Longest wait for partitions that are being loaded; after it their groups respond that they are loading.
+/// The longest wait for partitions that are loading. After it, their groups respond that they are loading.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(FindCoordinatorRequest::decode)?;
     let version = request.version;
@@ -83,7 +82,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             SHARE if is_share_key(key, version) => {
                 locate(SHARE_STATE_TOPIC, key, broker.share_states.home(key).is_ok())
             }
-            // An invalid key gets no text, unlike a type that nobody knows.
+            // An invalid key gets no error message, unlike an unknown key type.
             SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None, node: None },
             _ => {
                 let code = ErrorCode::INVALID_REQUEST;
@@ -121,7 +120,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         };
         return Ok(Some(request.respond(|w| response.encode(w, version)).await?));
     }
-    // Coordinator by coordinator: each repeats host and port, and a request may name very many.
+    // Encode one coordinator at a time: each repeats the host and port, and a request may name very many keys.
     let flexible = ApiKey::FindCoordinator.is_flexible(version);
     let encode = |part, w: &mut dyn Sink| -> Result<(), EncodeError> {
         match part {
@@ -139,7 +138,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_with_items(keys.len(), encode).await?))
 }
 
-/// What a client needs to look a key up.
+/// The operation and resource that a client must be authorized for to look up a key.
 fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
     match key_type {
         GROUP => (Operation::Describe, Resource::Group(key)),
@@ -148,7 +147,7 @@ fn rule(key_type: i8, key: &str) -> (Operation, Resource<'_>) {
     }
 }
 
-/// Whether it has the form `group:topicId:partition`, in a version that has share keys.
+/// Whether `key` has the form `group:topicId:partition`, in a version that has share keys.
 fn is_share_key(key: &str, version: i16) -> bool {
     let mut parts = key.rsplitn(3, ':');
     version >= FIRST_WITH_SHARE_KEYS
@@ -157,7 +156,7 @@ fn is_share_key(key: &str, version: i16) -> bool {
         && parts.next().is_some_and(|it| !it.trim().is_empty())
 }
 
-/// Id, host and port.
+/// A node's id, host and port.
 type Node<'a> = (i32, &'a str, i32);
 
 struct Found<'a> {
@@ -177,8 +176,8 @@ fn text_of(code: ErrorCode) -> &'static str {
     }
 }
 
-/// Creates the coordinator's topic if it is not there, and waits for the partitions of the ids, where that keeps no other
-/// request from its memory.
+/// Creates the coordinator's topic if it is missing. Then waits for the partitions of `ids` to load, unless waiting would
+/// hold memory that other requests need.
 async fn make_ready<C: runtime::Coordinator>(
     request: &mut Request,
     coordinator: &Runtime<C>,

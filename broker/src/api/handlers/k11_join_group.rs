@@ -1,7 +1,7 @@
 //! JoinGroup: a member asks to be in the next generation and waits until it has formed.
 //!
 //! Method: the leader's response names every member with its metadata; it is encoded from the shared byte strings of the
-//! group. Where there is no memory for it at once, they are let go of during the wait and asked for again.
+//! group. If no memory is free for the response, the strings are released during the wait and read again afterwards.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::api::response::Response;
 use crate::coordinators::errors::group_result;
 use crate::coordinators::groups::kept;
 
-/// Memory of one protocol of a request beside its own bytes: decoded, as a command, as the member keeps it.
+/// The memory for one protocol of a request, excluding its own bytes: decoded, in the command, and in the member's
+/// state.
 const PROTOCOL_BYTES: usize = 320;
 
 /// Responds to one member, possibly after a wait.
@@ -61,7 +62,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             return Ok(Some(response));
         }
     }
-    // The generation that the response is about has gone while it waited: the leader joins again.
+    // The response's generation ended while the response waited for memory, so the leader must rejoin.
     refuse(&request, response.member_id.to_string(), ErrorCode::REBALANCE_IN_PROGRESS).await
 }
 
@@ -159,7 +160,7 @@ mod tests {
         assert_eq!(host("127.0.0.1"), "/127.0.0.1");
         assert_eq!(host("::1"), "/0:0:0:0:0:0:0:1");
         assert_eq!(host("2001:db8::ff00:42"), "/2001:db8:0:0:0:0:ff00:42");
-        // A client of IPv4 on a socket for both.
+        // An IPv4 client on a dual-stack socket.
         assert_eq!(host("::ffff:10.1.2.3"), "/10.1.2.3");
     }
 }

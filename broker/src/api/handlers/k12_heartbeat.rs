@@ -1,4 +1,4 @@
-//! Heartbeat: a member is alive, and hears whether its group rebalances.
+//! Heartbeat: a member reports that it is alive, and learns whether its group is rebalancing.
 
 use std::sync::Arc;
 
@@ -12,7 +12,6 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::coordinators::errors::group_code;
 
-/// Handles one heartbeat.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(HeartbeatRequest::decode)?;
     let broker = Arc::clone(&request.broker);

@@ -17,7 +17,6 @@ const FIRST_WITH_MEMBERS: i16 = 3;
 /// Memory of one member of a request: as a command and as a result.
 const MEMBER_BYTES: usize = 320;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(LeaveGroupRequest::decode)?;
     request.lease_more(asked.members.len().saturating_mul(MEMBER_BYTES)).await?;

@@ -1,7 +1,7 @@
-//! SyncGroup: the leader brings the assignment, every member waits for its own.
+//! SyncGroup: the leader sends the assignments, and every member waits for its own.
 //!
-//! Method: as with JoinGroup, an assignment for which there is no memory at once is let go of during the wait and asked
-//! for again.
+//! Method: as with JoinGroup, if no memory is free for the response, the assignment is released during the wait and
+//! read again afterwards.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::coordinators::groups::kept;
 
 /// From this version on a member names the group's protocol.
 const FIRST_WITH_PROTOCOL: i16 = 5;
-/// Memory of one assignment of a request beside its own bytes.
+/// Memory of one assignment of a request excluding its own bytes.
 const ASSIGNMENT_BYTES: usize = 256;
 
 /// Responds to one member, possibly after a wait.
@@ -72,7 +72,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 }
 
 fn work_bytes(asked: &SyncGroupRequest) -> usize {
-    // The assignments are held once more as the group's, in the record and in its batch.
+    // The assignments are also copied into the group's state, the record and the record's batch.
     asked.assignments.iter().map(|it| ASSIGNMENT_BYTES + it.member_id.len() + 4 * it.assignment.len()).sum()
 }
 

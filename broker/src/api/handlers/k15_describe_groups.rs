@@ -20,10 +20,9 @@ use crate::api::response::{Part, Response};
 use crate::coordinators::errors::{group_code, group_result};
 use crate::security::authorizer::Access;
 
-/// From this version on an error has a text.
+/// From this version on, an error has a message.
 const FIRST_WITH_MESSAGE: i16 = 6;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeGroupsRequest::decode)?;
     let broker = Arc::clone(&request.broker);

@@ -1,6 +1,6 @@
 //! ListGroups: the groups of all shards, filtered by state and type.
 //!
-//! Method: the groups are written one by one under their shards' locks; how many there were is put in front afterwards.
+//! Method: the groups are written one by one under their shards' locks. Their count is written in front afterwards.
 
 use std::sync::Arc;
 
@@ -15,7 +15,6 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::coordinators::errors::group_code;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ListGroupsRequest::decode)?;
     let broker = Arc::clone(&request.broker);
@@ -50,7 +49,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 list([group.group_id(), group.group_type(), group.state(), group.group_type()]);
             }
             match listed {
-                // Its groups are somewhere else, or nowhere for now.
+                // The shard's groups have another coordinator, or none for now.
                 Ok(()) | Err(GroupError::NotCoordinator) => {}
                 Err(error) => code = group_code(&error),
             }

@@ -44,8 +44,9 @@ pub(crate) fn response(
     }
 }
 
-/// Why a request is refused: its software has no legal name, it names only one of cluster and node, or it is
-/// meant for another cluster or node, which its client shall look for from the start again (KIP-1242).
+/// The error for a request that is refused: its software name or version is invalid, it names only one of
+/// cluster and node, or it is meant for another cluster or node. In the last case the client must rebootstrap
+/// (KIP-1242).
 fn refusal(asked: &ApiVersionsRequest, version: i16, broker: &Broker) -> Option<ErrorCode> {
     let is_named =
         is_legal_name(&asked.client_software_name) && is_legal_name(&asked.client_software_version);

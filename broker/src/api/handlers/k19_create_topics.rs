@@ -27,22 +27,22 @@ use crate::security::authorizer::Access;
 use crate::security::quotas::Mutations;
 use crate::telemetry::audit::Caller;
 
-/// Most topics that the controller is asked to create at once.
+/// The maximum number of topics in one command to the controller.
 const TOPICS_AT_ONCE: usize = 64;
-/// Where these have long configs there are fewer, so that they take no more than this.
+/// The maximum memory of one command. Topics with long configs are sent in smaller groups to stay within it.
 const BYTES_AT_ONCE: usize = 128 * 1024;
-/// A topic while it is decided on, encoded and replayed, without its partitions and configs.
+/// The memory for a topic while it is validated, encoded and replayed, excluding its partitions and configs.
 const TOPIC_BYTES: usize = 1024;
-/// A config of it, beside its name and value, which are held once in each state.
+/// The memory for one topic config, excluding its name and value, which are held once in each stage.
 const CONFIG_BYTES: usize = 768;
-/// A manual assignment of one partition.
+/// The memory for the manual assignment of one partition.
 const ASSIGNMENT_BYTES: usize = 256;
-/// The description of one created topic.
+/// The memory for the description of one created topic.
 const DESCRIPTION_BYTES: usize = 48 * 1024;
 
-/// What became of one topic of the request.
+/// The result for one topic of the request.
 struct Outcome {
-    /// Its place in the request.
+    /// The topic's index in the request.
     topic: usize,
     error_code: ErrorCode,
     message: Option<String>,
@@ -85,7 +85,7 @@ pub(crate) async fn handle(
 }
 
 impl Outcome {
-    /// Its message is added when it is encoded.
+    /// The outcome for a denied topic. The error message is added when the response is encoded.
     fn denied(topic: usize, error_code: ErrorCode) -> Self {
         Outcome {
             topic,
@@ -113,7 +113,7 @@ fn order(topics: &[CreatableTopic]) -> Vec<usize> {
     order
 }
 
-/// How many of `rest` are created now: those of one name are not parted.
+/// How many topics of `rest` go into the next command. Entries with the same name stay together.
 fn portion(asked: &CreateTopicsRequest, rest: &[usize]) -> usize {
     let (mut count, mut bytes) = (0, 0);
     let mut names: HashSet<&str> = HashSet::new();
@@ -141,7 +141,7 @@ fn work_bytes(topic: &CreatableTopic) -> usize {
         + topic.assignments.iter().map(|it| ASSIGNMENT_BYTES + 8 * it.broker_ids.len()).sum::<usize>()
 }
 
-/// Has some of the topics created, and notes what became of them.
+/// Has the controller create the topics at `indexes`, and records their outcomes.
 async fn create(
     request: &Request,
     role: &StandaloneRole,
@@ -151,7 +151,7 @@ async fn create(
     outcomes: &mut Vec<Outcome>,
 ) -> Result<(), ConnectionError> {
     let topics = || indexes.iter().filter_map(|index| asked.topics.get(*index));
-    // The controller's as much as ours: it works on when the connection is gone.
+    // The lease is shared with the controller, which continues if the connection closes.
     let work = Arc::new(request.lease_some(topics().map(work_bytes).sum()).await?);
     let portion = CreateTopicsRequest {
         topics: topics().cloned().collect(),

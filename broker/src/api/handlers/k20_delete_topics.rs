@@ -16,7 +16,7 @@ use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 use crate::security::authorizer::denial_message;
 
-/// A topic of a request: deduplicated, as a record and as a result.
+/// The memory for one topic of a request: in the deduplication set, as a record and as a result.
 const TOPIC_BYTES: usize = 768;
 
 /// Deletes the topics and responds once they are no longer served.

@@ -102,7 +102,7 @@ fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed
     all
 }
 
-/// The directory in whose turn the request runs.
+/// The log directory in whose disk queue the request runs.
 fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQueues>> {
     let mut named = asked
         .topics
@@ -114,7 +114,7 @@ fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQ
 }
 
 fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
-    // All starts first: those of one directory are written together then.
+    // Move all log start offsets first, so that those of one directory are written together.
     let asked_partitions =
         || asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let moved: Vec<Moved> = asked_partitions()

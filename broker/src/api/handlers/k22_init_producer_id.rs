@@ -11,7 +11,6 @@ use crate::api::response::Response;
 use crate::api::transactional::{fenced_since, run};
 use crate::security::authorizer::Access;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(InitProducerIdRequest::decode)?;
     let expected = Producer { id: asked.producer_id, epoch: asked.producer_epoch };

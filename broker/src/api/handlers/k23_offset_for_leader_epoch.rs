@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch: where a leader epoch ends, by which a client finds out whether its log was cut.
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch, from which a client detects log
+//! truncation.
 
 use weir_metadata::acl::{Operation, Resource};
 use weir_protocol::messages::ErrorCode;

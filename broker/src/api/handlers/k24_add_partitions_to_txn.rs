@@ -16,13 +16,13 @@ use crate::api::transactional::fenced_since;
 use crate::replica::is_internal;
 
 const FIRST_FROM_BROKERS: i16 = 4;
-/// Memory of a topic or partition beside its name: in the command, the record and the response.
+/// Memory of a topic or partition excluding its name: in the command, the record and the response.
 const ITEM_BYTES: usize = 192;
-/// Transactions of one request that wait for replication at the same time, and the futures of one of them.
+/// How many transactions of one request wait for replication at the same time, and the memory for the futures of
+/// each.
 const CONCURRENT_ADDS: usize = 64;
 const ADD_BYTES: usize = 1536;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(AddPartitionsToTxnRequest::decode)?;
     let is_from_client = request.version < FIRST_FROM_BROKERS;

@@ -12,7 +12,6 @@ use crate::api::response::Response;
 use crate::api::transactional::fenced_since;
 use crate::coordinators::groups::OFFSETS_TOPIC;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(AddOffsetsToTxnRequest::decode)?;
     let prepared = request.prepare_to_replicate();

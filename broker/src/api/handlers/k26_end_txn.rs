@@ -12,7 +12,6 @@ use crate::api::transactional::{fenced_since, run};
 /// From this version on, the response has the epoch of the next transaction (KIP-890).
 const FIRST_WITH_EPOCH_BUMP: i16 = 5;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(EndTxnRequest::decode)?;
     let command = TransactionCommand::End {

@@ -16,7 +16,6 @@ use crate::coordinators::transactions::{LocalMarkers, MarkerWrite};
 /// Memory of a marker, topic or partition in the response, in vectors that double.
 const ITEM_BYTES: usize = 256;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(WriteTxnMarkersRequest::decode)?;
     let topics = asked.markers.iter().flat_map(|marker| &marker.topics);

@@ -18,14 +18,13 @@ use crate::coordinators::errors::group_result;
 const FIRST_WITH_ABORTABLE: i16 = 4;
 /// From this version on, the request adds its partition to the transaction (KIP-890).
 const FIRST_WITH_EPOCH_BUMP: i16 = 5;
-/// From this version on, topics go by id, and clients know the errors of KIP-848.
+/// From this version on, topics are identified by id, and clients know the errors of KIP-848.
 const FIRST_BY_ID: i16 = 6;
 /// The version of OffsetCommit whose rules apply.
 const COMMIT_VERSION: i16 = 9;
-/// Memory of one offset on its way into the log, beside its names.
+/// The memory for one offset while it is committed, excluding its names.
 const OFFSET_BYTES: usize = 512;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(TxnOffsetCommitRequest::decode)?;
     request.lease_more(work_bytes(&request, &asked)).await?;
@@ -57,7 +56,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 }
 
 fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
-    /// The longest name behind a topic id.
+    /// The longest topic name that a topic id can resolve to.
     const NAME_BYTES: usize = 249;
     let (mut count, mut names_bytes) = (asked.topics.len(), 0);
     for topic in &asked.topics {
@@ -139,7 +138,7 @@ async fn commit(
     let admitted =
         broker.transactions.admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch).await;
     let guard = admitted.map_err(|code| match code {
-        // The client would take it to mean the group's coordinator.
+        // The client would take NOT_COORDINATOR to refer to the group coordinator.
         ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         ErrorCode::CONCURRENT_TRANSACTIONS if !bumps_epoch => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         code => code,

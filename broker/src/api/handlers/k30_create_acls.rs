@@ -15,7 +15,8 @@ use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 use crate::cluster::random_uuid;
 
-/// An ACL of a request without its texts: as a record, encoded, and as a result with a message.
+/// The memory for one ACL of a request, excluding its strings: as a record, encoded, and as a result with a
+/// message.
 const ACL_BYTES: usize = 768;
 
 /// Kafka's error for a request that alters ACLs which nothing would enforce.

@@ -16,11 +16,11 @@ use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 use crate::runtime::watchdog::yield_now;
 
-/// The result of a filter with its message.
+/// The memory for the result of one filter, including its message.
 const FILTER_BYTES: usize = 128;
-/// One match in a list that grows by doubling.
+/// The memory for one match in a list that grows by doubling.
 const MATCH_BYTES: usize = 3 * size_of::<usize>();
-/// The record that removes one ACL, decided and encoded.
+/// The memory for the record that removes one ACL, as a value and encoded.
 const RECORD_BYTES: usize = 640;
 /// Matches that may appear between the count and the controller's decision.
 const SPARE_MATCHES: usize = 8;

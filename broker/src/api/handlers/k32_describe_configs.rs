@@ -25,14 +25,14 @@ use crate::api::response::{Part, Response};
 use crate::security::authorizer::{Access, denial_code, denial_message};
 use crate::telemetry::log_levels;
 
-/// The values of a broker with synonyms and documentation.
+/// The memory for a broker's config values, with synonyms and documentation.
 const BROKER_BYTES: usize = 512 * 1024;
-/// A dynamic config, beside its name and value, with its synonyms.
+/// The memory for one dynamic config with its synonyms, excluding its name and value.
 const DYNAMIC_BYTES: usize = 768;
-/// How often an override is there while it is described: its resource's, parsed, as text, as a value and a synonym in the
-/// entry and in the result.
+/// How many copies of an override exist while it is described: the resource's own, parsed, as text, and as a value and a
+/// synonym in both the entry and the result.
 const OVERRIDE_COPIES: usize = 8;
-/// The values of any other resource.
+/// The memory for the config values of any other resource.
 const OTHER_BYTES: usize = 48 * 1024;
 /// `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: i8 = 6;
@@ -41,7 +41,6 @@ const LOGGER_SOURCE: i8 = 6;
 /// `weir cluster` reads a broker's memory.
 const MEMORY_GAUGES: [&str; 2] = ["memory.used.bytes", "memory.peak.bytes"];
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeConfigsRequest::decode)?;
     let has_broker = asked.resources.iter().any(|resource| resource.resource_type == resource_type::BROKER);
@@ -94,13 +93,13 @@ pub(super) fn protected_by(config_resource_type: i8, name: &str) -> Resource<'_>
     }
 }
 
-/// What the dynamic configs of brokers add, which may have any names.
+/// The additional memory for dynamic broker configs, which may have arbitrary names.
 fn dynamic_bytes(config: &BrokerConfig) -> usize {
     let configs = config.dynamic().iter().chain(config.dynamic_default());
     configs.map(|(name, value)| DYNAMIC_BYTES + 4 * (name.len() + value.len())).sum()
 }
 
-/// What the overrides of one of these resources add at most: lists may be long.
+/// The most memory that the overrides of any one of these resources add. List values may be long.
 fn override_bytes(image: &MetadataImage, resources: &[DescribeConfigsResource]) -> usize {
     let overrides = resources
         .iter()
@@ -113,7 +112,7 @@ fn override_bytes(image: &MetadataImage, resources: &[DescribeConfigsResource]) 
 
 struct Describer {
     access: Access,
-    /// For [`MEMORY_GAUGES`]. Read once, because the response is encoded twice.
+    /// The values of [`MEMORY_GAUGES`]. They are read once, because the response is encoded twice.
     memory_bytes: [u64; 2],
     config: Arc<BrokerConfig>,
     image: Arc<MetadataImage>,
@@ -139,7 +138,7 @@ impl Describer {
         configs.iter_mut().for_each(|config| config.is_default &= has_flag);
         DescribeConfigsResult {
             error_code,
-            // As in Kafka, which has no null here.
+            // Kafka sends an empty message here, never null.
             error_message: Some(error_message.unwrap_or_default()),
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),

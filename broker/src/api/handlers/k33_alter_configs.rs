@@ -15,9 +15,9 @@ use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 use crate::security::authorizer::denial_message;
 
-/// A resource of a request while it is decided on, and as a result.
+/// The memory for one resource of a request, during validation and as a result.
 pub(crate) const RESOURCE_BYTES: usize = 1024;
-/// A config of it, beside its name and value, which are held once in each state.
+/// The memory for one config of a resource, excluding its name and value, which are held once in each stage.
 pub(crate) const CONFIG_BYTES: usize = 768;
 
 pub(crate) fn work_bytes(resource: &AlterConfigsResource) -> usize {

@@ -23,7 +23,7 @@ pub(crate) async fn handle(request: Request) -> Result<Option<Response>, Connect
     respond(request, None).await
 }
 
-/// With a `refusal`, that is the result of each replica.
+/// Responds to the request. If `refusal` is set, every replica gets that error.
 pub(in crate::api) async fn respond(
     mut request: Request,
     refusal: Option<ErrorCode>,

@@ -22,18 +22,18 @@ use crate::api::response::{Part, Response};
 use crate::broker::Broker;
 use crate::replica::errors::storage_code;
 
-/// From this version on an error of the whole request has a place.
+/// From this version on, the response has a top-level error code.
 const FIRST_WITH_ERROR: i16 = 3;
 /// From this version on the response has the disk space.
 const FIRST_WITH_SPACE: i16 = 4;
 /// From this version on the response shows whether a directory takes no new partitions.
 const FIRST_WITH_CORDONED: i16 = 5;
-/// A log and its future log in the list and, at the worst, each a topic of its own; a name in the set of those asked for.
+/// The memory for one log: the log and its future log in the list, in the worst case each as its own topic, and its name in
+/// the set of requested partitions.
 const LOG_BYTES: usize = 2 * (size_of::<Arc<Log>>() + size_of::<Replica>() + size_of::<Piece>())
     + 3 * size_of::<(&str, i32)>()
     + size_of::<usize>();
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeLogDirsRequest::decode)?;
     let asked = request.share(asked);
@@ -44,7 +44,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
         leases.push(request.lease_some(count.saturating_mul(LOG_BYTES)).await?);
-        // There may be more by now than before the wait.
+        // More logs may have been created during the wait for memory.
         if let Some(logs) = list(&request.broker, asked.topics.as_deref(), count) {
             break logs;
         }
@@ -59,7 +59,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(pieces, 0, encode).await?))
 }
 
-/// The logs that are asked for; `None` where there are more than `most`.
+/// The requested logs, or `None` if there are more than `most`.
 fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) -> Option<Vec<Arc<Log>>> {
     let Some(topics) = asked else { return broker.logs.logs_at_most(most) };
     let names: BTreeSet<(&str, i32)> = topics
@@ -73,18 +73,18 @@ fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) 
 
 /// A part of the response.
 enum Piece {
-    /// What stands before the topics of a directory.
+    /// The fields before the topics of a directory.
     Dir { place: usize, topics: usize },
-    /// A topic: so many logs from this one on.
+    /// A topic, which consists of `count` logs starting at index `first`.
     Topic { first: usize, count: usize },
-    /// What stands behind them.
+    /// The fields after the topics of a directory.
     End { place: usize },
 }
 
-/// A directory as it was when it was asked for.
+/// The state of a log directory at the time of the request.
 struct Dir {
     path: String,
-    /// Its size and what of it is free, bytes.
+    /// The total and free bytes of the directory's file system.
     space: Result<(u64, u64), ErrorCode>,
     is_cordoned: bool,
 }
@@ -122,7 +122,7 @@ impl Replica {
 struct Described {
     version: i16,
     dirs: Vec<Dir>,
-    /// By directory, topic and number.
+    /// The logs, sorted by directory, topic and partition.
     logs: Vec<Replica>,
     pieces: Vec<Piece>,
 }

@@ -1,4 +1,4 @@
-//! CreatePartitions: topics grow.
+//! CreatePartitions: adds partitions to existing topics.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// A topic of a request: deduplicated, and as a result.
+/// The memory for one topic of a request: in the deduplication set and as a result.
 const TOPIC_BYTES: usize = 1024;
-/// A manual assignment of one partition.
+/// The memory for the manual assignment of one partition.
 const ASSIGNMENT_BYTES: usize = 128;
 
 /// Adds the partitions and responds once they are served.
@@ -52,7 +52,8 @@ pub(crate) async fn handle(
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?.throttled(mutations.delay_ms())))
 }
 
-/// Memory of one topic of a request while it is decided on. The records of new partitions are part of their own charge.
+/// Memory of one topic of a request while the controller handles it. The records of new partitions are part of their
+/// own charge.
 fn work_bytes(topic: &CreatePartitionsTopic) -> usize {
     let assignments = topic.assignments.iter().flatten();
     TOPIC_BYTES + assignments.map(|it| ASSIGNMENT_BYTES + 8 * it.broker_ids.len()).sum::<usize>()

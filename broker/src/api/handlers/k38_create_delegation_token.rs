@@ -15,7 +15,7 @@ use crate::cluster::random_uuid;
 use crate::runtime::now_ms;
 
 const FIRST_WITH_REQUESTER: i16 = 3;
-/// How often a principal is copied on its way into the metadata.
+/// How many copies of a principal are made while the token is written to the metadata.
 const COPIES: usize = 6;
 
 pub(crate) async fn handle(mut request: Request, role: Arc<StandaloneRole>) -> Responded {

@@ -1,4 +1,4 @@
-//! DeleteGroups: empty groups go, with their offsets.
+//! DeleteGroups: deletes empty groups and their offsets.
 //!
 //! Method: the groups of each shard are one command; the results are put back into the order of the request.
 
@@ -23,7 +23,6 @@ use crate::telemetry::audit::{Caller, audit};
 /// Memory of one group of a request: deduplicated, sorted, as a command, as a result.
 const GROUP_BYTES: usize = 384;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DeleteGroupsRequest::decode)?;
     let work = asked.groups_names.iter().map(|name| GROUP_BYTES + 4 * name.len()).sum();
@@ -82,7 +81,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
-/// A share group's state goes before the group does.
+/// Deletes a share group's state, which must happen before the group itself is deleted.
 async fn delete_share_state(request: &mut Request, slot: &Slot, group_id: &str) -> Result<(), ErrorCode> {
     request.prepare_to_replicate()?;
     let results =

@@ -12,10 +12,10 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// The result of a topic of which nothing needs an election.
+/// The memory for the result of a topic in which no partition needs an election.
 const TOPIC_BYTES: usize = size_of::<ReplicaElectionResult>() + 64;
 
-/// A partition of a request: as a record and as a result.
+/// The memory for one partition of a request: as a record and as a result.
 const PARTITION_BYTES: usize = 1024;
 
 /// Responds once the new leaders are published.
@@ -41,7 +41,7 @@ pub(crate) async fn handle(
         ..ElectLeadersResponse::default()
     });
     if version == 0 {
-        // Version 0 has no place for the error of the whole request.
+        // Version 0 has no top-level error code.
         response.error_code = weir_protocol::messages::ErrorCode::NONE;
     }
     Ok(Some(request.respond(|w| response.encode(w, version)).await?))

@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs: single configs are set, deleted, or grow and shrink as lists (KIP-339).
+//! IncrementalAlterConfigs: sets or deletes single configs, or appends to and subtracts from list configs
+//! (KIP-339).
 
 use std::sync::Arc;
 

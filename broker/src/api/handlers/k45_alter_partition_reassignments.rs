@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: what one node can do about its partitions' replicas.
+//! AlterPartitionReassignments on a standalone server, which has only one node for replicas.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// A partition of a request: as a record and as a result with its message.
+/// The memory for one partition of a request: as a record and as a result with its message.
 const PARTITION_BYTES: usize = 1024;
 
-/// Responds once the replicas are those asked for.
+/// Responds once the partitions have the requested replicas.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments: nothing moves between the brokers of a cluster of one, unless the log came with it.
+//! ListPartitionReassignments: a standalone server has no reassignments, unless it took over a metadata log that
+//! contains some.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! OffsetDelete: committed offsets of topics that the group does not consume any more.
 //!
-//! Method and order of the response as in OffsetCommit: what does not exist gets its result here and comes first.
+//! The method and the order of the response are those of OffsetCommit: unknown partitions get their results here
+//! and come first.
 
 use std::sync::Arc;
 
@@ -16,17 +17,16 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::coordinators::errors::{group_code, group_result};
 
-/// Memory of one partition of a request beside its names: as a command, a record, a change, a result.
+/// The memory for one partition of a request, excluding its names: its command, record, state change and result.
 const PARTITION_BYTES: usize = 384;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(OffsetDeleteRequest::decode)?;
     request.lease_more(work_bytes(&request, &asked)).await?;
     let broker = Arc::clone(&request.broker);
     let mut response = OffsetDeleteResponse::default();
     let mut command = Vec::new();
-    // For each topic of the command, where its refused partitions stand in the response.
+    // For each topic of the command, the position of its refused partitions in the response.
     let mut refused_at = Vec::new();
     let image = broker.image();
     let access = request.access();
@@ -50,7 +50,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         }
     }
     drop((image, access));
-    // Asked even about nothing: an unknown group is an error all the same.
+    // Ask the coordinator even if no partition is left, because an unknown group is still an error.
     let outcome = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
         Err(code) => Err(code),
         Ok(slot) => {

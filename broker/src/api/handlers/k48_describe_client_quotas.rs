@@ -15,9 +15,9 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::{Part, Response};
 
-/// Entities that quotas are for.
+/// The entity types that can have quotas.
 const ENTITY_TYPES: [&str; 3] = [IP, USER, CLIENT_ID];
-/// A listed entity without its names.
+/// The memory for one listed entity, excluding its names.
 const ENTITY_BYTES: usize = 256;
 
 /// How a component of a filter matches.
@@ -88,7 +88,7 @@ fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
 }
 
-/// Checks a filter component by component, in Kafka's order and words.
+/// Checks a filter component by component, in Kafka's order and with Kafka's messages.
 fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
     let invalid = |message: String| Err((ErrorCode::INVALID_REQUEST, message));
     let mut seen = BTreeSet::new();

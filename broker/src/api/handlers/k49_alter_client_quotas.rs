@@ -14,9 +14,9 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// An entity as a result with its message, or one operation as a record.
+/// The memory for one entity as a result with its message, or for one operation as a record.
 const ITEM_BYTES: usize = 768;
-/// One part of an entity without its texts, in each of these.
+/// The memory for one component of an entity, excluding its strings, in each result or record.
 const PART_BYTES: usize = 160;
 
 /// Responds once the quotas are durable and in force.

@@ -11,7 +11,7 @@ use crate::api::error::ConnectionError;
 use crate::api::request::Request;
 use crate::api::response::Response;
 
-/// The result of one user, beside its name and a message that repeats it.
+/// The memory for one user's result, excluding the name and a message that repeats it.
 const USER_BYTES: usize = size_of::<DescribeUserScramCredentialsResult>() + 320;
 
 /// Describes the users that are named, or all.

@@ -15,7 +15,8 @@ use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 use crate::security::sasl::scram_keys;
 
-/// One change as a record, in the controller's working image and as a result, beside copies of its name and salt.
+/// The memory for one change as a record, in the controller's working image and as a result, excluding copies of
+/// its name and salt.
 const CHANGE_BYTES: usize = 1536;
 const COPIES: usize = 5;
 

@@ -16,7 +16,7 @@ use crate::broker::{Broker, StandaloneRole};
 use crate::cluster::quorum::TOPIC;
 use crate::runtime::now_ms;
 
-/// A partition that is not there: its result and the message.
+/// The memory for the result and error message of an unknown partition.
 const PARTITION_BYTES: usize = size_of::<DescribeQuorumResponsePartitionData>() + 64;
 
 /// Responds for the metadata partition; any other is unknown.

@@ -1,4 +1,4 @@
-//! UpdateFeatures: a feature's level goes up, or down where nothing is lost by it.
+//! UpdateFeatures: upgrades a feature level, or downgrades it if no metadata is lost.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// An update of a request, and its result, which repeats the message of the one that failed.
+/// The memory for one update of a request and for its result, which repeats the message of the update that
+/// failed.
 const FEATURE_BYTES: usize = 768;
 
 /// Responds once the levels are in force.

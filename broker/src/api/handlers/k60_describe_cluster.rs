@@ -13,10 +13,9 @@ use crate::api::response::Response;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
-/// A broker in the response, with its host and rack.
+/// The memory for one broker in the response, including its host and rack.
 const BROKER_BYTES: usize = 2 * size_of::<DescribeClusterBroker>() + 320;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeClusterRequest::decode)?;
     let version = request.version;

@@ -17,17 +17,18 @@ use crate::replica::Partition;
 use crate::replica::errors::storage_code;
 use crate::security::authorizer::denial_message;
 
-/// A producer while it is copied out of the log and described.
+/// The memory for one producer while it is copied out of the log and described.
 const PRODUCER_BYTES: usize = size_of::<ActiveProducer>() + size_of::<ProducerState>();
-/// A partition, its count of producers, and the text of an error that does not repeat the topic's name.
+/// The memory for one partition: its result, its producer count, and an error message that does not repeat
+/// the topic name.
 const PARTITION_BYTES: usize = size_of::<PartitionResponse>() + size_of::<usize>() + NOT_HOSTED.len();
 /// The error message for partitions of a topic that does not exist.
 const NOT_HOSTED: &str = "This server does not host this topic-partition.";
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeProducersRequest::decode)?;
-    // For each partition that is named: more producers than there is memory for are not copied.
+    // The producer count of each requested partition. No more producers are copied than memory was leased
+    // for.
     let mut counts = Vec::new();
     let named: usize = asked.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
     let each = |topic: &DescribeProducersRequestTopicRequest| size_of::<TopicResponse>() + topic.name.len();
@@ -37,7 +38,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut messages: usize = 0;
     for topic in &asked.topics {
         if let Err(error) = validate_topic_name(&topic.name) {
-            // It repeats the name, which may be long, and each partition has it.
+            // The message repeats the topic name, which may be long, and every partition carries it.
             messages =
                 messages.saturating_add(error.message.len().saturating_mul(topic.partition_indexes.len()));
         }
@@ -78,7 +79,7 @@ fn refused(partition_index: i32, error_code: ErrorCode, error_message: Option<St
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-/// The producers are under the lock of the log's writer.
+/// Runs `look` on the partition. Its producer state is guarded by the log's writer lock.
 async fn look<R>(
     broker: &Broker,
     topic: &str,

@@ -1,4 +1,4 @@
-//! UnregisterBroker: takes a broker that is gone out of the metadata.
+//! UnregisterBroker: removes a decommissioned broker from the metadata.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
 
-/// Responds once the broker is out.
+/// Responds once the broker is unregistered.
 pub(crate) async fn handle(
     mut request: Request,
     role: Arc<StandaloneRole>,

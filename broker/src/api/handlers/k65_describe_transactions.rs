@@ -15,7 +15,6 @@ use crate::api::request::Request;
 use crate::api::response::{Part, Response};
 use crate::security::authorizer::Access;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let ids = request.decode(DescribeTransactionsRequest::decode)?.transactional_ids;
     let access = request.access();

@@ -15,19 +15,18 @@ use crate::runtime::now_ms;
 const MAX_PATTERN_BYTES: usize = 512;
 /// Limit of a compiled pattern, and of its cache.
 const REGEX_BYTES: usize = 128 << 10;
-/// What a pattern takes while it is parsed, compiled in both directions and used.
+/// The memory for a pattern while it is parsed, compiled in both directions and matched.
 const PATTERN_WORK_BYTES: usize = 2 << 20;
 
 /// A pattern that must match the whole id, as in Kafka.
 fn compile(pattern: &str) -> Option<Regex> {
     let build =
         |text: &str| RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build().ok();
-    // Alone first: an unbalanced parenthesis would be valid between ours.
+    // Compile the pattern alone first, because the added parentheses could make an unbalanced pattern valid.
     build(Some(pattern).filter(|it| it.len() <= MAX_PATTERN_BYTES)?)?;
     build(&format!("^(?:{pattern})$"))
 }
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let mut asked = request.decode(ListTransactionsRequest::decode)?;
     let access = request.access();

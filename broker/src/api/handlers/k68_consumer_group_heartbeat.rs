@@ -35,7 +35,6 @@ const PARTITION_BYTES: usize = 64;
 /// An error code and its message.
 type Refusal = (ErrorCode, Option<String>);
 
-/// Responds to one heartbeat.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ConsumerGroupHeartbeatRequest::decode)?;
     let response = match respond(&mut request, asked).await? {
@@ -88,7 +87,8 @@ async fn respond(
     let regex = groups.look(&slot, |shard| {
         shard.regex_to_resolve(groups.now_ms(), &heartbeat.request, image.last_offset())
     });
-    // All at once, for the case that every topic matches: a request must not wait for more of a budget that it holds.
+    // Lease everything at once, assuming that every topic matches: a request must not wait for more of a budget that it
+    // holds.
     let regex_bytes = regex.as_ref().map_or(0, |regex| {
         TopicPattern::memory_bytes(regex)
             + image.topics().iter().map(|it| NAME_BYTES + it.name().len()).sum::<usize>()

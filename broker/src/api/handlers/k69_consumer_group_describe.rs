@@ -25,7 +25,6 @@ use crate::security::authorizer::Access;
 /// From this version on a member has a type (KIP-1099).
 const FIRST_WITH_MEMBER_TYPE: i16 = 1;
 
-/// Responds to one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ConsumerGroupDescribeRequest::decode)?;
     let broker = Arc::clone(&request.broker);

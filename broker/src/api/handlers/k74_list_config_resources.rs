@@ -1,7 +1,8 @@
 //! ListConfigResources, which in version 0 was ListClientMetricsResources.
 //!
-//! Method: the topics are held as the image has them, the few other names as text, both under a lease of their number;
-//! the response is encoded from them while it is sent. Broker loggers are the brokers.
+//! Method: topics are held as references into the metadata image, and the few other names as strings, under a lease
+//! sized by their number. The response is encoded from them while it is sent. There is one broker logger for each
+//! broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,7 +63,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     Ok(Some(request.respond_in_parts(count, 0, encode).await?))
 }
 
-/// The types that are asked for, each once; no type stands for all of them. `None` where one is not known.
+/// The requested resource types without duplicates. An empty request means all types. Returns `None` if a type is
+/// unknown.
 fn types(asked: &ListConfigResourcesRequest, version: i16) -> Option<BTreeSet<i8>> {
     if version < FIRST_WITH_TYPE {
         return Some(BTreeSet::from([resource_type::CLIENT_METRICS]));
@@ -74,7 +76,7 @@ fn types(asked: &ListConfigResourcesRequest, version: i16) -> Option<BTreeSet<i8
     is_known.then(|| asked.resource_types.iter().copied().collect())
 }
 
-/// What is listed.
+/// The resources to list in the response.
 struct Resources {
     topics: Vec<Arc<TopicImage>>,
     others: Vec<(i8, Box<str>)>,

@@ -19,20 +19,19 @@ use crate::api::response::Response;
 use crate::replica::is_internal;
 use crate::security::authorizer::{Access, OPERATIONS_NOT_ASKED};
 
-/// A partition in the response whose lists have one element each.
+/// The memory for a partition in the response whose lists have one element each.
 const PARTITION_BYTES: usize = size_of::<DescribeTopicPartitionsResponsePartition>() + 3 * 16;
-/// Each further replica may be in all five lists.
+/// The memory for each further replica, which may be in all five lists.
 const REPLICA_BYTES: usize = 5 * 8;
-/// A topic in the response with its name, which is in the set of those asked for, too.
+/// The memory for a topic in the response, including its name and its entry in the set of requested names.
 const TOPIC_BYTES: usize = size_of::<DescribeTopicPartitionsResponseTopic>() + 249 + 64;
 
-/// Handles one request.
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeTopicPartitionsRequest::decode)?;
     let image = request.broker.image();
     let most = request.broker.config.load().get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = usize::try_from(asked.response_partition_limit.min(most)).unwrap_or(0).max(1);
-    // Each topic that exists brings a partition at least, so the limit bounds them too.
+    // Each existing topic has at least one partition, so the partition limit also bounds the topics.
     let partitions = limit.min(image.topics().partition_count());
     let topics = if asked.topics.is_empty() { partitions } else { asked.topics.len() };
     let all = image.topics().iter().flat_map(|topic| topic.partitions());

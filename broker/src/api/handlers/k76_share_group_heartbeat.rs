@@ -43,7 +43,7 @@ async fn beat(
         .groups
         .change(&slot, |shard, now_ms, token| shard.share_heartbeat(now_ms, token, asked, client))
         .await?;
-    // A later heartbeat repeats what fails.
+    // If the initialization fails, a later heartbeat repeats it.
     if let Some(change) = change
         && let Ok(initialization) =
             Box::pin(Initialization::prepare(&broker, slot, &asked.group_id, change)).await

@@ -24,15 +24,15 @@ use crate::runtime::lease_or_retry;
 use crate::security::authorizer::Access;
 use crate::share;
 
-/// The handler's future, and what watches its connection.
+/// The memory for the handler's future and for the watch on its connection.
 const WAITING_BYTES: usize = 2560;
 /// What a waiting request takes for each partition of its session.
 const WATCH_BYTES: usize = 4 * size_of::<usize>();
 /// The most ranges of acquired records and errors in a response.
 const MAX_ENTRIES: usize = 128;
-/// An acquired range, as a value and encoded.
+/// The memory for an acquired range, as a value and encoded.
 const RANGE_BYTES: usize = 72;
-/// A partition with records or an error, as a value and encoded.
+/// The memory for a partition with records or an error, as a value and encoded.
 const RESULT_BYTES: usize = 384;
 /// Records must fit the frame's size field with their headers.
 const MAX_RECORD_BYTES: i32 = 1 << 30;
@@ -106,7 +106,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         }
         drop(lease);
         match &watch {
-            // Registered first, then tried once more, so that no change in between is missed.
+            // Register the watch first and then try once more, so that no change in between is missed.
             None => watch = Some(fetch.watch(&request)),
             Some(watch) => {
                 let began = Instant::now();
@@ -249,7 +249,7 @@ impl Fetch {
         Ok(opened)
     }
 
-    /// Also true if a partition has an error to report.
+    /// Whether the partitions have the request's minimum bytes to read, or a partition has an error to report.
     async fn has_min_bytes(&self, request: &Request, access: &Access) -> bool {
         let (session, mut bytes) = (&self.share.session, 0);
         for index in 0..session.partition_count() {
@@ -269,7 +269,7 @@ impl Fetch {
         bytes >= self.min_bytes.into()
     }
 
-    /// Acquires what is available, from another partition first in each request. Returns whether the response is due.
+    /// Acquires the available records, starting at a different partition in each request. Returns whether the response is due.
     async fn attempt(&mut self, request: &Request, is_last: bool) -> bool {
         let (broker, access, count) =
             (&request.broker, request.access(), self.share.session.partition_count());

@@ -22,7 +22,7 @@ use crate::broker::Broker;
 use crate::coordinators::errors::Refusal;
 use crate::share::lifecycle::lease_calls;
 
-/// A group or a topic in the response, and a partition.
+/// The memory for a group or a topic in the response, and for a partition.
 const NAMED_BYTES: usize = 448;
 const PARTITION_BYTES: usize = 96;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -143,7 +143,8 @@ fn select(
     Ok((topics, known.into()))
 }
 
-/// By partition. One whose leader does not respond is missing, and its lag is unknown.
+/// The high watermarks of a topic by partition. A partition whose leader does not respond is left out, and its lag
+/// is unknown.
 async fn high_watermarks(broker: &Broker, topic: &TopicResult) -> BTreeMap<i32, i64> {
     let (mut ends, mut elsewhere) = (BTreeMap::new(), BTreeMap::<i32, Vec<ListOffsetsPartition>>::new());
     for &PartitionResult { partition_index, .. } in &topic.partitions {

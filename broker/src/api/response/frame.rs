@@ -14,7 +14,7 @@ use crate::net::Holding;
 use crate::replica::RecordSource;
 use crate::runtime::lease_with_timeout;
 
-/// A response on its way: bytes, and between them file ranges that go by `sendfile`; or parts yet to be encoded.
+/// A response to be sent: either bytes interleaved with file ranges that go by `sendfile`, or parts yet to be encoded.
 #[derive(Default)]
 pub(crate) struct Response {
     pub(super) bytes: Vec<u8>,
@@ -25,7 +25,7 @@ pub(crate) struct Response {
     pub(super) sent: usize,
     pub(super) lease: Option<Lease>,
     pub(super) holding: Option<Holding>,
-    /// The first error code in it, for the metrics.
+    /// The first error code in the response, for the metrics.
     pub(crate) first_error: Option<i16>,
     /// The delay that the handler's own quota demands.
     pub(crate) throttle_ms: u32,
@@ -45,7 +45,7 @@ impl Response {
         })
     }
 
-    /// A response that is smaller than what needs a lease.
+    /// Encodes a response that is too small to need a lease.
     pub(crate) fn small(
         header: ResponseHeader,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
@@ -60,7 +60,7 @@ impl Response {
         Response { throttle_ms, ..self }
     }
 
-    /// The same response, whose lease is of another budget than that of responses.
+    /// The same response, marked as leased from a budget other than `replies`.
     pub(in crate::api) fn holding(self, holding: Holding) -> Response {
         Response { holding: Some(holding), ..self }
     }
@@ -99,12 +99,13 @@ impl Response {
         self.lease.as_ref().map_or(0, Lease::bytes)
     }
 
-    /// The caller has leased [`Response::leased_bytes`] elsewhere.
+    /// Releases the response's lease. The caller has leased [`Response::leased_bytes`] elsewhere.
     pub(in crate::api) fn release_lease(&mut self) {
         self.lease = None;
     }
 
-    /// Sends what its reader takes without a wait, where it is made of bytes alone. True when that was all.
+    /// Sends as much as the socket accepts without blocking, if the response consists only of bytes. Returns true if all of
+    /// it was sent.
     pub(crate) fn try_send(&mut self, receiver: &Receiver) -> std::io::Result<bool> {
         if self.parts.is_some() || !self.files.is_empty() {
             return Ok(false);
@@ -114,7 +115,8 @@ impl Response {
         Ok(self.sent == self.bytes.len())
     }
 
-    /// What a response without a lease must have to wait for its reader; where there is no memory now, the connection ends.
+    /// Takes the lease that an unleased response needs in order to wait for a slow client. If no memory is free, the
+    /// connection closes.
     pub(crate) fn lease_to_wait(
         &self,
         replies: &Budget,
@@ -140,7 +142,7 @@ impl Response {
         Response::write(header, lease, size, &encode)
     }
 
-    /// Leases what a response takes beyond what every connection may hold.
+    /// Leases memory for a response that exceeds what every connection may hold without a lease.
     async fn lease(
         replies: &Budget,
         header: ResponseHeader,
@@ -177,7 +179,8 @@ impl Response {
         Response { bytes, files, lease, holding: Some(holding), first_error, ..Response::default() }
     }
 
-    /// Sends all of it; `lease` is one for the wait. Not cancel-safe: a cancelled send must end the connection.
+    /// Sends the whole response. `lease` covers the wait for the client. Not cancel-safe: a cancelled send must end the
+    /// connection.
     pub(crate) async fn send(self, receiver: &Receiver, lease: Option<Lease>) -> Result<(), ConnectionError> {
         if let Some(parts) = &self.parts {
             return parts.send(receiver).await;

@@ -11,7 +11,7 @@ use crate::api::error::ConnectionError;
 use crate::net::Holding;
 use crate::runtime::lease_beside;
 
-/// Bytes of a response that is written while it comes about, under a lease that follows their capacity.
+/// The bytes of a response that is written incrementally, under a lease that follows the buffer's capacity.
 pub(crate) struct Growing {
     header: ResponseHeader,
     sink: Bounded,
@@ -27,7 +27,7 @@ impl Growing {
         Growing { header, sink: Bounded::new(bytes, BYTES), lease: None }
     }
 
-    /// Whether it holds more than every connection may.
+    /// Whether the response exceeds what every connection may hold without a lease.
     pub(crate) fn is_leased(&self) -> bool {
         self.lease.is_some()
     }
@@ -37,8 +37,8 @@ impl Growing {
         self.sink.bytes.len()
     }
 
-    /// Appends what `encode` writes. Waits for memory where it needs more than it has: for the new block whole, while
-    /// it still holds the old one, so the wait is bounded.
+    /// Appends what `encode` writes. If the buffer must grow, this waits for memory for the whole new block while it
+    /// still holds the old one, so the wait has a timeout.
     pub(crate) async fn put(
         &mut self,
         replies: &Budget,

@@ -20,30 +20,30 @@ use crate::runtime::watchdog::yield_now;
 /// A part of a response that is encoded part by part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// What stands before the items, their number included.
+    /// The fields before the items, including the item count.
     Head,
     /// The item with this index.
     Item(usize),
-    /// What stands behind them.
+    /// The fields after the items.
     Tail,
 }
 
-/// The parts of a response of so many items.
+/// The parts of a response with `items` items.
 fn parts(items: usize) -> impl Iterator<Item = Part> {
     std::iter::once(Part::Head).chain((0..items).map(Part::Item)).chain([Part::Tail])
 }
 
-/// Work that is done before other tasks get a turn, in bytes that are encoded.
+/// Bytes to encode before yielding to other tasks.
 const TURN_BYTES: usize = 64 * 1024;
-/// What a part counts for beside its bytes: looking up its content.
+/// The cost of looking up a part's content, expressed in bytes and added to its encoded size.
 const PART_BYTES: usize = 1024;
 
-/// How much was encoded since other tasks had a turn.
+/// Bytes encoded since the task last yielded.
 #[derive(Default)]
 struct Turn(usize);
 
 impl Turn {
-    /// Gives others a turn where it is time for that.
+    /// Counts a part of `bytes`, and yields to other tasks once `TURN_BYTES` have accumulated.
     async fn took(&mut self, bytes: usize) {
         self.0 += PART_BYTES + bytes;
         if self.0 >= TURN_BYTES {
@@ -53,13 +53,14 @@ impl Turn {
     }
 }
 
-/// How long a response may go on once the metadata that it is made of have changed: what it holds of the old ones is in no
-/// term of the plan.
+/// How long a response may continue after its metadata image has been replaced. The memory plan has no term for the old
+/// image that the response keeps alive.
 const OUTDATED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a response that is not read is looked at.
+/// How often a response is checked while the client is not reading it.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Encodes the parts one by one, until there are more than `most` bytes: the lease for that many then fails with the reason.
+/// Encodes the parts one by one, and stops once they exceed `most` bytes. The lease for that size then fails with the
+/// reason.
 pub(in crate::api) async fn put_items(
     items: usize,
     encode: &impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError>,
@@ -78,7 +79,7 @@ pub(in crate::api) async fn put_items(
     Ok(())
 }
 
-/// Most bytes of a response's body: with its header it must fit the frame's size field.
+/// The maximum size of a response body. With its header it must fit the frame's size field.
 const MOST_BYTES: usize = i32::MAX as usize - 64;
 /// Bytes of a response in parts that are held at once.
 const WINDOW_BYTES: usize = 16 * 1024;
@@ -88,7 +89,7 @@ type EncodePart = Box<dyn Fn(Part, &mut dyn Sink) -> Result<(), EncodeError> + S
 /// A response that is encoded while it is sent.
 pub(in crate::api) struct Parts {
     pub(in crate::api) broker: Arc<Broker>,
-    /// Which of the metadata images it is made of.
+    /// The value of `Broker::image_changes` for the metadata image that the response is encoded from.
     pub(in crate::api) made_of: u64,
     pub(in crate::api) work: Budget,
     pub(in crate::api) replies: Budget,
@@ -101,7 +102,7 @@ pub(in crate::api) struct Parts {
     pub(in crate::api) throttle_ms: u32,
 }
 
-/// Passes over what was sent before, takes what fits, and counts all.
+/// A sink that skips the bytes already sent, stores what fits, and counts all bytes.
 struct Window<'a> {
     out: &'a mut Vec<u8>,
     skip: usize,
@@ -173,7 +174,7 @@ impl Parts {
         let (mut place, mut sent) = (Place { part: 0, skip: 0 }, 0);
         let mut outdated = None;
         while sent < whole {
-            // Neither is held while the other is waited for but in this order, and only the window while the peer is.
+            // Always lease the work memory before the window. Only the window is held while waiting for the peer.
             let work = self.work().await?;
             let bytes = (whole - sent).min(WINDOW_BYTES);
             let _lease = match bytes {
@@ -213,7 +214,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Ends a response that goes on although its metadata have been outdated for long.
+    /// Fails if the response's metadata image has been outdated for `OUTDATED_TIMEOUT`.
     fn check_age(&self, outdated: &mut Option<Instant>) -> Result<(), ConnectionError> {
         if self.broker.image_changes.load(Ordering::Relaxed) == self.made_of {
             return Ok(());
@@ -245,7 +246,8 @@ impl Parts {
     }
 }
 
-/// How far a response in parts is: the part to encode next, counted from the head, and its bytes that were sent already.
+/// The progress of a response in parts: the next part to encode, counted from `Part::Head`, and how many of its bytes were
+/// already sent.
 struct Place {
     part: usize,
     skip: usize,

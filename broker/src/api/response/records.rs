@@ -11,7 +11,7 @@ use weir_tier::segment::SendTurns;
 use crate::replica::RecordSource;
 use crate::runtime::task::block_in_place;
 
-/// The page cache is asked about this much at a time.
+/// Bytes per check of whether a range is in the page cache.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// After a longer wait for the reader, the pages may have been evicted.
 const CACHED_FOR: Duration = Duration::from_millis(100);

@@ -22,10 +22,10 @@ use crate::replica::read::FetchParams;
 
 /// Memory of [`serve`]'s future, and of a throw-away session without its partitions.
 const FUTURE_BYTES: usize = 2048;
-/// A new high watermark waits this long after the request's arrival for records to go with. Under load that halves the
-/// number of fetches.
+/// How long after the request's arrival a new high watermark waits for records to be sent with it. Under load this halves
+/// the number of fetches.
 const LINGER: Duration = Duration::from_millis(25);
-/// The same where consumers read from followers, and wait for it.
+/// Replaces `LINGER` if consumers read from followers, because they wait for the high watermark.
 const SHORT_LINGER: Duration = Duration::from_millis(2);
 
 /// Serves a follower that has ClusterAction.
@@ -108,7 +108,7 @@ pub(super) async fn serve(
             _ => (News::Urgent, params.deadline),
         };
         let _waiting = broker.telemetry.metrics.waiting_fetch();
-        // After a timeout too, the plan is made once more.
+        // The fetch is planned once more, even after a timeout.
         let _ = tokio::time::timeout_at(until.into(), inbox.wait(awaited)).await;
         request.connection.waited(now);
         now = Instant::now();

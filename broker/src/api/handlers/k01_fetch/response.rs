@@ -27,13 +27,13 @@ const CURRENT_LEADER_TAG: u32 = 1;
 const NODE_ENDPOINTS_TAG: u32 = 0;
 /// From this version on, an error about the leader names the current one (KIP-951).
 const FIRST_WITH_LEADER_HINTS: i16 = 16;
-/// Most bytes of one partition's header as it is encoded, its part of the topic's without the name included.
+/// The maximum encoded size of one partition's header, including its share of the topic header but not the topic name.
 const HEADER_BYTES: usize = 96;
-/// Memory of one partition in a response: its place in the plan, its encoded header and its file range.
+/// Memory of one partition in a response: its entry in the plan, its encoded header and its file range.
 pub(super) const RESULT_BYTES: usize =
     size_of::<PartitionFetch>() + HEADER_BYTES + size_of::<(usize, RecordSource)>();
-/// Memory of a response beside its partitions: its fields, a name that the moving start makes it repeat, and the future
-/// that sends it.
+/// The memory of a response excluding its partitions: its own fields, one topic name that the rotating start position
+/// can repeat, and the future that sends it.
 pub(super) const RESPONSE_BYTES: usize = 1280;
 /// Encoded size of an aborted transaction.
 const ENCODED_ABORTED_BYTES: usize = 17;
@@ -47,14 +47,14 @@ pub(super) struct Sending {
     pub(super) holding: Holding,
 }
 
-/// A response in the making.
+/// The state of a fetch response while it is encoded.
 struct Encoder<'a> {
     params: &'a FetchParams,
     flexible: bool,
     bytes: Vec<u8>,
-    /// Each with the position in `bytes` before which it is sent.
+    /// The file ranges, each with the position in `bytes` before which it is sent.
     files: Vec<(usize, RecordSource)>,
-    /// What is left of the memory for copies.
+    /// The remaining bytes that may be copied into the response.
     copy_bytes: u64,
     /// Set if the response names leaders.
     image: Option<Arc<MetadataImage>>,
@@ -143,12 +143,12 @@ impl FetchPlan {
             takes_copy(&mut left, result.record_bytes());
         }
         let (total, budget) = (COPY_BYTES - left, self.lease.budget());
-        // Readers that are slow to take their copies must not keep others from making plans.
+        // Clients that read their copied records slowly must not keep other fetches from being planned.
         let is_spare = total > 0 && budget.used() + total <= budget.limit() / 4;
         if is_spare && self.lease.try_grow(total).is_ok() { total } else { 0 }
     }
 
-    /// The endpoints of the leaders that the response names, as far as the lease can grow. Clients can do without.
+    /// The endpoints of the leaders that the response names, as far as the lease can grow. Clients work without them.
     fn leader_endpoints(
         &mut self,
         request: &Request,
@@ -162,7 +162,7 @@ impl FetchPlan {
             let Some(address) = leader.end_points.iter().find(|it| it.name == listener) else { continue };
             let (host, port, rack) = (address.host.clone(), address.port.into(), leader.rack.clone());
             let endpoint = FetchResponseNodeEndpoint { node_id, host, port, rack, ..Default::default() };
-            // As a value in a list that doubles, and encoded.
+            // The endpoint is held as a value, in a list that doubles, and in encoded form.
             if self.lease.try_grow(2 * (size_of_val(&endpoint) + endpoint_bytes(&endpoint)) as u64).is_ok() {
                 endpoints.push(endpoint);
             }
@@ -171,7 +171,7 @@ impl FetchPlan {
     }
 }
 
-/// At least its encoded size.
+/// An upper bound on the endpoint's encoded size.
 fn endpoint_bytes(endpoint: &FetchResponseNodeEndpoint) -> usize {
     16 + endpoint.host.len() + endpoint.rack.as_ref().map_or(0, String::len)
 }
@@ -209,8 +209,8 @@ impl Encoder<'_> {
         if version >= 5 {
             put_i64(bytes, result.log_start_offset);
         }
-        // A reader of uncommitted records gets no list of them. Where there was nothing to read from, Kafka has an
-        // empty list.
+        // A read_uncommitted consumer gets a null list of aborted transactions. If there was no partition to read from,
+        // Kafka sends an empty list.
         let unknown = matches!(
             result.error_code,
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -258,7 +258,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The response's own tagged fields.
+    /// Writes the response's top-level tagged fields.
     fn end(&mut self, endpoints: &[FetchResponseNodeEndpoint]) -> Result<(), ConnectionError> {
         if endpoints.is_empty() {
             self.no_tags();

@@ -12,7 +12,7 @@ use crate::api::response::Response;
 use crate::api::share_session::SessionRequest;
 use crate::net::Holding;
 
-/// The futures that acquire and send, and the response's own fields.
+/// The memory for the futures that acquire and send, and for the response's own fields.
 pub(super) const FIXED_BYTES: usize = 2048;
 
 /// Returns the response and the bytes of its records.
