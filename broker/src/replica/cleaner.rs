@@ -26,7 +26,7 @@ const PACE_BYTES: u64 = 64 << 10;
 /// What metrics and `/health` report about the cleaner.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CleanerStatus {
-    /// When it last looked for work.
+    /// When the cleaner last looked for work.
     pub(crate) last_run: Option<Instant>,
     pub(crate) max_dirty_ratio: f64,
     pub(crate) max_delay_ms: i64,
@@ -85,7 +85,7 @@ impl Cleaner {
         self.status.lock().clone()
     }
 
-    /// Interrupts the pass in progress and waits for it. No other starts.
+    /// Interrupts the pass in progress and waits for it. No further pass starts.
     pub(crate) fn stop(&self) {
         *self.is_stopping.lock() = true;
         self.stopping.notify_all();
@@ -206,7 +206,7 @@ impl Cleaner {
         !*is_stopping
     }
 
-    /// Marks a log uncleanable. Returns whether that is news.
+    /// Marks a log uncleanable. Returns true if it was not already marked.
     fn report(&self, log: &Log, error: &CleanerError) -> bool {
         if matches!(error, CleanerError::Interrupted) || log.is_out_of_service() {
             return false;

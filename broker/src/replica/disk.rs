@@ -119,7 +119,7 @@ impl DiskQueues {
         write()
     }
 
-    /// As [`DiskQueues::write`], but other writes pass a backlog of these.
+    /// Like [`DiskQueues::write`], but other writes can overtake a backlog of bulk writes.
     pub(super) async fn write_bulk<T, E: From<StorageError>>(
         &self,
         write: impl FnOnce() -> Result<T, E>,
@@ -153,8 +153,9 @@ impl DiskQueues {
         Box::pin(unless_hung(self.dir(), lock))
     }
 
-    /// Tokio keeps the task that a worker woke last for that worker alone. If an append to another directory woke it, it
-    /// must not hang with this one. A newer task moves it to where other workers can take it.
+    /// Lets other workers steal the task that this worker woke last. Tokio reserves that task for this worker, but if an
+    /// append to another directory woke it, it must not hang with this directory. Spawning a newer task moves it to the
+    /// queue that other workers steal from.
     fn release_woken_task(&self) {
         thread_local! {
             static LAST_WRITTEN: Cell<*const DiskQueues> = const { Cell::new(std::ptr::null()) };
@@ -169,7 +170,7 @@ impl DiskQueues {
 #[derive(Debug)]
 pub(crate) struct Queue {
     dir: Arc<LogDir>,
-    /// A call needs a permit of each, narrowest first.
+    /// A call needs a permit from each of these semaphores, acquired narrowest first.
     limits: Vec<Arc<Semaphore>>,
     waiting: AtomicU64,
 }
@@ -192,7 +193,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Queue {
-    /// Runs `call` while this worker's other tasks go on elsewhere, unless the directory is hung.
+    /// Runs `call` while this worker's other tasks move to other workers. Fails if the directory is hung.
     pub(crate) async fn run<T, E: From<StorageError>>(
         &self,
         call: impl FnOnce() -> Result<T, E>,
@@ -224,7 +225,8 @@ impl Queue {
     async fn wait(&self) -> Result<Permit<'_>, StorageError> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&self.waiting);
-        // A permit goes to the first waiter before that runs. If callers queued at once, the queue would never empty.
+        // A permit goes to the first waiter before that waiter runs. If callers queued immediately, the queue would
+        // never empty.
         yield_now().await;
         let mut permit = Permit(&[]);
         for (index, limit) in self.limits.iter().enumerate() {

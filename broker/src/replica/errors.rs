@@ -3,11 +3,11 @@
 use weir_protocol::messages::ErrorCode;
 use weir_storage::StorageError;
 
-/// The code that a client understands for what a log refused.
+/// The Kafka error code for a storage error.
 pub(crate) fn storage_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        // Clients hand it to the application; most other errors of a read they only retry.
+        // Clients pass this code to the application, whereas they only retry most other read errors.
         StorageError::CorruptBatch { .. } | StorageError::SegmentGap { .. } => ErrorCode::CORRUPT_MESSAGE,
         StorageError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         StorageError::InvalidProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
@@ -15,7 +15,7 @@ pub(crate) fn storage_code(error: &StorageError) -> ErrorCode {
         StorageError::InvalidTxnState { .. } => ErrorCode::INVALID_TXN_STATE,
         StorageError::InvalidBatch { .. } => ErrorCode::INVALID_RECORD,
         StorageError::BatchTooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
-        // Clients take it as a passing state of the broker and send the batch again.
+        // Clients treat this code as transient and resend the batch.
         StorageError::TooManyProducerIds { .. }
         | StorageError::TooManySegments { .. }
         | StorageError::SegmentMemoryExhausted { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,

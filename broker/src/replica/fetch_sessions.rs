@@ -1,11 +1,12 @@
 //! Incremental fetch sessions (KIP-227): what a client asked for is kept, so that later requests and responses name
 //! only what changed.
 //!
-//! Method: a session is a sorted list of partitions with the offsets last sent for each; the list is visited from a
-//! moving start, so that a small `max_bytes` starves nobody. Sessions are limited by slots
-//! (`max.incremental.fetch.session.cache.slots`) and by units in all (`max.fetch.session.partitions`): a partition is
-//! one unit, the session itself and a name that no topic shares with it are a few more. When either is used up, the
-//! session that has idled longest gives way if it idled for two minutes, else the newcomer is served without a session.
+//! Method: a session is a sorted list of partitions with the offsets last sent for each. The list is visited from a rotating
+//! start position, so that a small `max_bytes` starves no partition. Sessions are limited by slots
+//! (`max.incremental.fetch.session.cache.slots`) and by total units (`max.fetch.session.partitions`). A partition is one
+//! unit. The session itself, and each name of a topic that does not exist, are a few more. When either limit is reached, the
+//! longest-idle session is evicted if it has been idle for two minutes. Otherwise the new client is served without a
+//! session.
 //!
 //! Invariant: the units of all sessions together are covered by a lease.
 
@@ -26,17 +27,17 @@ use crate::plan::SESSION_PARTITION_BYTES;
 /// A session may be evicted for another one after idling this long; Kafka uses the same figure.
 const MIN_EVICTION: Duration = Duration::from_secs(120);
 const UNSUBSCRIBE_AFTER: Duration = Duration::from_secs(10);
-/// Units of a session beside its partitions: itself and its slot.
+/// Units charged for a session itself and its slot, excluding its partitions.
 const SESSION_UNITS: usize = 3;
-/// Units of a name that is the session's own: that of a topic that does not exist.
+/// Units charged for a name that the session must store itself, because no such topic exists.
 const NAME_UNITS: usize = 3;
-/// So many new partitions are put in their places one by one.
+/// Up to this many new partitions are inserted one by one.
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
 /// Memory of one partition in an [`Agenda`] and its inbox.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
-/// Names of topics that were deleted stay with the sessions that hold them: a tenth of the plan's term is for them.
+/// Sessions keep the names of deleted topics alive. A tenth of the memory plan's term is for those names.
 const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);
 const _: () = assert!(AGENDA_BYTES <= POSITION_BYTES);
 
@@ -59,7 +60,7 @@ impl TopicKey {
     }
 }
 
-/// What a client wants of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) topic: TopicKey,
@@ -68,7 +69,7 @@ pub(crate) struct Wanted {
     pub(crate) fetch_offset: i64,
     pub(crate) last_fetched_epoch: i32,
     pub(crate) max_bytes: i32,
-    /// A follower's own.
+    /// The follower's own log start offset.
     pub(crate) log_start_offset: i64,
 }
 
@@ -78,7 +79,7 @@ pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
     /// High watermark and log start offset of the last response that named the partition; `None` before the first.
     pub(crate) sent_offsets: Option<(i64, i64)>,
-    /// It is in [`Agenda::due`].
+    /// Whether the partition is in [`Agenda::due`].
     pub(crate) is_due: bool,
     /// A follower's offset is known not to diverge under the leader epoch that it names.
     pub(crate) is_checked: bool,
@@ -98,7 +99,7 @@ impl Cached {
 #[derive(Debug)]
 pub(crate) struct Agenda {
     pub(crate) inbox: Arc<Inbox>,
-    /// In the order in which they are served.
+    /// The positions of the due partitions, in the order in which they are served.
     pub(crate) due: Vec<u32>,
     swept: Option<Instant>,
 }
@@ -134,14 +135,14 @@ pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) uses_topic_ids: bool,
     next_epoch: i32,
-    /// By topic and number; in the client's order where the session is for one request only.
+    /// The partitions, sorted by topic and index. A session for a single request keeps the client's order.
     partitions: Vec<Cached>,
-    /// Names that are the session's own.
+    /// The number of names that the session stores itself, because no such topic exists.
     own_names: usize,
     start: usize,
-    /// Only followers have one. It ends when the partitions change their positions.
+    /// Only a follower's session has an agenda. It is dropped when the partitions change their positions.
     agenda: Option<Box<Agenda>>,
-    /// The same for consumers.
+    /// The consumer's counterpart of `agenda`.
     subscription: Option<Subscription>,
 }
 
@@ -150,8 +151,8 @@ impl Session {
         self.partitions.binary_search_by(|cached| cached.key().cmp(&(topic, partition)))
     }
 
-    /// Takes what a request names; of what is named twice the last counts. Many new ones are sorted in at once: one by
-    /// one, each would move all that lie behind it.
+    /// Adds or updates the partitions that a request names. If one is named twice, the last entry wins. Many new partitions
+    /// are merged in one sort, because inserting each would move all that follow it.
     fn put(&mut self, wanted: Vec<Wanted>) {
         let mut new = Vec::with_capacity(wanted.len());
         for wanted in wanted {
@@ -195,20 +196,19 @@ impl Session {
             forgotten.binary_search_by(|(topic, partition)| (topic, *partition).cmp(&cached.key())).is_ok()
         };
         self.partitions.retain(|cached| !is_forgotten(cached));
-        // What is not charged any more must not be held.
+        // Release the capacity that is no longer charged.
         let most = self.partitions.len() + self.partitions.len() / 8 + 1;
         if self.partitions.capacity() > most {
             self.partitions.shrink_to_fit();
         }
     }
 
-    /// Sorts the partitions; of those that are named twice the last counts.
+    /// Sorts the partitions. If one is named twice, the last entry wins.
     fn sort(&mut self) {
         sort(&mut self.partitions);
         self.partitions.shrink_to_fit();
     }
 
-    /// Number of partitions.
     pub(crate) fn len(&self) -> usize {
         self.partitions.len()
     }
@@ -254,8 +254,8 @@ impl Session {
         (&mut self.partitions, agenda)
     }
 
-    /// Lets the next response begin after the partition at `position`: the last that gave data in this one, or that had
-    /// capacity in it.
+    /// Starts the next response after the partition at `position`, which is the last that returned data in this response or
+    /// that fitted into it.
     pub(crate) fn rotate_after(&mut self, position: usize) {
         self.start = position + 1;
     }
@@ -268,10 +268,11 @@ impl Session {
     }
 }
 
-/// Sorts partitions; of those that are named twice the last counts.
+/// Sorts `partitions`. If one is named twice, the last entry wins.
 fn sort(partitions: &mut Vec<Cached>) {
     partitions.reverse();
-    // Stable, so that the last one named is the first of its key now, which is the one that stays.
+    // The sort is stable, so the entry that was named last is now first among its duplicates, and it is the one that is
+    // kept.
     partitions.sort_by(|a, b| a.key().cmp(&b.key()));
     partitions.dedup_by(|a, b| a.key() == b.key());
 }
@@ -283,7 +284,7 @@ fn units(partitions: usize, own_names: usize) -> usize {
 /// Why a request cannot use the session it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionError {
-    /// No such session: evicted, closed, or never there.
+    /// No such session: evicted, closed, or never created.
     NotFound,
     /// The session would grow beyond `max.fetch.session.partitions` and has been closed.
     Full,
@@ -356,9 +357,9 @@ pub(crate) struct SessionRequest {
     pub(crate) uses_topic_ids: bool,
     pub(crate) wanted: Vec<Wanted>,
     pub(crate) forgotten: Vec<(TopicKey, i32)>,
-    /// Names among `wanted` that no topic shares.
+    /// The number of names in `wanted` for which no topic exists.
     pub(crate) own_names: usize,
-    /// Stands for the principal. For anyone else its session does not exist.
+    /// Identifies the principal. To any other principal, the session appears not to exist.
     pub(crate) owner: u64,
 }
 
@@ -373,7 +374,7 @@ impl SessionRequest {
 pub(crate) type Begun = (Context, Option<&'static str>);
 
 impl FetchSessions {
-    /// No sessions yet; the limits are those of the plan.
+    /// Creates an empty session cache with the limits of the memory plan.
     pub(crate) fn new(max_slots: usize, max_units: usize, budget: &Budget) -> Self {
         let lease = budget.empty_lease(Holder::new("fetch sessions", 0));
         let table = Table { lease, slots: HashMap::new(), partitions: 0, units: 0, evictions: 0 };
@@ -391,7 +392,7 @@ impl FetchSessions {
         (self.max_slots, self.max_units)
     }
 
-    /// Finds or makes what the request is served from. `new_id` gives random numbers for new sessions.
+    /// Finds or creates the session that serves the request. `new_id` generates random ids for new sessions.
     pub(crate) fn begin(
         &self,
         request: SessionRequest,
@@ -400,7 +401,7 @@ impl FetchSessions {
     ) -> Result<Begun, SessionError> {
         const FINAL_EPOCH: i32 = -1;
         const INITIAL_EPOCH: i32 = 0;
-        // Dropped after the locks, because that visits all of its partitions.
+        // The old session is dropped after the locks are released, because dropping it visits all of its partitions.
         let _outdated;
         if request.epoch == FINAL_EPOCH || request.epoch == INITIAL_EPOCH {
             let cannot_be_kept = request.is_too_long();
@@ -459,7 +460,7 @@ impl FetchSessions {
         if session.next_epoch != request.epoch {
             return Err(SessionError::InvalidEpoch);
         }
-        // Also where the request names no topic: the response to it would have to.
+        // This also applies if the request names no topic, because the response would have to.
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(SessionError::TopicIdMode);
         }
@@ -469,11 +470,11 @@ impl FetchSessions {
             .iter()
             .filter(|wanted| session.find(&wanted.topic, wanted.partition).is_err())
             .count();
-        // Names are counted again although some may be known: the count is made anew only with the session.
+        // Names are counted again although some may be known. The count is reset only with the session.
         let own_names = session.own_names + request.own_names;
         let is_over = !self.admits(&mut table, others + units(session.len() + added, own_names));
         if is_over || request.is_too_long() {
-            // The client takes NotFound as the order to start a new session, which is then refused a slot.
+            // NotFound makes the client start a new session, which is then refused a slot.
             drop(session);
             table.remove(request.session_id);
             return Err(if is_over { SessionError::Full } else { SessionError::NotFound });
@@ -529,7 +530,7 @@ impl FetchSessions {
         }
     }
 
-    /// Evicts until a session of so many units fits, or returns the property that prevents it.
+    /// Evicts sessions until one of `units` fits, or returns the property that prevents it.
     fn evict_for(&self, table: &mut Table, units: usize, now: Instant) -> Result<(), &'static str> {
         const SLOTS: &str = keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS.name;
         const PARTITIONS: &str = keys::MAX_FETCH_SESSION_PARTITIONS.name;
@@ -559,8 +560,8 @@ impl FetchSessions {
 }
 
 impl Table {
-    /// Ends a session. A fetch that still waits for it gets an empty response: what is not charged any more must not
-    /// be held.
+    /// Removes a session and frees its partitions, which are no longer charged. A fetch that still waits on the session gets
+    /// an empty response.
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.slots.remove(&id) {
             let mut session = slot.session.lock();
@@ -769,7 +770,7 @@ mod tests {
         let each = |range: std::ops::Range<i32>| range.map(|partition| wanted(partition, 1)).rev();
         let list = each(0..1000).filter(|it| it.partition % 3 == 0).collect();
         sessions.begin(request(0, 0, list), now, || 1).unwrap();
-        // Known ones, new ones in front, between and behind, some of them twice.
+        // The list has known partitions and new ones before, between and after them, some of them twice.
         let mut list: Vec<Wanted> = each(0..1200).collect();
         list.extend((0..1200).filter(|partition| partition % 2 == 0).map(|partition| wanted(partition, 2)));
         let (context, _) = sessions.begin(request(1, 1, list), now, || 0).unwrap();
@@ -780,7 +781,7 @@ mod tests {
         let (context, _) = sessions.begin(forgets, now, || 0).unwrap();
         assert_eq!(positions(&context), [(-1, 3), (0, 2), (5000, 3)]);
         assert_eq!(sessions.figures().1, 3);
-        // Nor is the capacity for the others kept, which is charged no more.
+        // The capacity for the removed partitions is no longer charged, so it must be freed too.
         assert!(context.session().lock().partitions.capacity() <= 4);
     }
 

@@ -16,7 +16,8 @@ pub(super) const UNLIMITED: InflateLimits = InflateLimits {
     max_zstd_window_log: 27,
     max_snappy_history_bytes: usize::MAX,
 };
-/// Enough for default gzip, lz4 and snappy. Four times as much fits a zstd window of 2 MiB, 16 times one of 8 MiB.
+/// The first scratch size to try. It is enough for default gzip, lz4 and snappy. Four times as much fits a zstd
+/// window of 2 MiB, and 16 times as much fits one of 8 MiB.
 const FIRST_SCRATCH_BYTES: u64 = 640 << 10;
 
 /// Why work on a batch failed.

@@ -19,7 +19,7 @@ pub(crate) struct Leadership {
 pub(super) struct LeadershipCell {
     /// The epoch, and in the lowest bit whether this broker leads.
     value: AtomicI64,
-    /// While this broker leads, the first of the consecutive epochs in which it has.
+    /// While this broker leads, the first epoch of its uninterrupted leadership.
     led_since: AtomicI32,
     /// Read-locked for the duration of an append, so that a deposed leader appends nothing.
     appends: RwLock<()>,
@@ -37,7 +37,7 @@ impl LeadershipCell {
         Leadership { is_leader: value & 1 == 1, epoch: (value >> 1) as i32 }
     }
 
-    /// Call it after [`LeadershipCell::fence`].
+    /// Sets the role. Call it after [`LeadershipCell::fence`].
     pub(super) fn set(&self, role: Leadership) {
         let former = self.get();
         // Another broker may have led in an epoch that this one has not seen.
@@ -52,7 +52,7 @@ impl LeadershipCell {
         self.get().is_leader && self.led_since.load(Ordering::Acquire) <= epoch
     }
 
-    /// The role, which stays while the guard lives, unless the log directory fails.
+    /// Returns the role and a guard. The role does not change while the guard lives, unless the log directory fails.
     pub(super) fn hold(&self) -> (Leadership, RwLockReadGuard<'_, ()>) {
         let guard = self.appends.read();
         (self.get(), guard)

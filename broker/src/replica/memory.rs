@@ -1,10 +1,10 @@
 //! Decides which replicas of a cluster member get the memory for a log.
 //!
-//! A new replica takes what is free. One that has been refused waits until another replica has left or a part of the budget
-//! is free, or it would take every byte that a group or a connection releases for a moment.
+//! A new replica takes whatever memory is free. A replica that was refused waits until another replica has left or a margin of
+//! the budget is free. Otherwise it would take every byte that a group or a connection releases for a moment.
 //!
-//! A replica that has others is also charged a follower's state, so that a change of the leader needs no memory. If the logs on
-//! disk fit only without that, they are all opened, and the fetchers pay for what they follow.
+//! A replica of a partition with several replicas is also charged for a follower's state, so that a change of the leader needs
+//! no memory. If the logs on disk fit only without that, they are all opened, and the fetchers pay for what they follow.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ use weir_storage::TopicPartition;
 use super::follower::{FETCHER_BYTES, FOLLOWED_BYTES};
 use crate::plan::REPLICA_BYTES;
 
-/// A replica with a log and a follower's state.
+/// The memory for a replica with an open log and a follower's state.
 pub(crate) const OPEN_BYTES: u64 = REPLICA_BYTES + FOLLOWED_BYTES;
-/// A log on disk that is not open: its path, its settings and its checkpoints.
+/// The memory for a log on disk that is not open: its path, its settings and its checkpoints.
 const DEFERRED_BYTES: u64 = 640;
-/// Stays free beside a new replica, so that the same logs fit at the next startup.
+/// Bytes that must stay free when a replica is added, so that the same logs fit at the next startup.
 const STARTUP_SLACK_BYTES: u64 = 64 << 10;
-/// Replicas that have waited leave this part of the budget's limit free.
+/// Replicas that had to wait must leave the budget's limit divided by this number free.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// The limits that follow from the properties and the cluster's size.
@@ -30,7 +30,7 @@ const MARGIN_DIVISOR: u64 = 16;
 pub(crate) struct Limits {
     /// `max.partitions`.
     pub(crate) max_logs: usize,
-    /// Replica fetchers, if this broker followed all others. Their memory stays free.
+    /// The number of replica fetchers if this broker followed all other brokers. Their memory is kept free.
     pub(crate) fetchers: usize,
 }
 
@@ -61,10 +61,11 @@ pub(crate) struct ReplicaMemory {
     deferred: BTreeMap<TopicPartition, u64>,
     /// The most logs that were admitted at one time.
     most_logs: usize,
-    /// This broker's replicas of partitions with several, and the metadata offset at which they were counted.
+    /// The number of this broker's replicas whose partitions have several replicas, and the metadata offset at which they were
+    /// counted.
     replicated: usize,
     counted_at: Option<i64>,
-    /// The followers' states that the lease covers.
+    /// The number of follower states that the lease covers.
     followers: usize,
 }
 
@@ -125,7 +126,8 @@ impl ReplicaMemory {
         self.deferred.contains_key(name)
     }
 
-    /// Charges the log of `name` beside the `logs` that are open. `has_waited`: it was offline before.
+    /// Charges the log of `name` in addition to the `logs` that are open. `has_waited` is whether the replica was offline
+    /// before.
     pub(crate) fn admit(
         &mut self,
         name: &TopicPartition,
@@ -163,7 +165,7 @@ impl ReplicaMemory {
         self.lease.budget().limit() / MARGIN_DIVISOR
     }
 
-    /// What the fetchers may still need. They hold the rest of this lease's budget.
+    /// The memory that the fetchers may still need. They hold everything in this lease's budget that this lease does not.
     fn fetcher_bytes(&self, logs: usize, limits: Limits) -> u64 {
         let held = self.lease.budget().used().saturating_sub(self.lease.bytes());
         (limits.fetchers.min(logs) as u64 * FETCHER_BYTES).saturating_sub(held)
@@ -179,7 +181,8 @@ impl ReplicaMemory {
         fits
     }
 
-    /// Grows the lease to `bytes`, if `segment_bytes` and `spare_bytes` are free beside it. Both budgets borrow from one pool.
+    /// Grows the lease to `bytes`, if `segment_bytes` and `spare_bytes` remain free in addition. Both budgets borrow from one
+    /// pool.
     fn cover(&mut self, bytes: u64, segment_bytes: u64, spare_bytes: u64) -> bool {
         let reserved = self.segments.reserve().saturating_sub(self.segments.used());
         let needed = bytes + segment_bytes.saturating_sub(reserved) + spare_bytes;
@@ -204,7 +207,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const LIMITS: Limits = Limits { max_logs: usize::MAX, fetchers: 2 };
 
-    /// For replicated partitions, with a third budget of the same pool.
+    /// Returns the memory for replicated partitions, and a third budget of the same pool.
     fn memory() -> (ReplicaMemory, Budget) {
         let pool = Pool::new(4 * MIB, 4 * MIB);
         let [partitions, segments, groups] =

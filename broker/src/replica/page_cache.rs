@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::runtime::machine;
 
-/// A fast disk reads a few tens of MiB in this time.
+/// How long a result is reused. A fast disk reads a few tens of MiB in this time.
 const VALID_FOR: Duration = Duration::from_millis(20);
 
 /// The last result, and its time.
@@ -16,7 +16,8 @@ const VALID_FOR: Duration = Duration::from_millis(20);
 pub(crate) struct PageCache(Mutex<Option<(bool, Instant)>>);
 
 impl PageCache {
-    /// It reads files of `/proc` and `/sys`, so ask only after a miss.
+    /// Whether the page cache can no longer grow. This reads files in `/proc` and `/sys`, so call it only
+    /// after a cache miss.
     pub(crate) fn is_full(&self) -> bool {
         let mut last = self.0.lock();
         last.take_if(|(_, at)| at.elapsed() >= VALID_FOR);

@@ -45,14 +45,14 @@ pub(crate) struct PartitionRead {
 /// A partition that has a log on this broker.
 #[derive(Debug)]
 pub(crate) struct Partition {
-    /// The counters of its topic.
+    /// The traffic counters of the partition's topic.
     pub(crate) traffic: Arc<Traffic>,
     pub(super) watchers: Watchers,
     pub(super) guards: Guards,
     /// `None` on a standalone server, where an append moves the high watermark.
     pub(super) replication: Option<Box<Replication>>,
     log: Arc<Log>,
-    /// Set once its topic is tiered.
+    /// The partition's remote log, set once its topic is tiered.
     remote: OnceLock<Arc<RemoteLog>>,
     pub(super) leadership: LeadershipCell,
     /// Admits every call that may wait for the disk.
@@ -160,8 +160,8 @@ impl Partition {
         self.leading_epoch(client_epoch).map(drop)
     }
 
-    /// Runs `write` if this broker follows under `epoch`, and keeps that role meanwhile. Wakes the consumers that it
-    /// concerns.
+    /// Runs `write` if this broker is a follower in leader epoch `epoch`, and holds that role meanwhile. Wakes the consumers that the
+    /// write affects.
     pub(crate) fn with_follower_role<R>(&self, epoch: i32, write: impl FnOnce(&Arc<Log>) -> R) -> Option<R> {
         let (role, held) = self.leadership.hold();
         if role != (Leadership { is_leader: false, epoch }) {
@@ -327,7 +327,8 @@ impl Partition {
         })
     }
 
-    /// Runs a lookup in the log: on this worker if the page cache has all that it reads, else in the directory's turn.
+    /// Runs a lookup in the log: on this worker if the page cache has all that it reads, and otherwise through the directory's disk
+    /// queue.
     pub(super) async fn look_up<T>(
         &self,
         lookup: impl Fn() -> Result<T, StorageError>,
@@ -381,7 +382,7 @@ impl Partition {
         self.log.set_config(protected_config(self.name().topic(), config, self.is_replicated()))
     }
 
-    /// Attaches its remote log, or notes that the configuration of that log has changed.
+    /// Attaches the partition's remote log, or notes that the configuration of that log has changed.
     pub(super) fn set_remote_log(&self, remote: Arc<RemoteLog>) {
         self.remote.get_or_init(|| remote);
         // The log start may have moved.
@@ -396,13 +397,13 @@ impl Partition {
         self.remote.get()
     }
 
-    /// Whether its log start and the end of its remote segments can be trusted. A new leader reads their metadata first.
+    /// Whether the partition's log start and the end of its remote segments can be trusted. A new leader reads their metadata first.
     pub(crate) fn is_remote_current(&self) -> bool {
         let is_current = |remote: &Arc<RemoteLog>| remote.is_current(self.leader_epoch());
         self.remote.get().is_none_or(|remote| is_current(remote) || self.log.tiering() == Tiering::Off)
     }
 
-    /// Its remote log, if only that has `offset`.
+    /// The partition's remote log, if `offset` is only in remote storage.
     pub(crate) fn remote_holding(&self, offset: i64) -> Option<&Arc<RemoteLog>> {
         self.remote
             .get()
@@ -433,7 +434,7 @@ impl Partition {
         self.log.is_out_of_service()
     }
 
-    /// In ascending order.
+    /// The base offsets of the local segments, in ascending order.
     pub(crate) fn segment_base_offsets(&self) -> impl Iterator<Item = i64> {
         self.log.segments().into_iter().map(|(base_offset, _)| base_offset)
     }

@@ -10,7 +10,7 @@ pub(crate) struct Quota(Mutex<Bucket>);
 #[derive(Default)]
 struct Bucket {
     bytes_per_second: f64,
-    /// Bytes taken and not yet earned.
+    /// Bytes taken that the rate has not yet paid off.
     debt: f64,
     updated: Option<Instant>,
     /// Delays that were imposed since startup, and their sum.
@@ -27,7 +27,7 @@ impl Bucket {
         }
     }
 
-    /// How long nothing more may be taken.
+    /// How long callers must wait before they may take more bytes.
     fn delay(&mut self, now: Instant) -> Duration {
         let passed =
             self.updated.replace(now).map_or(Duration::ZERO, |then| now.saturating_duration_since(then));

@@ -25,14 +25,14 @@ use crate::telemetry::metrics::{Metrics, Traffic};
 /// Memory of an aborted transaction in a response: as it was read, and encoded.
 const ABORTED_BYTES: usize = 64;
 
-/// Most partitions in one response of an incremental session; the others follow in the next ones.
+/// The maximum number of partitions in one response of an incremental session. The others follow in later responses.
 pub(crate) const MAX_INCREMENTAL_RESULTS: usize = 1000;
 
-/// Partitions of such a response whose memory is leased from the beginning.
+/// The number of partitions in an incremental response whose memory is leased up front.
 pub(crate) const FEW_RESULTS: usize = 16;
 
-/// A response keeps its files open until it is sent, also after the cache has evicted them. Once such files reach this part
-/// of the cache's size, a response carries the records of one partition only.
+/// A response keeps its files open until it is sent, also after the cache has evicted them. Once such files reach the cache's
+/// size divided by this number, a response carries the records of one partition only.
 pub(crate) const EVICTED_FILES_DIVISOR: usize = 8;
 
 /// The request's fields apart from its partitions.
@@ -43,7 +43,7 @@ pub(crate) struct FetchParams {
     pub(crate) min_bytes: u64,
     pub(crate) max_bytes: u64,
     pub(crate) deadline: Instant,
-    /// A follower may serve it (KIP-392).
+    /// Whether a follower may serve this fetch (KIP-392).
     pub(crate) reads_followers: bool,
 }
 
@@ -97,18 +97,18 @@ pub(crate) struct PartitionFetch {
     pub(crate) high_watermark: i64,
     pub(crate) last_stable_offset: i64,
     pub(crate) log_start_offset: i64,
-    /// Where the client's log and this one part, if the client names an epoch that diverges (KIP-595).
+    /// Where the client's log diverges from this log, if the client's last fetched epoch shows a divergence (KIP-595).
     pub(crate) diverging: Option<EpochEnd>,
     /// The follower that the client should fetch from instead, or -1.
     pub(crate) preferred_replica: i32,
     pub(crate) records: Option<RecordSource>,
-    /// With the leader epoch under which the fetch was checked.
+    /// A lookup that needs the disk, with the leader epoch under which the fetch was checked.
     deferred: Option<(Arc<Partition>, Lookup, i32)>,
-    /// Its records count against the leader's replication throttle.
+    /// Whether the records count against the leader's replication throttle.
     pub(super) is_throttled: bool,
-    /// That of the topic, if there is one.
+    /// The topic's traffic counters, if the topic exists.
     pub(super) traffic: Option<Arc<Traffic>>,
-    /// What was aborted among the records; rarely anything.
+    /// The aborted transactions among the records. The list is usually empty.
     pub(crate) aborted: Vec<AbortedTxn>,
 }
 
@@ -142,7 +142,7 @@ impl PartitionFetch {
         self.records.is_some() || self.deferred.is_some()
     }
 
-    /// Tells the client where its log and this one part.
+    /// A result that tells the client where its log diverges from this log.
     pub(super) fn diverged(wanted: &Wanted, partition: &Partition, end: EpochEnd) -> Self {
         PartitionFetch { diverging: Some(end), ..PartitionFetch::of(wanted, partition) }
     }
@@ -152,7 +152,7 @@ impl PartitionFetch {
         (self.high_watermark, self.last_stable_offset, self.log_start_offset) = (-1, -1, -1);
     }
 
-    /// Where the partition stands, without records.
+    /// A result with the partition's current offsets and no records.
     pub(super) fn of(wanted: &Wanted, partition: &Partition) -> Self {
         PartitionFetch {
             high_watermark: partition.high_watermark().get(),
@@ -163,18 +163,18 @@ impl PartitionFetch {
         }
     }
 
-    /// Directs a follower to rebuild its state from the remote store, and to go on at the leader's local log start.
+    /// Directs a follower to rebuild its state from the remote store, and to continue at the leader's local log start.
     pub(super) fn moved_to_tiered_storage(wanted: &Wanted, partition: &Partition) -> Self {
         let error_code = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
         PartitionFetch { error_code, ..PartitionFetch::of(wanted, partition) }
     }
 
-    /// Whether the client must act on it at once.
+    /// Whether the client must act on this result immediately.
     fn is_urgent(&self) -> bool {
         self.error_code != ErrorCode::NONE || self.diverging.is_some() || self.preferred_replica >= 0
     }
 
-    /// Whether an incremental response must name it.
+    /// Whether an incremental response must include this partition.
     pub(super) fn is_news_to(&self, cached: &Cached) -> bool {
         self.is_urgent()
             || self.has_records()
@@ -182,7 +182,7 @@ impl PartitionFetch {
     }
 }
 
-/// Where the log that the client has read parts from this one, by the epoch of the last record that it read.
+/// Finds where the client's log diverges from this log, using the epoch of the last record that the client read.
 pub(super) fn diverging(wanted: &Wanted, partition: &Partition) -> Result<Option<EpochEnd>, ErrorCode> {
     let epoch = wanted.last_fetched_epoch;
     if epoch < 0 {
@@ -210,10 +210,10 @@ fn check_readable(wanted: &Wanted, partition: &Partition, params: &FetchParams) 
 pub(crate) struct FetchPlan {
     pub(crate) results: Vec<PartitionFetch>,
     pub(crate) record_bytes: u64,
-    /// Beginnings of batches that are not sent. They count for the client's minimum and maximum as if they were, or a
-    /// minimum near the maximum would be waited for though the log has it.
+    /// Bytes of partial batches that are not sent. They count towards the client's minimum and maximum as if they were sent.
+    /// Otherwise a fetch whose minimum is near its maximum would wait although the log has enough data.
     withheld_bytes: u64,
-    /// Something that the client should hear of at once: an error, or that nothing is asked for.
+    /// Whether the response must be sent immediately, for example because of an error or because no partition is requested.
     pub(super) is_urgent: bool,
     /// [`FetchPlan::read_deferred`] must run before the plan is used.
     pub(crate) has_deferred: bool,
@@ -264,7 +264,7 @@ impl FetchPlan {
         let (changes, mut found) = (Arc::clone(&subscription.changes), None);
         while let Some(position) = subscription.take(&mut ahead).or_else(|| subscription.take(&mut behind)) {
             if plan.results.len() >= most {
-                // Those behind must have their turn too, where none of these has data.
+                // The remaining partitions must get their turn too, even if none of the included ones has data.
                 last = last.or(Some(last_included));
                 subscription.mark(position);
                 break;
@@ -336,7 +336,7 @@ impl FetchPlan {
         self.read(sources, wanted, partition, params, isolation)
     }
 
-    /// Locates as many of a partition's records as the plan's limits leave.
+    /// Locates as many of a partition's records as the plan's remaining limits allow.
     pub(super) fn read(
         &mut self,
         sources: Sources<'_>,
@@ -367,14 +367,14 @@ impl FetchPlan {
         result
     }
 
-    /// Runs the lookups that need the disk, each in its directory's turn.
+    /// Runs the lookups that need the disk, each through its directory's disk queue.
     pub(crate) async fn read_deferred(
         &mut self,
         sources: Sources<'_>,
         params: &FetchParams,
         is_follower: bool,
     ) {
-        // What they were assumed to return may have left out other partitions, for which the client must not wait.
+        // The assumed size of the deferred lookups may have excluded other partitions, and the client must not wait for those.
         self.is_urgent |= self.record_bytes + self.withheld_bytes >= params.max_bytes;
         (self.record_bytes, self.has_deferred) = (0, false);
         let mut results = std::mem::take(&mut self.results);
@@ -414,7 +414,7 @@ impl FetchPlan {
     ) {
         let FetchParams { connection, read_committed, .. } = *params;
         let Lookup { offset, max_bytes, min_one_batch, isolation } = lookup;
-        // Asked afterwards, since local retention may delete the segment during the read.
+        // Check this after the local read, because local retention may delete the segment during that read.
         let read = match remote.zip(partition.remote_holding(offset)) {
             Some(_) if isolation == Isolation::LogEnd => {
                 result.error_code = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
@@ -434,7 +434,7 @@ impl FetchPlan {
             Ok(read) => read,
             Err(code) => return result.fail(code),
         };
-        // A send that fails would close the connection, and take the other partitions' records along.
+        // A failed send would close the connection, and so lose the records of the other partitions too.
         if let Some(records) = read.records.as_ref().filter(|_| partition.disk.dir().is_hung())
             && !records.ranges().iter().all(|it| records.is_cached(it, it.position, it.length.into()))
         {
@@ -457,7 +457,7 @@ impl FetchPlan {
         (result.records, result.aborted) = (read.records, read.aborted);
     }
 
-    /// Counts what is going to be sent.
+    /// Records the planned response in the fetch metrics.
     pub(crate) fn count(&self, metrics: &Metrics) {
         for result in &self.results {
             let failed = result.error_code != ErrorCode::NONE;
@@ -465,7 +465,7 @@ impl FetchPlan {
         }
     }
 
-    /// Frees the rest of the plan.
+    /// Frees the plan and returns its lease.
     pub(crate) fn into_lease(self) -> Lease {
         self.lease
     }

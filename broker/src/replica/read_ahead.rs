@@ -38,7 +38,7 @@ impl ReadAhead {
 
     fn record(&self, wait: Duration) {
         let mut average = self.0.lock();
-        // Capped, because one long wait may be the scheduler's.
+        // The sample is capped, because a single long wait may be caused by the scheduler.
         *average = (*average * 7 + wait.min(SLOW_WAIT * 4)) / 8;
     }
 }

@@ -8,7 +8,7 @@ use weir_tier::segment::SendTurns;
 
 use super::disk::DiskQueues;
 
-/// For a larger range, asking the page cache costs little beside sending it.
+/// Above this size, checking the page cache costs little compared with sending the range.
 const UNCHECKED_BYTES: u32 = 64 << 10;
 
 /// Where the bytes of fetched records are.
@@ -20,7 +20,7 @@ pub(crate) enum RecordSource {
 }
 
 impl RecordSource {
-    /// Its bytes, in order.
+    /// The file ranges of the records, in order.
     pub(crate) fn ranges(&self) -> &[FileRange] {
         match self {
             RecordSource::Local(records) => std::slice::from_ref(&records.range),
@@ -32,7 +32,7 @@ impl RecordSource {
         self.ranges().iter().map(|range| u64::from(range.length)).sum()
     }
 
-    /// Keeps only these of its bytes.
+    /// Narrows the source to the byte range `bytes`.
     pub(super) fn narrow(&mut self, bytes: std::ops::Range<u64>) {
         let (mut skipped, mut kept) = (bytes.start, bytes.end - bytes.start);
         let mut narrow = |range: &mut FileRange| {
@@ -58,7 +58,7 @@ impl RecordSource {
         }
     }
 
-    /// Whether a part of one of its ranges can be read without waiting for the disk.
+    /// Whether a part of one of the source's ranges can be read without waiting for the disk.
     pub(crate) fn is_cached(&self, range: &FileRange, position: u64, length: u64) -> bool {
         matches!(self, RecordSource::Local(LocalRecords { is_tail: true, .. }))
             || range.file.is_cached(position, length)
@@ -69,7 +69,7 @@ impl RecordSource {
 pub(crate) struct LocalRecords {
     range: FileRange,
     disk: Arc<DiskQueues>,
-    /// A few bytes that were just appended, which are taken to be cached.
+    /// Whether these are a few bytes that were just appended, which are assumed to be in the page cache.
     is_tail: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Reads a log's batches back, in order, for the state that is rebuilt from them at start.
+//! Reads a log's batches back, in order, for the state that is rebuilt from them at startup.
 //!
 //! Memory: a window, the largest record of a batch and its decompression. The caller reserves them before they are allocated.
 //! Input is untrusted: the file may be corrupt, and a length that it claims counts only as far as the file goes.
@@ -13,31 +13,29 @@ use weir_storage::{FileRange, Isolation, Log, StorageError};
 
 use super::jobs::{UNLIMITED, larger_scratch};
 
-/// Bytes asked of a log at once.
+/// The bytes requested from a log in one read.
 const READ_BYTES: u32 = 1 << 20;
 
 /// Why a log or snapshot could not be read back.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
-    /// The log refused.
+    /// The log returned an error.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The file could not be read.
     #[error("cannot read {what}: {error}")]
     Io {
-        /// Which file.
+        /// The file that could not be read.
         what: String,
-        /// The underlying error.
         error: io::Error,
     },
-    /// What is stored is not what should be there.
+    /// The stored data is corrupt.
     #[error("{what} at offset {offset}: {reason}")]
     Corrupt {
-        /// Which file.
+        /// The file that is corrupt.
         what: String,
-        /// Of which batch or record.
+        /// The offset of the corrupt batch or record.
         offset: i64,
-        /// Why.
         reason: String,
     },
 }

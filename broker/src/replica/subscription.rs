@@ -16,12 +16,14 @@ use super::wakeup::{Waiter, Wakeup, wake_all};
 
 type Subscriber = (Arc<Changes>, usize);
 
-/// Memory of one position: here, in its partition's list, which may be half empty, and its bit.
+/// The memory for one position: its entry here, its entry in the partition's subscriber list, which may be half empty, and
+/// its bit.
 pub(crate) const POSITION_BYTES: usize = size_of::<usize>() + 2 * size_of::<Subscriber>() + 1;
-/// Some changes are not signalled, such as a log start offset that retention has moved.
+/// How often a fetch checks all of its partitions. Some changes are not signalled, such as a log start offset that
+/// retention has moved.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// What partitions write and a fetch waits for.
+/// The change flags that partitions set and that a fetch waits for.
 #[derive(Debug)]
 pub(crate) struct Changes {
     due: Box<[AtomicU64]>,
@@ -49,7 +51,7 @@ impl Changes {
     }
 }
 
-/// The sessions of one partition.
+/// The fetch sessions that are subscribed to one partition.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers(Mutex<Vec<Subscriber>>);
 

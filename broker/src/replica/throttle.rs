@@ -15,16 +15,16 @@ use weir_metadata::properties::{BrokerConfig, keys};
 
 use crate::telemetry::meter::{Meter, Windows};
 
-/// A topic's entry in a tree whose nodes may be half empty, and two allocations' overhead.
+/// The memory for a topic's entry in a tree whose nodes may be half empty, and two allocations' overhead.
 const ENTRY_BYTES: usize = 2 * size_of::<(Box<str>, Replicas)>() + 32;
 const UNLIMITED: u64 = u64::MAX;
 
 /// The throttles of both sides. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplicationThrottles {
-    /// What this broker sends to followers.
+    /// Throttles what this broker sends to followers.
     pub(crate) leader: Arc<ReplicationThrottle>,
-    /// What this broker fetches from leaders.
+    /// Throttles what this broker fetches from leaders.
     pub(crate) follower: Arc<ReplicationThrottle>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct ReplicationThrottle {
     rate_property: &'static str,
     replicas_property: &'static str,
     bytes_per_second: AtomicU64,
-    /// Spares fetches the lock while nothing is throttled.
+    /// Lets fetches skip the lock while no replica is throttled.
     has_replicas: AtomicBool,
     topics: RwLock<Topics>,
     meter: Mutex<Meter>,
@@ -127,7 +127,7 @@ impl ReplicationThrottle {
         meter.rate(self.windows, self.now_ms())
     }
 
-    /// Call it under the meter's lock, so that the meter never sees the time go back.
+    /// The meter's clock. Call it under the meter's lock, so that the meter never sees time go backwards.
     fn now_ms(&self) -> u64 {
         self.clock.elapsed().as_millis() as u64
     }
@@ -157,7 +157,7 @@ impl ReplicationThrottle {
 #[derive(Debug, PartialEq, Eq)]
 enum Replicas {
     All,
-    /// Sorted.
+    /// The throttled partition indexes, sorted.
     Listed(Box<[i32]>),
 }
 

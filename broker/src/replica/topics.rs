@@ -1,7 +1,8 @@
-//! Topics and their partitions as the data path sees them: by name, by id, each with its log and those who wait for it.
+//! Topics and their partitions as the data path sees them: by name, by id, each with its log and the requests that wait
+//! for it.
 //!
-//! Invariant: the table changes only when the metadata image does; a handler that found a partition may go on using
-//! it, and a deleted one responds with its log's error.
+//! Invariant: the table changes only when the metadata image does; a handler that found a partition may keep using it,
+//! and a deleted one responds with its log's error.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,26 +36,23 @@ impl TopicSettings {
     }
 }
 
-/// One topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
-    /// Its name.
     pub(crate) name: Arc<str>,
-    /// Its id.
     pub(crate) id: Uuid,
     /// Whether only the broker writes it.
     pub(crate) internal: bool,
     /// Replaced as a whole when a config changes.
     pub(crate) settings: ArcSwap<TopicSettings>,
-    /// What went in and out.
+    /// The topic's traffic counters.
     pub(crate) traffic: Arc<Traffic>,
     partitions: RwLock<Partitions>,
 }
 
-/// The partitions of other brokers take no space here.
+/// The partitions of a topic. Those that are only on other brokers take no space here.
 #[derive(Debug, Default)]
 struct Partitions {
-    /// On all brokers.
+    /// The number of partitions on all brokers.
     count: usize,
     /// This broker's replicas, ascending by index; `None` for one whose log is not open.
     local: Vec<(i32, Option<Arc<Partition>>)>,
@@ -62,7 +60,7 @@ struct Partitions {
 
 impl Partitions {
     fn position(&self, index: i32) -> Result<usize, usize> {
-        // Where all are local, the index is the position.
+        // If all partitions are local, the index is the position.
         match self.local.get(index as usize) {
             Some((found, _)) if *found == index => Ok(index as usize),
             _ => self.local.binary_search_by_key(&index, |(index, _)| *index),
@@ -77,7 +75,7 @@ impl Topic {
         Topic { name, id, internal, settings, traffic: Arc::default(), partitions: RwLock::default() }
     }
 
-    /// The partition with this index, if it is here.
+    /// The partition with this index, if its log is open on this broker.
     pub(crate) fn partition(&self, index: i32) -> Option<Arc<Partition>> {
         self.served(index).ok()
     }
@@ -96,7 +94,7 @@ impl Topic {
         }
     }
 
-    /// Numbers of the local partitions whose log is not open.
+    /// The indexes of the local partitions whose log is not open.
     pub(crate) fn without_log(&self) -> Vec<i32> {
         self.partitions.read().local.iter().filter(|(_, it)| it.is_none()).map(|(index, _)| *index).collect()
     }
@@ -111,7 +109,7 @@ impl Topic {
         self.partitions.read().local.iter().filter(|(_, partition)| partition.is_none()).count()
     }
 
-    /// All partitions that are here.
+    /// All partitions whose log is open on this broker.
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
         self.partitions.read().local.iter().filter_map(|(_, partition)| partition.clone()).collect()
     }

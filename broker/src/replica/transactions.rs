@@ -25,7 +25,7 @@ const CHECK_STABLE_OFFSET_EVERY: Duration = Duration::from_millis(10);
 struct Permit {
     producer: Producer,
     bumps_epoch: bool,
-    /// It stands for a marker that is being appended, and allows nothing.
+    /// Whether this permit represents a marker that is being appended. Such a permit allows no batch.
     is_marker: bool,
     /// A follower's copy of a marker revokes no guard, so a guard ends with the leadership.
     leader_epoch: i32,
@@ -62,7 +62,7 @@ impl VerificationGuard {
     /// asked again. Any marker that ends that transaction revokes this guard.
     pub(crate) async fn continues_transaction(&self) -> bool {
         let Producer { id: producer_id, epoch } = self.permit.producer;
-        // A marker in progress may have revoked the others before this one existed.
+        // A marker in progress may have revoked the other guards before this one existed.
         let is_ending =
             self.partition.guards.0.lock().iter().any(|it| it.is_marker && it.producer.id == producer_id);
         let known = || Ok::<_, StorageError>(self.partition.active_producer(producer_id));
@@ -77,7 +77,7 @@ impl VerificationGuard {
                 .is_some_and(|it| it.current_txn_start_offset >= 0 && it.producer_epoch == epoch)
     }
 
-    /// Whether a marker has come since it was taken.
+    /// Whether a marker has arrived since the guard was taken.
     pub(crate) fn is_revoked(&self) -> bool {
         !*self.permit.is_valid.lock()
     }

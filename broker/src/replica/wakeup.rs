@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Tokio runs so many woken tasks in a row before it shares them with other workers.
+/// Tokio runs this many woken tasks in a row before it shares them with other workers.
 const CHAIN_LENGTH: usize = 3;
 
 /// A flag that a session's fetch waits for.

@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 
 use super::Partition;
 
-/// A long poll's registration with the partitions that it waits for; ends with its drop.
+/// A long poll's registration with the partitions that it waits for. Dropping it ends the registration.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     notify: Arc<Notify>,

@@ -12,7 +12,7 @@ use super::subscription::Subscribers;
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     any: AtomicBool,
-    /// Set while a task waits to wake them for a late last stable offset.
+    /// Set while a task waits to wake the watchers for a late last stable offset.
     pub(super) awaits_stable_offset: AtomicBool,
     list: Mutex<Vec<Arc<Notify>>>,
     subscribers: OnceLock<Arc<Subscribers>>,

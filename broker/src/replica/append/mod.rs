@@ -35,10 +35,10 @@ use crate::telemetry::Telemetry;
 
 /// Largest body that is held in memory: a little above the default `message.max.bytes`.
 pub(super) const MAX_IN_MEMORY_BYTES: usize = (1 << 20) + (64 << 10);
-/// Memory of a batch beside its bytes: the future that receives it.
+/// The memory for the future that receives a batch, leased in addition to the batch's bytes.
 const FUTURE_BYTES: u64 = 3072;
 
-/// What all appends share.
+/// The state that all appends share.
 pub(crate) struct Appender {
     pub(crate) spool_space: SpoolSpace,
     pub(crate) scratches: Arc<ScratchCache>,
@@ -48,7 +48,7 @@ pub(crate) struct Appender {
     telemetry: Arc<Telemetry>,
     logs: Arc<LogShared>,
     limits: InflateLimits,
-    /// Long decompression and recompression of batches in memory.
+    /// Limits concurrent long decompression and recompression of batches in memory.
     in_memory_jobs: Semaphore,
 }
 

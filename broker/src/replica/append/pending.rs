@@ -35,7 +35,7 @@ pub(crate) struct PendingBatch<'a> {
     /// Set for a transactional batch.
     pub(super) guard: Option<VerificationGuard>,
     settings: Arc<TopicSettings>,
-    /// acks=all in a cluster.
+    /// Whether the producer waits for the in-sync replicas (acks=all in a cluster).
     awaits_replicas: bool,
 }
 

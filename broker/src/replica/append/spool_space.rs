@@ -24,7 +24,7 @@ impl Part {
         Self { free: Semaphore::new(units as usize), units }
     }
 
-    /// Permits for `bytes`, or all of them.
+    /// The number of permits for `bytes`, capped at the total number of permits.
     fn permits(&self, bytes: u64) -> u32 {
         bytes.div_ceil(UNIT_BYTES).min(self.units) as u32
     }
@@ -73,7 +73,7 @@ pub(in crate::replica) struct Claim<'a> {
     written: Counted<'a>,
     _file: (Counted<'a>, SemaphorePermit<'a>),
     arrived: Option<SemaphorePermit<'a>>,
-    /// Covers the batch to its end.
+    /// The permits for the whole rest of the batch.
     rest: Option<SemaphorePermit<'a>>,
 }
 

@@ -19,7 +19,7 @@ use crate::runtime::{lease_or_retry, now_ms};
 
 /// Size of the buffer through which a spool is written.
 const WINDOW_BYTES: usize = 128 << 10;
-/// Most bytes that one sender spools before it is the next one's turn.
+/// The maximum bytes that one sender spools before it yields to the next.
 const TURN_BYTES: usize = 1 << 20;
 
 /// Why a batch was not spooled.

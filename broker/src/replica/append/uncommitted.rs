@@ -6,7 +6,8 @@ use weir_protocol::messages::ErrorCode;
 
 use crate::replica::Partition;
 
-/// A duplicate of an idempotent batch is one too: the original may not be replicated yet.
+/// A batch that awaits replication. A duplicate of an idempotent batch also waits, because the original may not be
+/// replicated yet.
 #[derive(Debug)]
 pub(crate) struct Uncommitted {
     pub(crate) partition: Arc<Partition>,

@@ -35,7 +35,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// What a response did to a partition.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// With the lag.
+    /// The response was applied. The value is the replica's lag.
     Followed(u64),
     Truncated,
     /// The leader does not have the offset; with `true`, because it is in remote storage.
@@ -52,7 +52,7 @@ struct Fetcher<'a> {
     /// The last error that a partition has had [`LOGGED_FAILURES`] times in a row.
     partition_error: Option<String>,
     failing_since: Option<Instant>,
-    /// Until then, producers may be waiting for the news that this leader serves a partition.
+    /// Until this time, producers may be waiting for confirmation that this leader serves a partition.
     succession_ends: Option<Instant>,
 }
 
@@ -147,7 +147,7 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Why this fetcher is stuck, once it has been for [`STUCK_AFTER`].
+    /// Why this fetcher is stuck, once it has been stuck for [`STUCK_AFTER`].
     fn problem(&mut self, connection_error: Option<&String>, now: Instant) -> Option<String> {
         self.partition_error.take_if(|_| !self.session.has_failed(LOGGED_FAILURES));
         let error =
@@ -177,7 +177,7 @@ impl Fetcher<'_> {
     fn resume(&mut self, key: Key) {
         let Some(replica) = self.session.get(key) else { return };
         let cause = Cause::before_fetching(&replica.assignment);
-        // That reset is repeated until it succeeds.
+        // The reset of an empty log is repeated until it succeeds.
         replica.is_checked = matches!(cause, Some(Cause::Empty));
         let state = match cause {
             Some(cause) => {

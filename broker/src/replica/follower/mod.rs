@@ -42,30 +42,31 @@ use crate::runtime::delaying_interval;
 use crate::runtime::task::Task;
 use crate::telemetry::Telemetry;
 
-/// A followed partition's entries in tables that may be half empty, and in a full request.
+/// The memory for a followed partition: its entries in tables that may be half empty, and in a full fetch request.
 pub(super) const FOLLOWED_BYTES: u64 = 512;
-/// As `/health` names it.
+/// The name of this problem in `/health`.
 const PROBLEM: &str = "replication";
-/// A fetcher's task.
+/// The memory for a fetcher's task.
 pub(super) const FETCHER_BYTES: u64 = 12 << 10;
 const TICK: Duration = Duration::from_secs(1);
-/// Idle windows are freed after so many ticks.
+/// Idle windows are freed after this many ticks.
 const TRIM_TICKS: u32 = 5;
 
 /// A topic id and a partition number.
 type Key = (Uuid, i32);
 
-/// Whom a replica follows.
+/// A replica and the leader that it follows.
 #[derive(Clone, Debug)]
 pub(crate) struct Assignment {
     pub(crate) partition: Arc<Partition>,
     pub(crate) leader: i32,
     pub(crate) leader_epoch: i32,
-    /// It is in the ISR or an eligible leader replica, so no unclean election has replaced its committed records.
+    /// Whether the replica is in the ISR or is an eligible leader replica, so no unclean election has replaced its
+    /// committed records.
     pub(crate) is_electable: bool,
 }
 
-/// What changes while the broker runs.
+/// The broker state that fetchers read and that can change while the broker runs.
 pub(crate) trait Membership: Send + Sync {
     fn broker_epoch(&self) -> i64;
     fn metadata_version(&self) -> i16;
@@ -76,7 +77,7 @@ pub(crate) trait Membership: Send + Sync {
     fn prepaid_followers(&self) -> usize;
 }
 
-/// What the fetchers of a broker share.
+/// The state that the fetchers of a broker share.
 pub(crate) struct Context {
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) settings: Settings,
@@ -194,16 +195,16 @@ struct Table {
     hung_dirs: usize,
     /// See [`Membership::prepaid_followers`].
     prepaid: usize,
-    /// With the number of its fetcher.
+    /// Each partition's assignment, with the number of its fetcher.
     assigned: HashMap<Key, (Assignment, usize)>,
-    /// By leader and number. None is without a partition.
+    /// The fetchers by leader id and fetcher number. Each has at least one partition.
     fetchers: HashMap<(i32, usize), Handle>,
     lease: Lease,
 }
 
 struct Handle {
     mailbox: Arc<Mailbox<Option<Assignment>>>,
-    /// Why it is stuck.
+    /// Why the fetcher is stuck, if it is.
     problem: Arc<Mutex<Option<String>>>,
     partitions: usize,
     task: Task,
@@ -255,13 +256,13 @@ impl Table {
         };
     }
 
-    /// With so many more `partitions` and `fetchers`.
+    /// The memory that the table needs after adding `partitions` partitions and `fetchers` fetchers.
     fn memory_bytes(&self, partitions: usize, fetchers: usize) -> u64 {
         let unpaid = (self.assigned.len() + partitions).saturating_sub(self.prepaid);
         unpaid as u64 * FOLLOWED_BYTES + (self.fetchers.len() + fetchers) as u64 * FETCHER_BYTES
     }
 
-    /// Returns false if there is no memory for it.
+    /// Applies one partition's new assignment. Returns false if there is no memory for it.
     fn change(&mut self, key: Key, new: Option<&Assignment>) -> bool {
         if let Some((old, number)) = self.assigned.get_mut(&key) {
             let id = (old.leader, *number);

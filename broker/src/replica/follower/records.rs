@@ -24,24 +24,24 @@ use crate::replica::disk::DiskQueues;
 use crate::runtime::now_ms;
 use crate::runtime::watchdog::yield_now;
 
-/// Small enough to stay in the processor's cache from the read to the write.
+/// The window is small enough to stay in the CPU cache between the read and the write.
 const WINDOW_BYTES: usize = 256 << 10;
 /// A larger batch is read by itself, so that little of the next one has to be moved.
 const SINGLE_BYTES: usize = WINDOW_BYTES / 2;
-/// Other tasks run after this much.
+/// The fetcher yields to other tasks after this many bytes.
 const TURN_BYTES: usize = 1 << 20;
 const SPOOL_FILES: usize = 32;
 
 /// The windows and spool space of replication. No client request uses them.
 pub(crate) struct Intake {
     budget: Budget,
-    /// Smallest first.
+    /// The window pools, smallest first.
     windows: [ChunkPool; 2],
     spool_space: SpoolSpace,
 }
 
 struct Window {
-    // Declared before its lease, so it is back in its pool before its bytes are free.
+    // The chunk is declared before its lease, so that it returns to its pool before the lease is released.
     bytes: Chunk,
     _lease: Lease,
 }
@@ -162,7 +162,8 @@ impl<'a> RecordReader<'a> {
         let after = frame.remaining() - size;
         let result = self.read_batches(frame, after).await;
         self.window = None;
-        // After large records the connection reads little ahead, which would have to be copied. Skipping needs its window.
+        // After large records the connection reads ahead only a little, because those bytes would have to be copied.
+        // Skipping unread bytes needs the connection's window.
         let is_done = frame.remaining() == after;
         frame.receiver().note_batch(if is_done { size } else { 0 });
         result
@@ -263,7 +264,7 @@ impl<'a> RecordReader<'a> {
         let header = BatchHeader::parse_prefix(header)
             .expect("a whole header")
             .map_err(|error| Halt::Batch(error.to_string()))?;
-        // What the window holds before this is not part of the body.
+        // The window's bytes before `start` are not part of the body.
         let mut start = self.filled.min(HEADER_SIZE_BYTES);
         frame.skip(HEADER_SIZE_BYTES - start).await?;
         let stopped = watchdog.stop();

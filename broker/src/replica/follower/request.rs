@@ -13,7 +13,7 @@ use weir_rpc::fetch::SessionEpoch;
 use super::{Key, Settings};
 use crate::net::peer::PeerRequest;
 
-/// 4.1-IV1.
+/// The feature level of metadata version 4.1-IV1.
 const FETCH_V18_METADATA_VERSION: i16 = 27;
 const REPLICA_STATE_TAG: u32 = 1;
 
@@ -22,7 +22,7 @@ const REPLICA_STATE_TAG: u32 = 1;
 pub(super) struct Position {
     pub(super) leader_epoch: i32,
     pub(super) offset: i64,
-    /// Of the last batch; -1 if there is none.
+    /// The leader epoch of the last batch, or -1 if there is none.
     pub(super) last_epoch: i32,
     pub(super) log_start_offset: i64,
 }
@@ -31,7 +31,7 @@ pub(super) struct Position {
 #[derive(Debug)]
 pub(super) struct Changes {
     pub(super) session: SessionEpoch,
-    /// In the order in which they want to be served.
+    /// The partitions to fetch, in the order in which the leader should serve them.
     pub(super) wanted: Vec<(Key, Position)>,
     pub(super) forgotten: Vec<Key>,
 }
@@ -43,7 +43,7 @@ pub(super) struct ReplicaFetch<'a> {
     pub(super) changes: Changes,
 }
 
-/// The version that every broker of such a cluster supports.
+/// The Fetch version that every broker supports at `metadata_version`.
 pub(super) fn version(metadata_version: i16) -> i16 {
     if metadata_version >= FETCH_V18_METADATA_VERSION { 18 } else { 17 }
 }

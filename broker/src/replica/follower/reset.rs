@@ -1,4 +1,5 @@
-//! Finds a new offset for partitions that cannot be fetched at their log end, beside the fetches of the others.
+//! Finds a new offset for partitions that cannot be fetched at their log end, concurrently with the fetches of the other
+//! partitions.
 //!
 //! An empty log has no epoch by which its leader could detect a divergence. After an unclean election, the leader may hold
 //! other records below its start. Such a log therefore starts no later than the leader's, unless the controller vouches for it.
@@ -73,10 +74,10 @@ pub(super) struct Resets {
 #[derive(Default)]
 struct Queue {
     waiting: BTreeMap<Key, Reset>,
-    /// The one in progress, unless it was cancelled.
+    /// The partition whose reset is in progress, unless that reset was cancelled.
     running: Option<Key>,
     results: HashMap<Key, Result<(), Failure>>,
-    /// The last one that has failed and is being repeated, and why.
+    /// The last partition whose reset failed and is being retried, and the reason.
     repeated: Option<(Key, String)>,
 }
 
@@ -86,7 +87,7 @@ impl Resets {
         self.added.notify_one();
     }
 
-    /// Drops the result too. One in progress changes nothing under another leader epoch.
+    /// Cancels a partition's reset and drops its result. A reset in progress changes nothing under another leader epoch.
     pub(super) fn cancel(&self, key: Key) {
         let mut queue = self.queue.lock();
         queue.waiting.remove(&key);
@@ -110,7 +111,7 @@ impl Resets {
     }
 
     pub(super) async fn run(&self, context: &Context) {
-        // In turns, so that one that fails slowly again and again does not starve the others.
+        // Resets run round-robin, so that one that keeps failing slowly does not starve the others.
         let mut last = Key::default();
         loop {
             let Some(reset) = self.begin_after(&mut last) else {
@@ -118,7 +119,7 @@ impl Resets {
                 continue;
             };
             let result = Box::pin(reset.run(context)).await;
-            // Without an epoch, fetching on could join two different logs.
+            // Without an epoch, continuing to fetch could join two different logs.
             let must_repeat = matches!(reset.cause, Cause::NoEpoch | Cause::Empty) && result.is_err();
             if must_repeat {
                 tokio::time::sleep(context.settings.pause(u8::MAX)).await;
@@ -210,7 +211,7 @@ impl Reset {
     }
 }
 
-/// Lets the log end at `offset`. Outside its local segments, that empties it.
+/// Truncates the log to `offset`. An offset outside the local segments empties the log.
 pub(super) fn truncate(log: &Log, offset: i64, why: &str) -> Result<(), StorageError> {
     let (partition, log_end) = (log.topic_partition(), log.log_end_offset().get());
     let high_watermark = log.high_watermark().get();

@@ -16,27 +16,27 @@ const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 pub(super) enum State {
     Fetching,
     DelayedUntil(Instant),
-    /// Left out until its offset has been reset.
+    /// The partition is left out of requests until its offset has been reset.
     Resetting,
 }
 
 #[derive(Debug)]
 pub(super) struct Replica {
     pub(super) assignment: Assignment,
-    /// What the leader's session has.
+    /// The position that the leader's session has for this partition.
     pub(super) sent: Option<Position>,
     /// Records below the leader's high watermark that are missing here; `None` before the first response.
     pub(super) lag: Option<u64>,
-    /// Consecutive errors.
+    /// The number of consecutive errors.
     pub(super) failures: u8,
-    /// The last error was this broker's, or one in the records.
+    /// Whether the last error was local to this broker or in the records.
     pub(super) is_failed: bool,
     /// Under this leader epoch, the log was compared with the leader's, or the reset in progress does that.
     pub(super) is_checked: bool,
-    /// The number of the last request that brought it records.
+    /// The number of the last request that returned records for this partition.
     pub(super) served: u64,
     state: State,
-    /// It is in `Session::changed`.
+    /// Whether the partition is in `Session::changed`.
     is_changed: bool,
 }
 
@@ -67,15 +67,15 @@ pub(super) struct Session {
     pub(super) epoch: SessionEpoch,
     pub(super) requests: u64,
     replicas: HashMap<Key, Replica>,
-    /// Those whose position or state may differ from what was sent.
+    /// The partitions whose position or state may differ from what was sent.
     changed: Vec<Key>,
-    /// Removed ones that the leader's session still has.
+    /// The removed partitions that the leader's session still has.
     forgotten: Vec<Key>,
-    /// Those that were left out of a request because they need a reset.
+    /// The partitions that were left out of a request because they need a reset.
     unchecked: Vec<Key>,
     /// How many partitions the leader's session has.
     sent: usize,
-    /// No delay ends before it.
+    /// No partition's retry delay ends before this time.
     next_retry: Option<Instant>,
     throttled_until: Option<Instant>,
 }
@@ -112,7 +112,7 @@ impl Session {
         }
     }
 
-    /// Also has the next request look at the partition's position.
+    /// Sets a partition's state, and makes the next request check its position.
     pub(super) fn set_state(&mut self, key: Key, state: State) {
         let Some(replica) = self.replicas.get_mut(&key) else { return };
         replica.state = state;
@@ -124,7 +124,8 @@ impl Session {
         }
     }
 
-    /// The position that the response in progress is for, unless it has already included the partition.
+    /// The position that was requested for a partition, or `None` if the response in progress has already included the
+    /// partition.
     pub(super) fn requested(&self, key: Key) -> Option<(&Assignment, Position)> {
         let replica = self.replicas.get(&key).filter(|it| !it.is_changed)?;
         Some((&replica.assignment, replica.sent?))
@@ -145,7 +146,7 @@ impl Session {
         (lag.unwrap_or(0), self.replicas.values().filter(|it| it.is_failed).count() as u64)
     }
 
-    /// Whether a partition has failed so many `times` in a row.
+    /// Whether any partition has failed at least `times` times in a row.
     pub(super) fn has_failed(&self, times: u8) -> bool {
         self.replicas.values().any(|it| it.failures >= times)
     }
@@ -203,7 +204,8 @@ impl Session {
         Some(Changes { session: self.epoch, wanted, forgotten })
     }
 
-    /// Delays the throttled partitions that are out of sync. Between two pauses, only a changed one can become such.
+    /// Delays the throttled partitions that are out of sync. Between two pauses, only a changed partition can newly need
+    /// the delay.
     fn throttle(&mut self, now: Instant, is_throttled: impl Fn(&Assignment) -> bool) {
         if let Some(until) = self.throttled_until.filter(|until| *until > now) {
             for at in 0..self.changed.len() {

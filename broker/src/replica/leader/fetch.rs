@@ -34,7 +34,7 @@ pub(crate) const FIRST_RESULTS: usize = 4;
 pub(crate) struct Leaders {
     /// Covers the requests and responses of followers.
     pub(crate) budget: Budget,
-    /// Apart from the clients' sessions, and limited by memory only.
+    /// The followers' fetch sessions. They are separate from the clients' sessions, and limited only by memory.
     pub(crate) sessions: FetchSessions,
     /// `replica.lag.time.max.ms`.
     pub(crate) max_lag: Duration,
@@ -71,8 +71,9 @@ pub(crate) struct FollowerFetch<'a> {
 }
 
 impl FollowerFetch<'_> {
-    /// What the response would hold now, and the inbox that signals changes. `lease` covers [`FIRST_RESULTS`] partitions of
-    /// an incremental session, and all of another. With `arrived`, the request has just come: its positions are recorded.
+    /// Returns the plan of the response as of now, and the inbox that signals changes. `lease` covers [`FIRST_RESULTS`]
+    /// partitions of an incremental session, and all partitions of any other. `arrived` is set if the request has just
+    /// arrived, and its positions are then recorded.
     pub(crate) fn plan(
         &self,
         context: &Context,
@@ -106,7 +107,8 @@ impl FollowerFetch<'_> {
             let is_included = !is_incremental || result.is_news_to(cached);
             cached.is_due = (is_included || has_more) && !result.has_records();
             if result.has_records() {
-                // To the end of the queue: only the first partition may exceed the limits with a large batch.
+                // Move the partition to the end of the queue, because only the first partition may exceed the limits with a
+                // large batch.
                 inbox.post(*slot, News::None);
             }
             if is_included {
@@ -124,7 +126,7 @@ impl FollowerFetch<'_> {
             return true;
         }
         let more = (3 * count).min(MAX_INCREMENTAL_RESULTS.saturating_sub(count));
-        // While the list moves, both copies exist.
+        // While the list is reallocated, both copies exist.
         let bytes = more * self.result_bytes + count * size_of::<PartitionFetch>();
         let grows = more > 0 && plan.lease.try_grow(bytes as u64).is_ok();
         if grows {
@@ -133,7 +135,8 @@ impl FollowerFetch<'_> {
         grows
     }
 
-    /// The partition if the follower can go on from its offset, or else its result. With `now_ms`, records the position.
+    /// Returns the partition if the follower can continue from its offset, and otherwise the partition's result. If
+    /// `now_ms` is set, records the follower's position.
     fn check(
         &self,
         cached: &mut Cached,

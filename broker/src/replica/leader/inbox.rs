@@ -7,10 +7,10 @@ use crate::replica::wakeup::{Waiter, Wakeup};
 /// What has changed in a partition, by urgency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum News {
-    /// Nothing; the partition is only to be looked at again.
+    /// Nothing has changed, but the partition must be checked again.
     #[default]
     None,
-    /// The high watermark or the log start offset.
+    /// The high watermark or the log start offset has moved.
     Offsets,
     /// Records were appended, or the leadership has ended.
     Urgent,
@@ -19,14 +19,15 @@ pub(crate) enum News {
 #[derive(Debug)]
 struct Posts {
     is_posted: Box<[bool]>,
-    /// Each slot at most once, so it never outgrows its capacity.
+    /// The posted slots. Each appears at most once, so the list never outgrows its capacity.
     slots: Vec<u32>,
     most_urgent: News,
     /// What the waiting fetch wants to be woken for.
     awaited: Option<News>,
 }
 
-/// Partitions are known by their slots: their positions in the session.
+/// The changed partitions of one fetch session. A partition is identified by its slot, which is its position in
+/// the session.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     posts: Mutex<Posts>,
@@ -50,7 +51,8 @@ impl Inbox {
         Inbox { posts: Mutex::new(posts), wakeup: Wakeup::new() }
     }
 
-    /// Returns whether the caller must wake the fetch, which it never must for [`News::None`].
+    /// Marks a slot as changed. Returns whether the caller must wake the fetch, which is never the case for
+    /// [`News::None`].
     pub(crate) fn post(&self, slot: u32, news: News) -> bool {
         let mut posts = self.posts.lock();
         if !std::mem::replace(&mut posts.is_posted[slot as usize], true) {
@@ -60,7 +62,7 @@ impl Inbox {
         posts.awaited.take_if(|awaited| news >= *awaited).is_some()
     }
 
-    /// Empties it, oldest first.
+    /// Empties the inbox, oldest slot first.
     pub(crate) fn drain(&self, mut each: impl FnMut(u32)) {
         let posts = &mut *self.posts.lock();
         (posts.most_urgent, posts.awaited) = (News::None, None);
@@ -70,7 +72,7 @@ impl Inbox {
         }
     }
 
-    /// Waits until it holds news that are at least as urgent as `awaited`. May return early.
+    /// Waits until the inbox holds a change that is at least as urgent as `awaited`. May return early.
     pub(crate) async fn wait(&self, awaited: News) {
         {
             let mut posts = self.posts.lock();

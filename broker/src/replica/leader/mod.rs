@@ -46,12 +46,12 @@ struct Subscription {
 struct State {
     /// Set while this broker leads.
     leader: Option<Leader>,
-    /// At most one for each follower.
+    /// The subscribed fetch sessions, at most one for each follower.
     subscriptions: Vec<Subscription>,
     min_insync_replicas: i32,
     /// Set from the loss of the leadership until the new leader has responded.
     succession: Option<Succession>,
-    /// This and the following are the metadata's. A leader may know a later ISR.
+    /// This field and the following ones come from the metadata. A leader may know a newer ISR.
     replica_count: u16,
     isr_size: u16,
     is_in_isr: bool,
@@ -66,7 +66,7 @@ impl State {
         );
     }
 
-    /// Their fetches get an error.
+    /// Wakes and unsubscribes the followers, whose fetches then get an error.
     fn dismiss_followers(&mut self) {
         self.notify_followers(News::Urgent);
         self.subscriptions = Vec::new();
@@ -85,7 +85,7 @@ impl State {
     }
 }
 
-/// What a replica has beyond a standalone partition.
+/// The state that a replica has in addition to that of a standalone partition.
 #[derive(Debug, Default)]
 pub(super) struct Replication(Mutex<State>);
 
@@ -233,7 +233,8 @@ impl Partition {
         self.state()?.leader.as_ref().map(look)
     }
 
-    /// Follows an append as the leader, up to `next_offset`. Returns whether the high watermark may have moved.
+    /// Updates the replication state after the leader has appended up to `next_offset`. Returns whether the high watermark
+    /// may have moved.
     pub(super) fn replicate(&self, next_offset: i64) -> bool {
         let Some(mut state) = self.state() else {
             self.log().advance_high_watermark(next_offset);
@@ -287,8 +288,8 @@ impl Partition {
         self.state().is_none_or(|state| state.is_in_isr)
     }
 
-    /// The lowest log start offset of all unfenced replicas; -1 until each has fetched. When a follower's moves, a
-    /// [`super::Watch`] is woken.
+    /// The lowest log start offset of all unfenced replicas; -1 until each has fetched. When a follower's log start offset
+    /// moves, a [`super::Watch`] is woken.
     pub(crate) fn low_watermark(&self, image: &MetadataImage) -> i64 {
         let log_start = self.log_start_offset().get();
         let is_alive = |id| image.cluster().broker(id).is_some_and(|broker| !broker.fenced);
@@ -366,7 +367,7 @@ impl Partition {
     /// Applies the controller's response to `sent`.
     pub(crate) fn resolve_isr_proposal(&self, sent: &Proposal, response: Result<Committed<'_>, ErrorCode>) {
         self.change_leader(|leader| leader.resolve(sent, response, clock_ms()));
-        // Those that wait for the high watermark may now be below the minimum ISR.
+        // Requests that wait for the high watermark must check whether the ISR is now below its minimum.
         self.watchers.wake();
     }
 }

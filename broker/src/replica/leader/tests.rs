@@ -96,7 +96,7 @@ impl Fixture {
         self.partition(index).append_built(batch.build(), None, -1, 0).unwrap();
     }
 
-    /// Sends these partitions and offsets, and takes the plan for the response.
+    /// Sends these partitions and offsets, and returns the plan for the response.
     fn fetch(&mut self, offsets: impl IntoIterator<Item = (i32, i64)>) -> (FetchPlan, Context) {
         let wanted = offsets.into_iter().map(|(partition, fetch_offset)| Wanted {
             topic: TopicKey::Id(TOPIC_ID),
@@ -157,7 +157,7 @@ impl Fixture {
 #[test]
 fn between_sweeps_a_fetch_looks_only_at_what_has_changed() {
     let mut fixture = Fixture::new(1 << 20);
-    // A look at this partition would find an error.
+    // Reading this partition would return an error.
     fixture.topics.by_id(TOPIC_ID).unwrap().put(5, None);
     fixture.append(7);
     let reported = |plan: FetchPlan| -> Vec<_> {

@@ -15,10 +15,10 @@ use super::tasks::Task;
 use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::runtime::delaying_interval;
 
-/// Metadata partitions that are read at once.
+/// The number of metadata partitions that are read concurrently.
 const CONCURRENCY: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A failure that passes sooner, such as an election, is not reported.
+/// A failure that ends sooner than this, such as an election, is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 /// How long followers leave the objects of a deleted topic to its leader, beyond two task intervals.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
@@ -104,7 +104,8 @@ impl RemoteLogManager {
     /// Catches up logs that share a metadata partition. Returns whether any is still behind.
     async fn catch_up(&self, all: Vec<Arc<RemoteLog>>) -> bool {
         let MetadataTopic::Replicated(client) = &self.metadata else { return false };
-        // Before the metadata is read: it then has all that the leaders of earlier epochs finished.
+        // Read the leader epochs before the metadata, so that the metadata has everything that the leaders of earlier
+        // epochs finished.
         let epochs: Vec<_> = all.iter().map(|it| self.partition_of(it).map(|it| it.leader_epoch())).collect();
         let mut logs = all.clone();
         let outcome = client.catch_up(&mut logs, |remote, error| self.note_failure(remote, &error)).await;
@@ -125,7 +126,7 @@ impl RemoteLogManager {
         all.iter().any(|remote| self.is_behind(remote))
     }
 
-    /// Fits the local log to a table that was caught up under `epoch`.
+    /// Reconciles the local log with a segment table that was caught up under `epoch`.
     async fn settle(
         &self,
         client: &MetadataClient,

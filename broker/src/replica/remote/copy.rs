@@ -62,7 +62,7 @@ impl RemoteLogManager {
             return Ok(false);
         }
         if sealed.base_offset > from {
-            // Retention has just taken that segment, or the log starts before its first one.
+            // Retention has just deleted that segment, or the log starts before its first segment.
             let own = Arc::clone(&log);
             if log.local_start_offset() == from && log.log_start_offset().get() == from {
                 blocking(move || own.delete_records(sealed.base_offset)).await?;
@@ -109,10 +109,10 @@ impl RemoteLogManager {
         let Some((unchecked, segment)) = found else { return Ok(false) };
         let described = remote.describe(&segment);
         let outcome = match self.verify_copy(remote, &segment).await {
-            // The next leader deletes it.
+            // The next leader deletes the copy.
             _ if lead.is_deposed() => Ok(true),
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
-            // Its successor has other custom metadata, so this is the last chance to delete it.
+            // The replacement copy gets other custom metadata, so this is the last chance to delete this one.
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
                 self.delete_objects(remote, &described).await.map(|()| false)
             }
@@ -201,9 +201,9 @@ impl RemoteLogManager {
         let state = remote.state.lock().table.iter().rfind(|it| it.id == segment.id).map(|it| it.state);
         match state {
             Some(SegmentState::CopyFinished) => {}
-            // The next leader deletes it.
+            // The next leader deletes the copy.
             Some(SegmentState::CopyStarted) => return Ok(()),
-            // The next leader has deleted it, perhaps before the last object was written.
+            // The next leader has deleted the copy, perhaps before the last object was written.
             _ => return self.delete_objects(remote, described).await,
         }
         self.reads.counters.copy_bytes.inc_by(segment.size_bytes.into());
@@ -216,7 +216,7 @@ impl RemoteLogManager {
         Ok(())
     }
 
-    /// Leaves the copy's custom metadata in `described` and in the table.
+    /// Uploads a segment, and stores the copy's custom metadata in `described` and in the table.
     async fn upload(
         &self,
         remote: &RemoteLog,
@@ -235,7 +235,8 @@ impl RemoteLogManager {
         Ok(annotate(described, custom_metadata)?)
     }
 
-    /// Removes a plug-in's unfinished copy. It may be unable to overwrite one, and no other broker knows its custom metadata.
+    /// Removes a plug-in's unfinished copy. The plug-in may be unable to overwrite it, and no other broker knows its custom
+    /// metadata.
     async fn discard_copy(&self, described: &Described) {
         if self.has_plugin()
             && let Err(error) = self.store.delete_segment(described).await

@@ -10,7 +10,7 @@ use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
 use crate::runtime::now_ms;
 
-/// Segments whose records share one batch and one sync.
+/// The number of segments whose metadata records share one batch and one sync.
 const AT_ONCE: usize = 32;
 
 impl RemoteLogManager {
@@ -61,7 +61,7 @@ impl RemoteLogManager {
         outcome
     }
 
-    /// Whether its topic was deleted, and its objects are this broker's to delete.
+    /// Whether the log's topic was deleted, and this broker is responsible for deleting its objects.
     fn is_deleted(&self, remote: &RemoteLog) -> bool {
         if self.is_replicated() {
             remote.state.lock().replay.may_delete_all()

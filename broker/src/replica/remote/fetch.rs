@@ -32,25 +32,25 @@ use crate::replica::remote_log::Alarm;
 use crate::replica::{Partition, RecordSource};
 use crate::telemetry::{LogLimiter, Telemetry};
 
-/// A slot in the map, whose nodes may be half empty.
+/// The memory for a slot in the map, whose nodes may be half empty.
 const SLOT_BYTES: u64 = 2 * size_of::<(SlotKey, Slot)>() as u64;
-/// A running read beside its future: its task, object keys and waits.
+/// The memory for a running read, excluding its future: its task, object keys and waits.
 const READ_BYTES: u64 = 2048;
-/// What new reads leave free: the result of a running one must fit, or none would end.
+/// Bytes that new reads must leave free. The result of a running read must fit, or no read could finish.
 const RESULT_BYTES: u64 = 160 * 1024;
-/// A sequential reader this near the end of a segment has the start of the next one downloaded.
+/// When a sequential reader is within this many bytes of a segment's end, the start of the next segment is prefetched.
 const PREFETCH_BYTES: u64 = 32 << 20;
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the store is left alone for this long.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A slot that no fetch asked for this long is dropped.
+/// A slot is dropped if no fetch has asked for it for this long.
 const KEPT: Duration = Duration::from_secs(60);
-/// The same for a result whose cache space or memory others need.
+/// Replaces `KEPT` for a result whose cache space or memory others need.
 const KEPT_WHEN_SCARCE: Duration = Duration::from_secs(2);
-/// The same for a running read. A fetch that is still waiting is woken, and asks again, long before.
+/// Replaces `KEPT` for a running read. A fetch that is still waiting is woken and asks again long before this time.
 const KEPT_RUNNING: Duration = Duration::from_secs(10);
 
-/// What a fetch wants of a partition.
+/// The parameters of a fetch from one partition's remote segments.
 #[derive(Clone, Copy)]
 pub(crate) struct RemoteFetch {
     pub(crate) connection: u64,
@@ -79,7 +79,7 @@ enum Progress {
     Idle(Option<Cursor>),
     Running(RunningRead),
     Ready(Box<Ready>),
-    /// It is reported until the time has passed, and at least once.
+    /// The read failed. The error is reported until the given time, and at least once.
     Failed(ErrorCode, Instant),
 }
 
@@ -95,7 +95,7 @@ impl Drop for RunningRead {
 type SlotKey = (u64, Uuid, i32);
 
 struct Slot {
-    /// Identifies it to the cache.
+    /// Identifies this slot's reader to the cache.
     reader: u64,
     /// Offset and isolation of the read.
     wanted: (i64, bool),
@@ -152,7 +152,7 @@ impl RemoteReads {
         }
     }
 
-    /// Reads that have no result yet.
+    /// The number of reads that have no result yet.
     pub(crate) fn running(&self) -> usize {
         self.slots.lock().values().filter(|slot| matches!(slot.progress, Progress::Running(_))).count()
     }
@@ -162,7 +162,7 @@ impl RemoteReads {
         self.slots.lock().clear();
     }
 
-    /// Without memory a read is left to the next fetch.
+    /// Leases memory for a read. If none is free, the read is postponed until the next fetch.
     fn lease(&self, bytes: u64, holder: Holder) -> Option<Lease> {
         let postponed = |error: &BudgetError| {
             let what = format_args!("a remote read is postponed: {error}");
@@ -177,7 +177,7 @@ impl RemoteReads {
         self.readers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Drops what nobody comes for, and wakes the fetches that may have to ask again.
+    /// Drops the slots that no fetch asks for, and wakes the fetches that may have to ask again.
     pub(super) async fn run(&self) {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
@@ -213,7 +213,7 @@ impl RemoteReads {
         let error = match error {
             ReadError::Store(error) => error,
             ReadError::Memory(_) => return None,
-            // The local start moved under the read.
+            // The local start offset moved during the read.
             ReadError::Storage(StorageError::OffsetOutOfRange { .. }) => return None,
             ReadError::Storage(error) => {
                 self.telemetry.storage_failed("read", log.topic_partition(), error);
@@ -293,7 +293,7 @@ impl RemoteReads {
         let is_same = std::mem::replace(&mut slot.wanted, wanted) == wanted;
         let cursor = match std::mem::replace(&mut slot.progress, Progress::Idle(None)) {
             Progress::Idle(cursor) => cursor.filter(|cursor| cursor.offset == fetch.offset),
-            // The consumer has moved.
+            // The consumer has moved to another position.
             _ if !is_same => None,
             Progress::Failed(code, until) => {
                 if slot.used < until {
@@ -362,7 +362,7 @@ impl RemoteReads {
                 Ok(None) => None,
                 Err(error) => Some(error),
             };
-            // Retention deleted it meanwhile, which the next fetch finds out.
+            // Retention has deleted the offset meanwhile, which the next fetch detects.
             if fetch.offset < log.log_start_offset().get() || log.is_out_of_service() {
                 break Progress::Idle(None);
             }

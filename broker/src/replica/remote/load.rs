@@ -16,7 +16,7 @@ use weir_tier::store::Store;
 
 use crate::replica::replay::{ReplayError, StoredBatch, for_each_batch_in};
 
-/// Makes the tables for the segments of one store.
+/// Creates the segment tables for one store.
 pub(crate) struct Tables {
     pub(super) budget: Budget,
     has_plugin: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Loaded {
 pub(crate) struct LoadedPartition {
     pub(crate) id: PartitionId,
     pub(crate) table: SegmentTable,
-    /// The metadata partition of its records.
+    /// The metadata partition that holds this partition's records.
     pub(super) home: i32,
     pub(crate) has_custom_metadata: bool,
 }
@@ -91,7 +91,7 @@ pub(crate) fn load(
         let (end, synced) = (replay.next_offset, synced.iter().filter_map(|it| it.get(&name)).max().copied());
         let has_crashed = dir.is_some_and(|dir| !dir.had_clean_shutdown());
         match outcome {
-            // A torn write, which recovery cuts off.
+            // A torn write, which recovery truncates.
             Err(LoadError::Replay(ReplayError::Corrupt { .. }))
                 if has_crashed && end >= synced.unwrap_or(0) => {}
             outcome => outcome?,

@@ -39,7 +39,7 @@ pub(crate) async fn find_timestamp(
         if let Some((reads, remote)) = reads.zip(partition.remote_holding(partition.log_start_offset().get()))
         {
             let search = Search { reads, remote, lookups, partition, connection, local_start };
-            // Boxed, to keep it out of the future of every request.
+            // The future is boxed, to keep it out of the future of every request.
             let search = Box::pin(tokio::time::timeout_at(deadline.into(), search.run(timestamp)));
             found = search.await.map_err(|_| LookupError::Store(Some(ErrorCode::REQUEST_TIMED_OUT)))??;
         }
@@ -54,7 +54,7 @@ pub(crate) async fn find_timestamp(
     }
 }
 
-/// The one with the larger timestamp; the first of equals.
+/// The result with the larger timestamp, or `first` if they are equal.
 fn latest(first: Found, second: Found) -> Found {
     let timestamp = |found: Found| found.map(|(record, _)| record.timestamp);
     if timestamp(second) > timestamp(first) { second } else { first }
@@ -95,7 +95,8 @@ impl Search<'_> {
                 return Ok(latest(best, Some(found)));
             }
             if timestamp.is_none() {
-                // DeleteRecords took the segment's largest timestamp. Each hit raises the bar for the next.
+                // DeleteRecords removed the record with the segment's largest timestamp. Each hit raises the
+                // minimum for the next search.
                 let mut least = 0;
                 while let Some(found) = self.in_segment(segment, from, least).await? {
                     (best, from) = (latest(best, Some(found)), found.0.offset);

@@ -34,7 +34,7 @@ use crate::runtime::lease_with_timeout;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the leader waits for its followers; less than [`REQUEST_TIMEOUT`].
 const PRODUCE_TIMEOUT_MS: i32 = 12_000;
-/// About 300 records.
+/// The fetch size, which holds about 300 records.
 const FETCH_BYTES: i32 = 64 * 1024;
 /// Values up to this size are decoded within the tasks' fixed charge.
 const SMALL_VALUE_BYTES: usize = 1024;
@@ -72,7 +72,7 @@ impl Home {
 
 pub(super) struct MetadataClient {
     peers: Peers,
-    /// For the epochs of a partition that this broker follows.
+    /// The connections for querying the epochs of a partition that this broker follows.
     as_follower: Peers,
     node_id: i32,
     /// Covers requests and the batch that is being read.
@@ -114,7 +114,7 @@ impl MetadataClient {
         request: &R,
     ) -> Result<PeerResponse<R::Response>, PeerError> {
         let peers = if R::KEY == ApiKey::OffsetForLeaderEpoch { &self.as_follower } else { &self.peers };
-        // Boxed, to keep it out of the future of every task.
+        // The future is boxed, to keep it out of the future of every task.
         let call = Box::pin(peers.call(node_id, request, REQUEST_TIMEOUT));
         let _lease = self.lease(size_of_val(&*call)).await?;
         call.await
@@ -198,7 +198,7 @@ impl MetadataClient {
         Ok(())
     }
 
-    /// As [`Self::catch_up`].
+    /// Like [`Self::catch_up`], for one log.
     pub(super) async fn catch_up_one(&self, remote: &Arc<RemoteLog>) -> Result<(), TaskError> {
         let mut refusal = Ok(());
         self.catch_up(&mut vec![Arc::clone(remote)], |_, error| refusal = Err(error)).await?;
@@ -258,7 +258,8 @@ impl MetadataClient {
         refused: &mut impl FnMut(&RemoteLog, TaskError),
     ) -> Result<(), TaskError> {
         if logs.iter().any(|remote| self.index_of(remote) != Some(home.index)) {
-            // They were grouped while it had no partitions, or before one went to its second home.
+            // The logs were grouped while the topic had no partitions, or before one of them moved to its `second_home`
+            // partition.
             return Err(unavailable("it was just created or repartitioned"));
         }
         logs.sort_unstable_by_key(|remote| remote.key());
@@ -419,7 +420,8 @@ fn fetch_request(home: Home, fetch_offset: i64) -> FetchRequest {
     }
 }
 
-/// A fetch response may end within a batch. A malformed header is included, so that the reader reports it.
+/// The length of the whole batches in `bytes`, because a fetch response may end within a batch. A malformed header is
+/// included, so that the reader reports it.
 fn whole_batches_bytes(bytes: &[u8]) -> usize {
     let mut end = 0;
     loop {

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a step counts once its record in `__remote_log_metadata` is committed. Objects are written only after
 //! COPY_STARTED and deleted only after DELETE_STARTED, so a crash leaves no object without a record. Each round derives its
-//! work from the table and the log, so after a crash or a failure it continues where it was. Only a leader does any,
+//! work from the table and the log, so after a crash or a failure it continues where it was. Only a leader does this work,
 //! and in a cluster only once its table was caught up under its leader epoch.
 //!
 //! A fetch never waits for a store: a separate task downloads the range, checks its CRCs, stores the result and wakes
@@ -83,9 +83,9 @@ pub(super) fn batch_of(
 
 /// Where `__remote_log_metadata` is.
 enum MetadataTopic {
-    /// A standalone server has all of it, and is its only writer.
+    /// A standalone server has the whole topic, and is its only writer.
     Local(MetadataLog),
-    /// Any broker of the cluster may lead a partition of it, and any may write to it.
+    /// Any broker of the cluster may lead a partition of the topic, and any broker may write to it.
     Replicated(MetadataClient),
 }
 
@@ -157,7 +157,7 @@ pub(crate) struct RemoteLogManager {
     behind: Notify,
     /// The last check found that the store is the one that the metadata describes.
     is_store_verified: AtomicBool,
-    /// By topic id and partition. That of a deleted topic stays until its objects are gone.
+    /// The remote logs by topic id and partition. The log of a deleted topic stays until its objects are deleted.
     logs: Mutex<HashMap<(Uuid, i32), Arc<RemoteLog>>>,
     tables: Tables,
     /// Lends the memory of copies beyond those that the store's reserve covers.
@@ -172,7 +172,7 @@ pub(crate) struct RemoteLogManager {
 }
 
 impl RemoteLogManager {
-    /// Call it within the runtime. `peers` is `None` for a standalone server.
+    /// Creates the manager. Call it within the runtime. `peers` is `None` for a standalone server.
     pub(crate) fn new(
         config: &BrokerConfig,
         Opened { store, cache, loaded, max_borrowed_copies }: Opened,
@@ -248,12 +248,12 @@ impl RemoteLogManager {
     /// Joins a log that was just opened with its remote segments. Call it before the log gets a leader epoch or a request.
     pub(crate) fn open(&self, log: &Log, tiering: Option<TopicTiering>) -> Result<(), StorageError> {
         if self.is_replicated() {
-            // Its table is still empty, and a follower takes its offsets from the leader.
+            // The segment table is still empty, and a follower takes its offsets from the leader.
             self.configure(log, tiering);
             return Ok(());
         }
         if log.topic_partition().topic() == METADATA_TOPIC {
-            // After kill -9 it may have records that were replayed and never synced.
+            // After kill -9 the log may have records that were replayed and never synced.
             log.flush(now_ms())?;
         }
         self.configure(log, tiering)
@@ -303,7 +303,7 @@ impl RemoteLogManager {
         !self.metadata.exists() && !self.logs.lock().is_empty()
     }
 
-    /// Call it once the partitions of `image` were opened.
+    /// Applies new metadata. Call it once the partitions of `image` have been opened.
     pub(crate) fn follow(&self, image: &MetadataImage) {
         match &self.metadata {
             MetadataTopic::Local(log) => {

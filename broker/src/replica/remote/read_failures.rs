@@ -8,9 +8,9 @@ use weir_tier::store::StoreError;
 use crate::telemetry::problems::Problems;
 
 const PROBLEM: &str = "remote_reads";
-/// Segments that are remembered at once. One is enough to degrade `/health`.
+/// The number of failing segments that are remembered at once. One is enough to degrade `/health`.
 const MAX_SEGMENTS: usize = 8;
-/// A failure that may pass is reported once reads of its segment have failed for this long.
+/// A failure that may be transient is reported once reads of its segment have failed for this long.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// A segment that nobody tries to read any more is forgotten after this long.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ struct Failing {
     is_stuck: bool,
 }
 
-/// The key without its part, which is how [`weir_tier::layout::segment_prefix`] ends.
+/// The object key without its part suffix, which is where [`weir_tier::layout::segment_prefix`] ends.
 fn segment_of(error: &StoreError) -> &str {
     error.key().trim_end_matches(|c| c != '.' && c != '/')
 }

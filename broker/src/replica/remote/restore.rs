@@ -16,27 +16,30 @@ use crate::replica::Partition;
 use crate::replica::replay::read_exact_at;
 use crate::runtime::now_ms;
 
-/// Segments that one attempt compares with the leader's log. Only an unclean election makes it more than one.
+/// The maximum number of segments that one attempt compares with the leader's log. More than one is needed only after an
+/// unclean election.
 const MAX_CANDIDATES: usize = 16;
-/// A checkpoint's text, its entries of 16 bytes for a line of at least 4 in a growing list, and their copy in the log.
+/// The memory per byte of a leader epoch checkpoint: its text, a 16-byte entry in a growing list for each line of at
+/// least 4 bytes, and the log's copy of the entries.
 const EPOCHS_FACTOR: u64 = 20;
 
 /// A partition's leader and where its log starts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderStart {
     pub(crate) node_id: i32,
-    /// The epoch under which this broker follows it.
+    /// The leader epoch under which this broker follows that leader.
     pub(crate) leader_epoch: i32,
-    /// Its result for ListOffsets -2.
+    /// The leader's result for ListOffsets with timestamp -2 (earliest).
     pub(crate) log_start_offset: i64,
-    /// Its result for ListOffsets -4.
+    /// The leader's result for ListOffsets with timestamp -4 (earliest local).
     pub(crate) local_start_offset: i64,
 }
 
 impl RemoteLogManager {
     /// Empties a follower's log and continues it after the remote segment that precedes the leader's local start, with
     /// that segment's leader epochs and producer state. Returns the offset to fetch next, which can be above the leader's
-    /// local start. It waits for the store, so run it beside the fetches of other partitions. It is cancel-safe.
+    /// local start. It waits for the store, so run it concurrently with the fetches of other partitions. It is
+    /// cancel-safe.
     ///
     /// # Errors
     /// The metadata, the store or the leader is unavailable, or the leader epoch has changed. Try again after a backoff.

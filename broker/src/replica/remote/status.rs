@@ -13,7 +13,7 @@ use crate::telemetry::times::Times;
 
 /// Copying is stuck when a closed segment has waited this long, beyond two task intervals, without any being copied.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
-/// Partitions whose problem is shown; the rest are counted.
+/// The number of partitions whose problem is shown. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
 /// Events since startup.

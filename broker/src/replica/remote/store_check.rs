@@ -16,12 +16,13 @@ use super::tasks::Task;
 use super::{RemoteLog, RemoteLogManager, TaskError};
 use crate::replica::remote_log::{Alarm, CONFIRMATION_KEY};
 
-/// Partitions that are asked when a partition's own segments do not settle it.
+/// The maximum number of other partitions whose segments are looked for if a partition's own segments are inconclusive.
 const MAX_OTHER_LOGS: usize = 8;
 /// A store that has failed twice and taken this long is down, and is not asked for further segments.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// Also while it waits for deletion: the objects stay until DELETE_STARTED is committed.
+/// Whether a segment's objects are in the store. That includes a segment that awaits deletion, because the objects stay until
+/// DELETE_STARTED is committed.
 fn is_stored(segment: &&RemoteSegment) -> bool {
     segment.state == SegmentState::CopyFinished
 }
@@ -56,7 +57,8 @@ impl RemoteLogManager {
         remote: &Arc<RemoteLog>,
         segment: &RemoteSegment,
     ) -> Result<(), TaskError> {
-        // In this order, because a volume that returns hides what was written without it.
+        // Check the store first and the new objects second, because a volume that is mounted again hides what was written while
+        // it was missing.
         self.verify_store(remote).await?;
         let is_directory = self.store.kind() == StoreKind::File;
         for part in Part::ALL {
@@ -75,8 +77,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Stops local retention on this broker from a step that found a wrong store until that task succeeds or has no work:
-    /// the local segments may be the only copies.
+    /// Raises or clears the alarm that stops local retention on this broker, because the local segments may be the only copies.
+    /// A step that finds a wrong store raises it, until that task succeeds or has no work.
     pub(super) fn update_alarm(&self, task: Task, remote: &RemoteLog, outcome: &Result<bool, TaskError>) {
         let was_raised = self.reads.wrong_store.is_raised();
         let alarm = match outcome {
@@ -122,7 +124,7 @@ impl RemoteLogManager {
                 (_, Some(error)) | (Err(error), None) => return Err(error.into()),
                 (Ok(false), None) => {}
             }
-            // It may have been deleted meanwhile, also by another broker.
+            // The segment may have been deleted meanwhile, also by another broker.
             self.metadata.refresh(&owner).await?;
             if owner.state.lock().table.iter().filter(is_stored).any(|it| it.id == segment.id) {
                 return Err(TaskError::WrongStore(layout::key(&owner.id, &segment, Part::Log)));
@@ -130,7 +132,7 @@ impl RemoteLogManager {
         }
     }
 
-    /// A segment each of some other partitions than `remote`, whose newest is `last`.
+    /// Returns one segment from each of a few partitions other than `remote`. `last` is the newest segment of `remote`.
     fn other_segments(
         &self,
         remote: &RemoteLog,
@@ -138,7 +140,8 @@ impl RemoteLogManager {
     ) -> Vec<(Arc<RemoteLog>, RemoteSegment, Part)> {
         let logs = self.logs.lock();
         let others = || logs.values().filter(|other| other.key() != remote.key());
-        // A broker with another store than its cluster finds its own copies there, so they cannot stand in for another's.
+        // A broker that uses a different store from the rest of its cluster finds its own copies there, so they cannot replace
+        // a check of another broker's copy.
         let needs_foreign = match last {
             Some(last) => last.is_foreign,
             None => others().any(|other| newest(other).is_some_and(|it| it.is_foreign)),

@@ -14,16 +14,16 @@ use super::metadata_log::MetadataLog;
 use super::{MetadataTopic, RemoteLog, RemoteLogManager, TaskError};
 use crate::runtime::delaying_interval;
 
-/// Partitions that each task works on at once, apart from copies on borrowed memory.
+/// The number of partitions that each task works on at once, excluding copies on borrowed memory.
 pub(super) const CONCURRENCY: usize = 4;
-/// The idle ratio follows about this long a period.
+/// The approximate period over which the idle ratio is averaged.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     Copy = 0,
     Delete = 1,
-    /// Has its own schedule, in `catch_up`.
+    /// This task has its own schedule, in `catch_up`.
     CatchUp = 2,
 }
 
@@ -114,7 +114,7 @@ impl RemoteLogManager {
         is_useful.then(|| self.store.borrow_upload_slot(&self.upload_memory)).flatten()
     }
 
-    /// Returns whether the partition has more to do at once.
+    /// Runs one step of `task`. Returns whether the partition has more work to do immediately.
     async fn step(&self, task: Task, remote: &Arc<RemoteLog>, slot: Option<&UploadSlot>) -> bool {
         self.idle.update(1);
         let counters = &self.reads.counters;

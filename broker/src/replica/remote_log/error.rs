@@ -50,7 +50,7 @@ pub(crate) enum TaskError {
 }
 
 impl TaskError {
-    /// Short enough for every partition to keep one.
+    /// The error message, truncated so that every partition can keep one.
     pub(in crate::replica) fn summary(&self) -> Box<str> {
         let text = self.to_string();
         text[..text.floor_char_boundary(320)].into()

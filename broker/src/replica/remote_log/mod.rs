@@ -41,11 +41,11 @@ impl Alarm {
 pub(crate) struct RemoteLog {
     pub(super) id: PartitionId,
     pub(super) state: Mutex<State>,
-    /// Its partition of the metadata topic, once it has a record.
+    /// The partition of the metadata topic that holds this log's records, once it has any.
     pub(super) home: OnceLock<i32>,
-    /// Whether each task has it in its queue.
+    /// For each task, whether this log is in its queue.
     pub(super) is_queued: [AtomicBool; 3],
-    /// Other brokers write its metadata too, so its table can be behind.
+    /// Whether other brokers write this log's metadata too, so that its table can be behind.
     pub(super) is_replicated: bool,
     wrong_store: Arc<Alarm>,
 }
@@ -59,13 +59,13 @@ pub(super) struct State {
     pub(super) unchecked_copy: Option<Box<UncheckedCopy>>,
     /// Why nothing more is copied in this leader epoch.
     pub(super) copy_refusal: Option<Box<(i32, StoreError)>>,
-    /// Unused by a standalone server.
+    /// The progress of the metadata replay. A standalone server does not use it.
     pub(super) replay: Replay,
     /// Since when a closed segment has waited without any being copied.
     pub(super) waiting_since: Option<Instant>,
     /// Why the last step of each task failed.
     pub(super) errors: [Option<Box<str>>; 3],
-    /// Of each task that has found a wrong store.
+    /// The alarm held by each task that has found a wrong store.
     pub(super) alarms: [Option<Alarm>; 3],
 }
 
@@ -140,7 +140,7 @@ impl RemoteLog {
         replay.apply(table, record, (from, offset), batch)
     }
 
-    /// A segment that the table has just lost is described as far as `segment` goes.
+    /// Describes a segment from the table. If the table has just dropped it, only the fields of `segment` are used.
     pub(super) fn describe(&self, segment: &RemoteSegment) -> Described {
         let table = &self.state.lock().table;
         table.describe(&self.id, table.get(segment.start_offset, segment.id).unwrap_or(segment))
@@ -164,7 +164,7 @@ impl RemoteLog {
         let chain = log.leader_epochs();
         let state = self.state.lock();
         let end = state.table.copied_end(log.local_start_offset(), chain.entries()).min(log_end);
-        // Under the lock, so that no segment is given up in between.
+        // Hold the lock, so that no segment is marked for deletion in between.
         if self.wrong_store.is_raised() {
             log.set_copied_end(0);
         } else if !self.is_replicated || state.replay.is_settled() {
@@ -173,7 +173,7 @@ impl RemoteLog {
         end
     }
 
-    /// Gives all segments up if the topic is not tiered any more (KIP-950).
+    /// Marks all remote segments for deletion if the topic is no longer tiered (KIP-950).
     pub(super) fn abandon_if_disabled(&self, log: &Log) {
         let mut state = self.state.lock();
         if log.tiering() == Tiering::Off {
@@ -182,7 +182,7 @@ impl RemoteLog {
         }
     }
 
-    /// Repairs what a crash or a lost file left inconsistent between the two parts.
+    /// Repairs what a crash or a lost file left inconsistent between the local log and the remote segments.
     pub(super) fn reconcile(&self, log: &Log) -> Result<(), StorageError> {
         let (first, end) = {
             let (state, log_start) = (self.state.lock(), log.log_start_offset().get());
@@ -220,7 +220,7 @@ impl RemoteLog {
         Ok(self.fit_start(log, first)?)
     }
 
-    /// Fits the log start and the oldest leader epochs to the first remote segment, which starts at `first`.
+    /// Adjusts the log start and the oldest leader epochs to the first remote segment, which starts at `first`.
     fn fit_start(&self, log: &Log, first: Option<i64>) -> Result<(), StorageError> {
         let start = first.unwrap_or(i64::MAX).min(log.local_start_offset());
         if start > log.log_start_offset().get() {

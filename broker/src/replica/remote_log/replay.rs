@@ -13,14 +13,14 @@ use super::error::TaskError;
 pub(in crate::replica) struct Replay {
     /// The table has every record of its metadata partition below this offset.
     pub(in crate::replica) position: i64,
-    /// The table was caught up after this leader epoch began, and the local log was fitted to it.
+    /// The leader epoch in which the table was caught up and the local log was reconciled with it.
     settled_epoch: Option<i32>,
-    /// Changes whenever the table loses that status.
+    /// Changes whenever the table stops being settled.
     pub(in crate::replica) version: u32,
     pub(in crate::replica) failing_since: Option<Instant>,
     /// Whether the metadata has mentioned any segment of this log, even a deleted one.
     pub(in crate::replica) has_records: bool,
-    /// The metadata partition that is read since the expected one turned out to have no record.
+    /// The fallback metadata partition, which is read because the expected one had no record for this log.
     pub(in crate::replica) second_home: Option<i32>,
     /// Whether this broker led the partition in the last image that had it.
     pub(in crate::replica) was_leader: bool,
@@ -38,7 +38,8 @@ impl Replay {
         self.settled_epoch.is_some()
     }
 
-    /// Has no effect if the table has lost its status since it had `version`.
+    /// Marks the table as caught up in `leader_epoch`. Has no effect if the table has been unsettled since it had
+    /// `version`.
     pub(in crate::replica) fn settle(&mut self, leader_epoch: i32, version: u32) {
         if version == self.version {
             self.settled_epoch = Some(leader_epoch);

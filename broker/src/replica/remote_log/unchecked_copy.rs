@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use weir_protocol::wire::Uuid;
 
-/// Copies of one segment that the plug-in has completed.
+/// The maximum number of completed copies of one segment.
 const MAX_COPIES: u32 = 5;
 
 /// A copy that the plug-in has completed, and that has not passed its check.
@@ -16,7 +16,7 @@ pub(in crate::replica) struct UncheckedCopy {
     pub(in crate::replica) id: Uuid,
     /// The leader epoch and the segment's base offset.
     pub(in crate::replica) place: (i32, i64),
-    /// False once it was deleted to be replaced.
+    /// False once the copy has been deleted in order to be replaced.
     pub(in crate::replica) is_stored: bool,
     copies: u32,
     since: Instant,

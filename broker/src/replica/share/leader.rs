@@ -1,4 +1,5 @@
-//! A share partition while this broker leads: its state machine behind a lock, its memory, and who is woken by a change.
+//! A share partition on its leader: the state machine behind a lock, its memory charge, and the waiters that a change
+//! wakes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -21,7 +22,7 @@ const OWNERS_WHEN_UNUSED: usize = 2;
 const QUIET_MS: i64 = 1_000;
 /// A share partition with records to deliver stays open at least this long, so that a fetch can get them.
 const TURN_MS: i64 = 5_000;
-/// The most share partitions that a group gives up at a time for others of its own.
+/// The maximum number of share partitions that a group closes at a time to free memory for its other share partitions.
 const MAX_RECYCLED: usize = 32;
 
 /// What a change of the state machine needs besides its own arguments.
@@ -31,7 +32,7 @@ pub(crate) struct Context<'a> {
 }
 
 struct State {
-    /// `None` while it is being read, and an error once it is closed.
+    /// The record state: `None` while it is being read, and an error once the share partition is closed.
     records: Result<Option<SharePartition>, ErrorCode>,
     charge: Charge,
     changed_ms: i64,
@@ -39,20 +40,21 @@ struct State {
 
 pub(crate) struct ShareLeader {
     pub(crate) key: ShareKey,
-    /// A move between log directories replaces it.
+    /// The underlying partition. A move between log directories replaces it.
     partition: ArcSwap<Partition>,
     /// The leader epoch under which the state was read. As in Kafka, all writes carry it.
     pub(crate) epoch: i32,
     /// A leader epoch in which `partition` was led here.
     led_epoch: AtomicI32,
     is_moving: AtomicBool,
-    /// Its start offset, once it is closed to free memory.
+    /// The start offset, set once the share partition is closed to free memory.
     evicted_at: OnceLock<i64>,
-    /// There is something to write.
+    /// Signals that there is state to write.
     pub(crate) dirty: Notify,
-    /// An update was written, or it was closed.
+    /// Signals that an update was written, or that the share partition was closed.
     pub(crate) progress: Notify,
-    /// Stands for a connection in remote reads, because any member may fetch what another one's request has downloaded.
+    /// Takes the place of a connection id in remote reads, because any member may fetch what another one's request has
+    /// downloaded.
     pub(super) reader_id: u64,
     began: Instant,
     fixed_bytes: u64,
@@ -79,12 +81,12 @@ impl ShareLeader {
         fits
     }
 
-    /// `None` while the state is being read.
+    /// Runs `look` on the record state. Returns `None` while the state is being read.
     pub(crate) fn look<R>(&self, look: impl FnOnce(&SharePartition) -> R) -> Result<Option<R>, ErrorCode> {
         self.state.lock().records.as_ref().map(|records| records.as_ref().map(look)).map_err(|code| *code)
     }
 
-    /// Changes the state, and wakes the fetches and the task that this concerns. `None` while it is being read.
+    /// Changes the state, and wakes the affected fetches and the task. Returns `None` while the state is being read.
     pub(crate) fn change<R>(
         &self,
         settings: &DeliverySettings,
@@ -133,17 +135,19 @@ impl ShareLeader {
         }
     }
 
-    /// Whether its log is being reopened in another directory. It takes acknowledgements meanwhile, but has no records.
+    /// Whether the log is being reopened in another directory. The share partition accepts acknowledgements meanwhile,
+    /// but delivers no records.
     pub(crate) fn is_moving(&self) -> bool {
         self.is_moving.load(Ordering::Acquire)
     }
 
-    /// If it was closed to free memory, the offset before which it has nothing to deliver.
+    /// If the share partition was closed to free memory, the offset before which it has nothing to deliver.
     pub(crate) fn evicted_at(&self) -> Option<i64> {
         self.evicted_at.get().copied()
     }
 
-    /// Closes it if that loses nothing and it has not changed for `quiet_ms`. Returns the bytes that it held.
+    /// Closes the share partition if that loses nothing and it has not changed for `quiet_ms`. Returns the bytes that it
+    /// held.
     fn evict(&self, quiet_ms: i64) -> Option<u64> {
         let (mut state, now_ms) = (self.state.lock(), self.now_ms());
         let start_offset = state.records.as_ref().ok()?.as_ref().filter(|it| it.is_idle())?.start_offset();
@@ -182,7 +186,7 @@ pub(crate) struct ShareLeaders {
 }
 
 impl ShareLeaders {
-    /// Its block and its entry in the table.
+    /// The memory for a share partition's allocation and its entry in the table.
     pub(crate) const ENTRY_BYTES: usize = 2 * size_of::<ShareLeader>() + 3 * size_of::<ShareKey>();
 
     pub(crate) fn count(&self) -> usize {
@@ -193,7 +197,8 @@ impl ShareLeaders {
         self.table.lock().get(key).cloned()
     }
 
-    /// Finds or opens a share partition. A new one takes `fixed_bytes` beside its records, and `start` starts its task.
+    /// Finds or opens a share partition. A new one takes `fixed_bytes` in addition to its records, and `start` starts its
+    /// task.
     pub(crate) fn open(
         &self,
         key: ShareKey,
@@ -229,7 +234,7 @@ impl ShareLeaders {
         Some(leader)
     }
 
-    /// Closes it if it has failed, has another leader, or is unused.
+    /// Closes a share partition if it has failed, has another leader, or is unused.
     pub(crate) fn review(&self, leader: &Arc<ShareLeader>, failure: Option<ErrorCode>) {
         let mut table = self.table.lock();
         let is_over = failure.is_some() || !leader.is_led() || leader.is_unused();
@@ -239,8 +244,8 @@ impl ShareLeaders {
         }
     }
 
-    /// Closes idle share partitions: some of each group that lacks memory, for its others, and then `excess_bytes` of any
-    /// group, large ones first. Returns whether it has closed any.
+    /// Closes idle share partitions: first some of each group that lacks memory, so that it can open others, and then
+    /// `excess_bytes` from any group, large groups first. Returns whether any was closed.
     pub(crate) fn evict_idle(&self, mut excess_bytes: u64) -> bool {
         let mut table = self.table.lock();
         let count = table.len();
@@ -285,7 +290,7 @@ impl ShareLeaders {
         }
     }
 
-    /// For shutdown: closes all, and returns whether a task is still running.
+    /// Closes all share partitions at shutdown. Returns whether a task is still running.
     pub(crate) fn close_all(&self) -> bool {
         std::mem::take(&mut *self.table.lock())
             .values()

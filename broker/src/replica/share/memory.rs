@@ -12,13 +12,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_budget::{Budget, Holder, Lease};
 
-/// Memory is kept for one to two of these after its last use.
+/// Memory is kept for one to two periods after its last use.
 pub(crate) const PERIOD: Duration = Duration::from_secs(65);
-/// An account and its entry in the table.
+/// The memory for an account and its entry in the table.
 const ACCOUNT_BYTES: u64 = 384;
 /// The most that is kept for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
-/// A group is large if it holds more than this fraction of the budget.
+/// A group is large if it holds more than the budget divided by this number.
 const LARGE_FRACTION: u64 = 64;
 /// Above this many sixteenths of the budget, idle share partitions are closed.
 const PRESSURE_SIXTEENTHS: u64 = 9;
@@ -32,7 +32,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// How many sixteenths of the budget may be in use after a group has grown for this.
+    /// How many sixteenths of the budget may be in use after a group has grown for this purpose.
     fn sixteenths(self, is_large: bool) -> u64 {
         let small = match self {
             Purpose::Partition => 14,
@@ -123,7 +123,7 @@ pub(super) struct Charge {
 }
 
 impl Charge {
-    /// `None` without memory.
+    /// Charges `bytes` to the account. Returns `None` if no memory is available.
     pub(super) fn new(account: &Arc<Account>, purpose: Purpose, bytes: u64) -> Option<Self> {
         let is_session = purpose == Purpose::Session;
         let mut charge = Charge { account: Arc::clone(account), is_session, bytes: 0 };
@@ -211,7 +211,7 @@ impl Accounts {
         Some(charge)
     }
 
-    /// How much idle share partitions should give back.
+    /// How many bytes idle share partitions should release.
     pub(crate) fn excess_bytes(&self) -> u64 {
         self.budget.used().saturating_sub(self.budget.attainable() / 16 * PRESSURE_SIXTEENTHS)
     }

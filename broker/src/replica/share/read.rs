@@ -18,7 +18,7 @@ use crate::runtime::watchdog::yield_now;
 
 /// The most batches that one fetch takes from a partition.
 const MAX_BATCHES: usize = 512;
-/// The memory of their list.
+/// The memory for a list of `MAX_BATCHES` batches.
 pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<LogBatch>() + size_of::<u32>());
 /// The headers of small batches are read together.
 const WINDOW_BYTES: usize = 4096;
@@ -37,7 +37,8 @@ impl ShareLeader {
         storage_code(error)
     }
 
-    /// `None` also while remote records are being downloaded, which then wakes the partition's watchers.
+    /// Locates the records to deliver. Finds none while remote records are being downloaded, and the download then
+    /// wakes the partition's watchers.
     async fn locate(&self, sources: Sources<'_>, fetch: RemoteFetch) -> Result<Located, ErrorCode> {
         let (partition, offset) = (&self.partition(), fetch.offset);
         let isolation = if fetch.read_committed { Isolation::Committed } else { Isolation::HighWatermark };
@@ -87,7 +88,8 @@ impl ShareLeader {
         Ok(wanted.filter(|(first, _)| *first < end))
     }
 
-    /// What it counts towards a fetch's `min_bytes`. Waiting adds nothing to a sealed segment.
+    /// The bytes that this share partition counts towards a fetch's `min_bytes`. Waiting adds nothing to a sealed
+    /// segment.
     pub(crate) async fn readable_bytes(
         &self,
         sources: Sources<'_>,

@@ -16,10 +16,10 @@ use crate::telemetry::Telemetry;
 
 /// The session epoch that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
-/// The session epoch that closes it.
+/// The session epoch that closes a session.
 pub(crate) const FINAL_EPOCH: i32 = -1;
 
-/// A session with its member id and its entry in the table.
+/// The memory for a session, its member id and its entry in the table.
 const SESSION_BYTES: usize = 512;
 
 /// Group id and member id.
@@ -29,10 +29,11 @@ type Entry = (PartitionId, Slot);
 /// What a session knows of one of its share partitions.
 #[derive(Clone)]
 pub(crate) enum Slot {
-    /// The next fetch that reaches it opens it.
+    /// The share partition is not open. The next fetch that reaches it opens it.
     Closed,
     Open(Arc<ShareLeader>),
-    /// It was closed to free memory, and is opened again when the partition has a record at this offset.
+    /// The share partition was closed to free memory, and is opened again when the partition has a record at
+    /// this offset.
     Evicted(i64),
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct Session {
 
 struct State {
     next_epoch: i32,
-    /// Sorted.
+    /// The session's partitions, sorted by id.
     partitions: Vec<Entry>,
     /// The first partition that the last response had records or an error for.
     last_served: Option<PartitionId>,
@@ -103,7 +104,8 @@ impl Session {
         }
     }
 
-    /// Frees its memory at once, although a request may still refer to it, and returns its partitions.
+    /// Frees the session's memory immediately, although a request may still refer to it, and returns its
+    /// partitions.
     fn clear(&self) -> Vec<Entry> {
         let mut state = self.state.lock();
         state.charge.shrink_to(0);
@@ -228,7 +230,7 @@ impl ShareSessions {
         ErrorCode::SHARE_SESSION_LIMIT_REACHED
     }
 
-    /// Lets go of the share partitions that were evicted, which frees their memory.
+    /// Drops the sessions' references to evicted share partitions, which frees their memory.
     pub(crate) fn drop_evicted(&self) {
         for session in self.select(|_| true) {
             session.state.lock().partitions.iter_mut().for_each(|entry| entry.1.refresh());
@@ -243,7 +245,7 @@ impl ShareSessions {
         }
         for (_, slot) in session.clear() {
             let Slot::Open(leader) = slot else { continue };
-            // One that is closed has no locks.
+            // A closed share partition has no locks.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));
         }
     }
