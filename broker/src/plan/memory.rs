@@ -17,34 +17,35 @@ pub(crate) struct RemoteBudgets {
     pub(crate) uploads: Budget,
 }
 
-/// The budgets for requests and groups. All but `groups` read 0 at rest.
+/// The budgets for requests and groups. On an idle server, all except `groups` have 0 bytes in use.
 #[derive(Clone, Debug)]
 pub struct Budgets {
-    /// The one number.
+    /// The root budget, whose limit is `memory.budget.bytes`.
     pub root: Budget,
-    /// Batches between socket and segment.
+    /// The budget for batches between the socket and the segment.
     pub receive: Budget,
-    /// Control requests above 1 KiB.
+    /// The budget for control requests above 1 KiB.
     pub control: Budget,
-    /// What handling requests takes beside their own memory.
+    /// The budget for handlers' working memory, in addition to the memory of the requests themselves.
     pub work: Budget,
-    /// Responses above 1 KiB.
+    /// The budget for responses above 1 KiB.
     pub replies: Budget,
-    /// Group state.
+    /// The budget for the state of groups and transactional ids.
     pub groups: Budget,
-    /// Headers of fetch responses of few partitions, so that they need not wait for large ones.
+    /// The budget for the headers of fetch responses with few partitions, so that they need not wait for large
+    /// responses.
     pub fetch: Budget,
-    /// Headers of the other fetch responses.
+    /// The budget for the headers of all other fetch responses.
     pub large_fetch: Budget,
-    /// Read windows.
+    /// The budget for the read windows of connections.
     pub windows: Budget,
-    /// Decoding of frames up to 1 KiB.
+    /// The budget for decoding frames of up to 1 KiB.
     pub small: Budget,
-    /// Produce requests between their batches.
+    /// The budget for the state that produce requests hold between their batches.
     pub streams: Budget,
-    /// Fetch requests that wait.
+    /// The budget for requests that wait, such as delayed fetches.
     pub waiting: Budget,
-    /// Documents of the HTTP side; a part of the base.
+    /// The budget for the documents that `http.listener` serves. It is part of the plan's base term.
     pub http: Budget,
 }
 
@@ -72,7 +73,8 @@ pub(crate) struct Memory {
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
     pub(crate) cleaner: Budget,
-    /// Connections to other brokers. This and the next six have a limit of 0 on a standalone server.
+    /// The budget for connections to other brokers. This budget and the next six have a limit of 0 on a standalone
+    /// server.
     pub(crate) peers: Budget,
     /// Replica fetches, and other requests between brokers. No client request leases from it.
     pub(crate) replication: Budget,
@@ -84,7 +86,8 @@ pub(crate) struct Memory {
     pub(crate) failover: Budget,
     /// Share sessions, and the share partitions that this broker leads.
     pub(crate) shares: Budget,
-    /// Connections to controllers, apart from `controller` so that a reconnection never waits behind a metadata fetch.
+    /// Connections to controllers, separate from `controller` so that a reconnection never waits behind a metadata
+    /// fetch.
     pub(crate) controller_link: Budget,
     /// Requests to the controller and their responses. No client request leases from it.
     pub(crate) controller: Budget,

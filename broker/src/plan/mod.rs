@@ -31,26 +31,27 @@ use self::uses::{USES, Use};
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// Code, static data, the table of properties, the allocator's own structures, and [`HTTP_BYTES`] for the HTTP side.
+/// The base term: code, static data, the table of properties, the allocator's own structures, and [`HTTP_BYTES`] for the HTTP
+/// server.
 const BASE_BYTES: u64 = 9 * MIB / 2;
-/// Part of the base: documents of `http.listener` on their way. Its eight connections with their 8 KiB buffers are in
-/// the rest of the base.
+/// The part of the base term for documents that `http.listener` is sending. Its eight connections with their 8 KiB buffers
+/// are in the rest of the base term.
 const HTTP_BYTES: u64 = 768 * KIB;
 /// Part of [`HTTP_BYTES`]: the memory history and the table of largest requests, which have fixed sizes.
 pub(crate) const STATUS_BYTES: u64 = 224 * KIB;
-/// One thread: the pages of its stack that it touches, and what the allocator keeps for it.
+/// The memory for one thread: the pages of its stack that it touches, and what the allocator keeps for it.
 pub(crate) const THREAD_BYTES: u64 = 128 * KIB;
-/// Threads beside those of the runtime: the controller's, the watch over the connections, the main one, the allocator's own.
+/// The threads outside the runtime: the controller's, the socket watchdog's, the main thread, and the allocator's own.
 const OTHER_THREADS: u64 = 5;
 /// What the allocator may hold beyond live bytes, per byte of budget: 1/12.
 const FRAGMENTATION_DIVISOR: u64 = 12;
-/// With the receive reserve, enough to decompress a zstd batch of the default level.
+/// The smallest pool. Together with the receive reserve, it is enough to decompress a zstd batch of the default level.
 const MIN_POOL_BYTES: u64 = 3 * MIB;
 /// What a use may hold beyond its cap, for spare segments and rounding.
 const CAP_SLACK_BYTES: u64 = MIB / 2;
 const BUDGET: &str = "memory.budget.bytes";
 
-/// The configured memory properties. `None` = not set: only memory limits it.
+/// The configured memory properties. `None` means that a cap is not set, so only memory limits that count.
 #[derive(Clone, Debug)]
 pub struct PlanInputs {
     /// `memory.budget.bytes`.
@@ -59,7 +60,7 @@ pub struct PlanInputs {
     pub max_connections: Option<u64>,
     /// `max.partitions`.
     pub max_partitions: Option<u64>,
-    /// `max.segments`, summed over partitions, beside the active ones.
+    /// `max.segments`, summed over partitions, excluding the active segments.
     pub max_segments: Option<u64>,
     /// `max.metadata.bytes`.
     pub max_metadata_bytes: Option<u64>,
@@ -73,37 +74,37 @@ pub struct PlanInputs {
     pub message_max_bytes: u64,
     /// Does not affect the plan: decompression borrows from the pool.
     pub decompression_bytes: u64,
-    /// Processors of the machine.
+    /// The number of processors that the machine has.
     pub processors: u64,
 }
 
 /// The cap of each kind of state or, where none is set, the most that fits while the pool is otherwise free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
-    /// Most connections open at once.
+    /// The maximum number of open connections.
     pub connections: u64,
-    /// Most partitions.
+    /// The maximum number of partitions.
     pub partitions: u64,
-    /// Most segments beside the active ones, summed over partitions.
+    /// The maximum number of segments, summed over partitions and excluding the active segments.
     pub segments: u64,
-    /// Most bytes of metadata.
+    /// The maximum bytes of metadata.
     pub metadata_bytes: u64,
-    /// Most producer ids, summed over partitions.
+    /// The maximum number of producer ids, summed over partitions.
     pub producer_ids: u64,
-    /// Most cached partitions, summed over fetch sessions.
+    /// The maximum number of cached partitions, summed over fetch sessions.
     pub session_partitions: u64,
-    /// Most fetch requests that wait.
+    /// The maximum number of waiting fetch requests.
     pub waiting_requests: u64,
-    /// Most files of logs that stay open.
+    /// The maximum number of log files that stay open.
     pub open_files: u64,
 }
 
 /// Threads of the runtime that the plan charges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Threads {
-    /// Threads that run tasks.
+    /// The number of worker threads, which run async tasks.
     pub workers: usize,
-    /// Most threads for work that blocks.
+    /// The maximum number of threads for blocking work.
     pub blocking: usize,
 }
 
@@ -112,7 +113,7 @@ pub struct Threads {
 pub struct Layout {
     /// Every term with its reason.
     pub plan: Plan,
-    /// Limits of what grows with a count.
+    /// The limits on connections, partitions and other counted state.
     pub counts: Counts,
     /// Threads of the runtime.
     pub threads: Threads,
@@ -132,13 +133,13 @@ pub struct Layout {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ChildPlan {
-    /// Its name in metrics and in `/health`.
+    /// The child's name in metrics and in `/health`.
     pub name: &'static str,
-    /// What it runs.
+    /// A description of the program that the child runs.
     pub description: String,
-    /// The most that it takes. Above that, it is restarted.
+    /// The child's memory limit. A child that exceeds it is restarted.
     pub bytes: u64,
-    /// Its heap, which is a part of that.
+    /// The JVM heap size, which is included in `bytes`.
     pub heap_bytes: u64,
     /// The property that sets the heap.
     pub property: &'static str,
@@ -148,13 +149,13 @@ pub struct ChildPlan {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UsePlan {
-    /// Name of its term and its budget.
+    /// The name of the use's term in the plan, and of its budget.
     pub name: &'static str,
-    /// How it borrows from the pool.
+    /// How the use borrows from the pool.
     pub lifetime: Lifetime,
     /// Memory that no other use can take.
     pub reserve_bytes: u64,
-    /// The most that it can hold, including the reserve.
+    /// The most that the use can hold, including its reserve.
     pub limit_bytes: u64,
 }
 
@@ -172,7 +173,7 @@ impl PlanInputs {
         }
     }
 
-    /// Rejects caps that the budget could never reach beside the `fixed` terms. Returns the bytes of all caps.
+    /// Rejects caps that the budget could never reach in addition to the `fixed` terms. Returns the bytes of all caps.
     fn check_caps(&self, fixed: &Plan) -> Result<u64, PlanError> {
         let mut plan = fixed.clone();
         for row in USES {
@@ -197,8 +198,8 @@ impl Layout {
             .map_err(|error| PlanError { enough: Self::enough(inputs, features, error.needed), ..error })
     }
 
-    /// A budget of whole mebibytes from `needed` bytes on in which the same properties fit. Some terms grow with the
-    /// budget, so that what a smaller one lacked is less than what it takes.
+    /// Finds a budget of at least `needed` bytes, in whole mebibytes, in which the same properties fit. Some terms grow with
+    /// the budget, so adding the shortfall of a smaller budget is not enough.
     fn enough(inputs: &PlanInputs, features: &[Feature], needed: u64) -> u64 {
         let mut budget_bytes = needed;
         loop {
@@ -348,7 +349,7 @@ impl Layout {
         1024 * MIB
     }
 
-    /// Makes the budgets. The reserves sum to less than the root, so this fails only where the table is wrong.
+    /// Creates the budgets. The reserves sum to less than the root, so this fails only if the table of uses is wrong.
     pub fn budgets(&self) -> Result<Budgets, BudgetError> {
         Ok(self.memory()?.budgets)
     }
@@ -363,7 +364,7 @@ impl Layout {
         Memory::new(Budget::root("memory", self.plan.limit), pool, uses, HTTP_BYTES - STATUS_BYTES)
     }
 
-    /// Gives `memory`, which a smaller plan with the same features made, the limits of this one.
+    /// Raises the limits of `memory` to those of this plan. `memory` must come from a smaller plan with the same features.
     pub(crate) fn enlarge(&self, memory: &Memory) {
         memory.root.raise_limit(self.plan.limit);
         memory.pool.allow_overhead(self.overhead_bytes());

@@ -48,7 +48,7 @@ impl Memory {
         let ratio = |used: u64, limit: u64| used as f64 / limit.max(1) as f64;
         let pool = self.pool.report();
         let pinned = (pool.state_used + pool.fragmented).saturating_sub(self.evictable_bytes());
-        // At their own limits these two evict, or do without.
+        // At their own limits, producer entries and fetch sessions are evicted or not created.
         let is_evictable = |it: &Budget| [self.producers.name(), self.sessions.name()].contains(&it.name());
         let own = layout
             .uses()

@@ -12,7 +12,8 @@ const PROBES_PER_THREAD: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallLimit {
     pub(crate) per_dir: usize,
-    /// With several directories it is twice `per_dir`, so that one hung directory leaves the others their full number.
+    /// The limit for all directories together. With several directories it is twice `per_dir`, so that one hung
+    /// directory leaves the others their full number.
     pub(crate) total: usize,
 }
 
@@ -22,11 +23,11 @@ pub(crate) struct ThreadPlan {
     pub(super) runtime: Threads,
     /// Workers that can run at the same time.
     pub(crate) cores: usize,
-    /// Disk calls on a worker.
+    /// The limit on disk calls that run on a worker.
     pub(crate) inline: CallLimit,
-    /// Disk calls on a blocking thread.
+    /// The limit on disk calls that run on a blocking thread.
     pub(crate) blocking: CallLimit,
-    /// The probes of the directories, in whole threads.
+    /// The charge for the directory probes, in whole threads.
     pub(super) probes: usize,
 }
 

@@ -53,7 +53,7 @@ pub(crate) enum Feature {
     /// `process.roles=broker`.
     Cluster,
     Remote,
-    /// The number of `log.dirs`; 1 without it.
+    /// The number of directories in `log.dirs`. Without this feature it is 1.
     LogDirs(usize),
     /// The terms of tiered storage that depend on the store and on the size of its cache.
     RemoteStore {
@@ -68,9 +68,9 @@ pub(super) struct Row {
     pub(super) key: Use,
     pub(super) name: &'static str,
     pub(super) lifetime: Lifetime,
-    /// At budgets below 256 MiB; larger budgets get a multiple.
+    /// The reserve for budgets below 256 MiB. Larger budgets get a multiple.
     pub(super) reserve_kib: u64,
-    /// The most that it may borrow, in eighths of the pool.
+    /// The most that the use may borrow, in eighths of the pool.
     pub(super) pool_eighths: u64,
     pub(super) what: &'static str,
 }
@@ -86,7 +86,7 @@ const fn row(
     Row { key, name, lifetime, reserve_kib, pool_eighths, what }
 }
 
-/// In the order in which the plan prints them.
+/// The uses, in the order in which the plan prints them.
 #[rustfmt::skip]
 pub(super) const USES: &[Row] = &[
     row(Use::Connections, "connections", State,      384, 6, "connections"),
@@ -98,7 +98,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Waiting,     "waiting",     State,      224, 2, "delayed fetches"),
     row(Use::RemoteSegments, "remote logs",  State, 128, 6, "remote segments of 64 B each"),
     row(Use::RemoteReads,    "remote reads", State, 256, 2, "remote reads in progress"),
-    // Its reserve depends on the store.
+    // The reserve of this use depends on the store.
     row(Use::RemoteStore,    "remote io", Transient,  0, 0, "requests to the remote store"),
     row(Use::RemoteUploads,  "uploads",   Transient,  0, 1, "further uploads to the remote store"),
     row(Use::Groups,      "groups",      State,      640, 5, "groups, members and offsets"),
@@ -138,7 +138,7 @@ impl Row {
 }
 
 impl Use {
-    /// The feature without which it does not exist.
+    /// The feature that this use requires, if any.
     pub(super) fn feature(self) -> Option<Feature> {
         match self {
             Use::Tls | Use::TlsBuffers | Use::TlsHandshakes => Some(Feature::Tls),
@@ -156,7 +156,7 @@ impl Use {
         }
     }
 
-    /// The property that can cap it, and the bytes of one unit of that property.
+    /// The property that can cap this use, and the bytes of one unit of that property.
     pub(super) fn cap(self) -> Option<(&'static str, u64)> {
         Some(match self {
             Use::Connections => ("max.connections", CONNECTION_BYTES),

@@ -14,12 +14,13 @@ use crate::net::listener::configure;
 use crate::net::registry::{Allowance, Bound, Refused, Registered};
 use crate::runtime::task::Task;
 
-/// How long to rest after the system refused to accept, for example because descriptors ran out.
+/// How long to pause after `accept` has failed, for example because file descriptors ran out.
 const REST: Duration = Duration::from_millis(100);
 const DISPLACE_TIMEOUT: Duration = Duration::from_secs(1);
-/// While memory or descriptors refuse connections, this fraction of `connections.max.idle.ms` makes one idle enough to close.
+/// While connections are refused for lack of memory or descriptors, a connection may be closed once it has been idle for
+/// `connections.max.idle.ms` divided by this number.
 const IDLE_DIVISOR: u64 = 10;
-/// How long a search for such a connection that found none is not repeated.
+/// How long to wait before repeating a search for an idle connection that found none.
 const IDLE_SEARCH_EVERY: Duration = Duration::from_millis(250);
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
@@ -35,7 +36,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                // A client of the older family on a socket of both.
+                // An IPv4 client on a dual-stack socket gets its IPv4 address.
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 if !broker.quotas.admits_connection(peer.ip()) {
                     broker.telemetry.metrics.refused_connection();
@@ -54,7 +55,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     tokio::time::sleep(pause).await;
                 }
                 while !is_protected && let Some(pause) = broker.registry.pause(Instant::now()) {
-                    // Those behind it wait in the kernel.
+                    // Later connections wait in the kernel's backlog.
                     note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
@@ -113,7 +114,8 @@ fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
     broker.telemetry.limit_reached(RATE.name, &what);
 }
 
-/// Closes the longest idle connection of another listener, and waits a moment for its place. Returns whether there was one.
+/// Closes the longest idle connection of another listener, and waits briefly for its slot to become free. Returns whether
+/// there was one.
 async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bool {
     let Some((id, client)) = broker.registry.close_idlest_except(index) else { return false };
     broker.telemetry.state_refused(
@@ -124,7 +126,7 @@ async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bo
     true
 }
 
-/// Closes early a connection that only time would close, so that leaked ones lock out neither clients nor the operator.
+/// Closes an idle connection before its idle timeout, so that leaked connections lock out neither clients nor the operator.
 /// Returns whether there was one.
 async fn displace_idle(broker: &Broker, refused: &Refused) -> bool {
     // A negative time means never.
@@ -166,7 +168,7 @@ fn accept(
                 Refused::PerAddress(_) => broker.telemetry.limit_reached(refused.property(), &what),
                 _ => {
                     broker.telemetry.state_refused(refused.property(), &what);
-                    // So that the client's next attempt finds a place.
+                    // Evict stalled TLS connections, so that the client's next attempt finds a free slot.
                     if let Some(tls) = &broker.tls {
                         tls.acceptor.evict_stalled();
                     }

@@ -31,16 +31,17 @@ const METRICS_WINDOW: Duration = Duration::from_secs(60);
 /// How often log maintenance runs.
 const LOGS_EVERY: Duration = Duration::from_millis(500);
 
-/// While a disk is nearly full, retention runs this often. It also rests for a multiple of the time that it took.
+/// While a disk is nearly full, retention runs this often. It also pauses for this multiple of the time that it took.
 const URGENT_RETENTION_EVERY: (Duration, u32) = (Duration::from_secs(1), 10);
 
 /// How often the stray directories are measured.
 const STRAYS_EVERY: Duration = Duration::from_secs(60);
 
-/// After a flush the recovery points are written within this, so that a crash need not read again what is on the disk.
+/// After a flush, the recovery points are written within this time, so that crash recovery need not reread data that
+/// is already on disk.
 const CHECKPOINT_AFTER_FLUSH: Duration = Duration::from_secs(5);
 
-/// Starts all of it. Each task ends when it is aborted.
+/// Starts all periodic tasks. Each runs until it is aborted.
 pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
     let failure = &broker.failure;
     let mut tasks = vec![
@@ -161,7 +162,7 @@ async fn trim(broker: Arc<Broker>) {
     }
 }
 
-/// Time during which the runtime's threads had something to do, in all.
+/// The total time for which the runtime's workers have been busy.
 fn busy() -> Duration {
     let metrics = tokio::runtime::Handle::current().metrics();
     (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
@@ -206,7 +207,7 @@ async fn tick_groups(broker: Arc<Broker>) {
 /// When each job of the logs' thread is due.
 struct Schedule {
     checkpoint: Instant,
-    /// Syncs that the last round had seen.
+    /// The number of flushes as of the last round.
     flushes_seen: u64,
     retention: Instant,
     urgent_retention: Instant,
@@ -286,7 +287,8 @@ async fn look_after_logs(broker: Arc<Broker>) {
                     && broker.disks.hung_count() == 0
                     && !broker.to_assign.lock().is_empty()
                 {
-                    // The controller looks for them after each command.
+                    // An empty command is enough, because the controller records pending directory assignments after
+                    // each command.
                     let nothing = standalone.controller.run(|_| ControllerResult::without_records(()));
                     if let Some(Err(error)) = unless_one_hangs(&broker, nothing).await {
                         tracing::debug!("{error}");

@@ -17,7 +17,8 @@ pub(super) fn records(dir: &LogDir, config: &BrokerConfig) -> Result<Vec<Version
     Ok(image.map_or_else(|| new_cluster_records(config), |image| records_of(&image)))
 }
 
-/// A level that this server does not support is left out with a warning: the log is new, so nothing depends on it yet.
+/// Converts a bootstrap image to records. A feature level that this server does not support is left out with a warning:
+/// the log is new, so nothing depends on it yet.
 pub(super) fn records_of(image: &MetadataImage) -> Vec<VersionedRecord> {
     let is_supported = |name: &str, level: i16| {
         SUPPORTED_FEATURES.iter().any(|it| it.name == name && (it.min_level..=it.max_level).contains(&level))

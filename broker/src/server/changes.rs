@@ -14,7 +14,7 @@ use crate::telemetry::audit::{Caller, audit};
 /// A longer config value, such as a list of throttled replicas, is truncated.
 const MAX_VALUE_BYTES: usize = 256;
 
-// Kafka's names, from wire code 2 on.
+// These are Kafka's names, starting at wire code 2.
 const RESOURCE_TYPES: [&str; 6] =
     ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
 const PATTERN_TYPES: [&str; 3] = ["MATCH", "LITERAL", "PREFIXED"];
@@ -75,7 +75,7 @@ fn topics(delta: &MetadataDelta, new: &MetadataImage, caller: Option<&Caller>) {
 fn configs(resource: &ConfigResourceName, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>) {
     let name = resource.name.as_str();
     let (kind, scope) = match resource.resource_type {
-        // The configs of a deleted topic go with it.
+        // The configs of a deleted topic are deleted with it.
         resource_type::TOPIC if new.topics().by_name(name).is_none() => return,
         resource_type::TOPIC => ("topic", Scope::Topic),
         resource_type::BROKER if name.is_empty() => ("all brokers", Scope::Broker),

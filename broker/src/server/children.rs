@@ -46,7 +46,7 @@ fn heap(config: &BrokerConfig, program: Program) -> (u64, &'static str) {
 /// The heap for the buffers of all concurrent calls. The sizes and the settings that raise them are those of Aiven's
 /// plug-in; without such settings the result is the property's default.
 fn plugin_heap_bytes(settings: &BTreeMap<String, String>) -> u64 {
-    /// Classes' data, the store's client, and caches of manifests and indexes.
+    /// The heap for class data, the store's client, and the caches of manifests and indexes.
     const BASE_BYTES: u64 = 64 * MIB;
     const UPLOAD_BUFFERS: [&str; 3] = [
         "storage.s3.multipart.upload.part.size",
@@ -134,12 +134,13 @@ pub(super) fn launch(
     Ok(launch)
 }
 
-/// An error about a JAAS entry may quote one of its values.
+/// Returns a secret and its quoted parts, because an error about a JAAS entry may quote one of its values.
 fn with_quoted_parts(secret: &str) -> impl Iterator<Item = String> {
     std::iter::once(secret).chain(secret.split('"').skip(1).step_by(2)).map(str::to_owned)
 }
 
-/// `is_trial`: the node may be running, and have the ports that the options name.
+/// The launch settings of the storage plug-in. With `is_trial`, the node may already be running and hold the ports
+/// that the options name.
 pub(super) fn plugin(config: &BrokerConfig, class: String, is_trial: bool) -> Result<PluginConfig, String> {
     let timeout = Duration::from_millis(config.get(keys::REMOTE_LOG_STORAGE_PLUGIN_TIMEOUT_MS).max(0) as u64);
     let mut launch = launch(config, Program::Plugin, store_settings(config))?;

@@ -37,7 +37,8 @@ pub(super) async fn lock_directories(
     }
 }
 
-/// Writes a denial of the controller to the audit log. It starts before the broker, whose own registration it may deny.
+/// Writes an authorization denial by the controller to the audit log. The controller starts before the broker, whose own
+/// registration it may deny.
 fn audit(denial: &Denial<'_>) {
     static LIMITER: LazyLock<LogLimiter> = LazyLock::new(LogLimiter::new);
     if let Some(suppressed) = LIMITER.allow() {
@@ -74,7 +75,7 @@ pub(super) async fn start_controller(
         drop(start(storage_tool(config).map_err(ServerError::Identity)?).await?);
         directories::mark_unconfirmed(logs)?;
     }
-    // First, so that a directory of another node or cluster is refused before anything votes with it.
+    // Check this first, so that a directory of another node or cluster is refused before the controller votes with it.
     directories::identify(logs, config)?;
     check_voters(config).map_err(ServerError::Cluster)?;
     directories::metadata_dir(logs, config).lend_lock()?;

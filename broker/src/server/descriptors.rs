@@ -3,15 +3,15 @@
 use super::error::ServerError;
 use crate::replica::read::EVICTED_FILES_DIVISOR;
 
-/// Descriptors kept for what is neither a connection nor a segment.
+/// File descriptors reserved for everything other than connections and segments.
 const RESERVED_DESCRIPTORS: u64 = 256;
 
-/// Fewest files of logs that may be open at once.
+/// The lowest limit on open log files.
 pub(super) const MIN_FILES: u64 = 64;
 
-/// Enough for the largest file cache of any plan, and for the files that responses keep open beside it.
+/// Enough for the largest file cache of any plan, and for the files that responses keep open outside the cache.
 const MAX_FILES: u64 = 2 * 4096 + 4096 / EVICTED_FILES_DIVISOR as u64;
-/// With fewer descriptors than this there is no start.
+/// The server refuses to start with fewer file descriptors than this.
 const MIN_DESCRIPTORS: u64 = 160;
 
 /// A limit of at least this many connections needs no warning, unless `max.connections` asks for more.
@@ -21,12 +21,12 @@ const AMPLE_CONNECTIONS: u64 = 8192;
 pub fn raise_descriptor_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    // What cannot be raised stays as it is; the plan of open files follows the figure that is in force.
+    // If the limit cannot be raised, it stays as it is, and the plan for open files uses the limit in force.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     getrlimit(Resource::Nofile).current.unwrap_or(1 << 20)
 }
 
-/// How the process's descriptors are shared out, so that connections never take the ones that logs need.
+/// How the process's descriptors are divided, so that connections never take the ones that logs need.
 pub(super) struct Descriptors {
     files: u64,
     pub(super) connections: u64,
@@ -36,7 +36,7 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// `set`: whether the operator asked for this many connections.
+    /// Divides `limit` descriptors. `set` is whether the operator has set `max_connections` explicitly.
     pub(super) fn share(limit: u64, max_connections: u64, set: bool) -> Result<Self, ServerError> {
         if limit < MIN_DESCRIPTORS {
             return Err(ServerError::TooFewDescriptors { limit, least: MIN_DESCRIPTORS });

@@ -1,7 +1,8 @@
-//! The log directories of this node: whose they are, which are missing, and which partitions lie where (KIP-858).
+//! The log directories of this node: which cluster and node they belong to, which are missing, and which partitions each
+//! holds (KIP-858).
 //!
-//! Method: `meta.properties` gives each directory its id, the metadata log says in which one each partition lies, and a
-//! look into the directories corrects it. Invariant: as long as a directory that has partitions is missing, nothing is
+//! Method: `meta.properties` gives each directory its id, the metadata log says which directory holds each partition, and a
+//! listing of the directories corrects that. Invariant: as long as a directory that has partitions is missing, nothing is
 //! formatted that could be its empty mount point, and its partitions have no leader.
 
 use std::collections::{BTreeMap, HashSet};
@@ -22,16 +23,15 @@ use crate::cluster::{Assignment, random_uuid};
 use crate::runtime::machine;
 use crate::runtime::now_ms;
 
-/// Partitions of a missing directory that are named; the rest are counted.
+/// The number of partitions of a missing directory that are named. The rest are only counted.
 const MAX_NAMED: usize = 5;
-/// In `meta.properties` until [`confirm_format`] has passed.
+/// A key that stays in `meta.properties` until [`confirm_format`] has passed.
 const UNCONFIRMED: &str = "weir.format.unconfirmed";
 
-/// Whose directories they are.
+/// The cluster that the log directories belong to.
 pub(crate) struct Identity {
-    /// The id of the cluster.
     pub(crate) cluster_id: String,
-    /// Nothing was formatted before this start.
+    /// Whether no directory was formatted before this startup.
     pub(crate) is_new: bool,
 }
 
@@ -47,8 +47,9 @@ pub(super) fn is_first_start(paths: &[PathBuf]) -> bool {
     !paths.iter().any(|path| path.join(META_PROPERTIES).exists())
 }
 
-/// Refuses a first startup that may be none: where no directory is formatted and formatting must be asked for, and where a
-/// disk that the system knows of is not mounted. Only these distinguish an emptied directory from a new one.
+/// Refuses what looks like a first startup but may not be one: no directory is formatted although formatting must be
+/// requested explicitly, or a disk that the system knows of is not mounted. Only these checks distinguish an emptied
+/// directory from a new one.
 pub(crate) fn refuse_doubtful_first_start(
     paths: &[PathBuf],
     config: &BrokerConfig,
@@ -78,8 +79,9 @@ pub(crate) fn refuse_doubtful_first_start(
     }
 }
 
-/// Reads the `meta.properties` of the directories that are there; all must name this node and one cluster. On a first
-/// start they are formatted. Later an unformatted one waits for [`settle`], which knows whether it is new.
+/// Reads the `meta.properties` of the existing directories, which must all name this node and one cluster. On the first
+/// startup the directories are formatted. Later, an unformatted directory is left to [`settle`], which knows whether it is
+/// new.
 ///
 /// # Errors
 /// When they are of another node or of several clusters, and when the metadata log is missing while there is more.
@@ -152,7 +154,7 @@ pub(super) fn identify_as(
             true => BTreeMap::from([(UNCONFIRMED.to_owned(), "true".to_owned())]),
             false => BTreeMap::new(),
         };
-        // The one with the metadata log first: a crash in between leaves nothing that looks as if it were lost.
+        // Format the metadata log's directory first, so that a crash in between does not make the metadata log look lost.
         let others = logs.dirs().iter().filter(|dir| !Arc::ptr_eq(dir, metadata_dir));
         for dir in std::iter::once(metadata_dir).chain(others) {
             format(dir, &cluster_id, config, other.clone())?;
@@ -168,19 +170,19 @@ pub(super) fn identify_as(
             other.path().display()
         )));
     }
-    // A cluster member fetches it again.
+    // A cluster member fetches the metadata log again.
     if !config.is_cluster_member() {
         refuse_lost_metadata(logs, metadata_dir)?;
     }
-    // Nothing is written before all of them are known to be this node's.
+    // Nothing is written until all directories are known to belong to this node.
     for (dir, properties) in without_id {
         dir.write_meta_properties(&MetaProperties { directory_id: Some(random_uuid()), ..properties })?;
     }
     Ok(Identity { cluster_id, is_new: false })
 }
 
-/// A directory without a `meta.properties` that holds partitions: the file was lost, and a new cluster id would make
-/// clients of the old cluster take this one for another.
+/// Refuses a directory that holds partitions but has no `meta.properties`. The file was lost, and a new cluster id would
+/// make clients of the old cluster treat this as a different cluster.
 pub(super) fn refuse_unnamed(logs: &LogManager, dir: &LogDir, node_id: i32) -> Result<(), ServerError> {
     if !dir.is_online() {
         return Ok(());
@@ -197,7 +199,7 @@ pub(super) fn refuse_unnamed(logs: &LogManager, dir: &LogDir, node_id: i32) -> R
     )))
 }
 
-/// A startup without the metadata log would take every partition for one that no topic claims.
+/// Refuses to start without the metadata log, because every partition would then look like a stray that no topic claims.
 fn refuse_lost_metadata(logs: &LogManager, metadata_dir: &Arc<LogDir>) -> Result<(), ServerError> {
     let wanted = TopicPartition::new(quorum::TOPIC, 0);
     let is_there = metadata_dir.path().join(wanted.dir_name()).is_dir();
@@ -291,17 +293,17 @@ pub(super) fn confirm_format(
     Ok(())
 }
 
-/// What is there, once the metadata is known.
+/// The state of the log directories, once the metadata is known.
 #[derive(Debug, Default)]
 pub(crate) struct Settled {
     /// Ids of the directories that can be used.
     pub(crate) directories: Vec<Uuid>,
-    /// Partitions that lie elsewhere than the metadata says.
+    /// The partitions that are in a different directory than the metadata says.
     pub(crate) moved: Vec<Assignment>,
 }
 
-/// Decides about the directories that are not formatted or not there: those that cannot be the place of a missing one are
-/// new, and are made; the others stay out.
+/// Resolves the directories that are unformatted or do not exist. One that cannot be the location of a missing directory is
+/// new, and is created. The others stay offline.
 ///
 /// # Errors
 /// When no directory for partitions can be used.
@@ -318,7 +320,7 @@ pub(crate) fn settle(
     let gone: Vec<Uuid> =
         registered.unwrap_or_default().iter().copied().filter(|id| !known.contains(id)).collect();
     if !gone.is_empty() {
-        // With several, it is unknown which one it was.
+        // If several directories are gone, it is unknown which one held a partition.
         let home = if let [only] = gone[..] { only } else { directory_id::LOST };
         let found: HashSet<(Uuid, i32)> = moved.iter().map(|(topic, index, _)| (*topic, *index)).collect();
         for_each_partition(image, node_id, |topic, partition| {
@@ -335,7 +337,7 @@ pub(crate) fn settle(
     let is_reported = |id: &Uuid| config.is_cluster_member() && *id == directory_id::LOST && gone.is_empty();
     for (id, (count, names)) in &missing {
         if is_reported(id) {
-            // They matter only beside an unformatted directory, whose reason names them.
+            // These replicas matter only if there is an unformatted directory, whose offline reason names them.
             continue;
         }
         if is_replaced {
@@ -373,7 +375,7 @@ pub(crate) fn settle(
                 identity.cluster_id
             ));
         } else if !dir.is_online() && dir.path().exists() {
-            // There, and the system does not let us use it.
+            // The directory exists, but the system does not let the broker use it.
         } else {
             match dir
                 .bring_in()
@@ -381,7 +383,7 @@ pub(crate) fn settle(
                 .and_then(|()| format(dir, &identity.cluster_id, config, BTreeMap::new()))
             {
                 Ok(()) => tracing::info!(dir = %dir.path().display(), "formatted a new log directory"),
-                // As with one that is there and cannot be used: the others serve.
+                // As with an existing directory that cannot be used, the other directories keep serving.
                 Err(error @ (ServerError::Storage(StorageError::Io { .. }) | ServerError::System { .. })) => {
                     dir.mark_offline(error.to_string())
                 }
@@ -447,7 +449,7 @@ fn look(logs: &LogManager, image: &MetadataImage, node_id: i32) -> Vec<Assignmen
     moved
 }
 
-/// The directories that have partitions of this node and cannot be used: how many, and the names of some.
+/// The unusable directories that have partitions of this node, each with its partition count and some partition names.
 ///
 /// A replica that was reported as `LOST` counts only if it may be elected: its records may be on a disk that is not mounted.
 /// Any other one is copied from its leader.

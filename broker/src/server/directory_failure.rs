@@ -66,7 +66,8 @@ async fn watch(broker: &Arc<Broker>, member: &Arc<Member>) {
     }
 }
 
-/// Retiring waits for the publisher. If that hangs in the directory, this broker would go on with stale metadata.
+/// Retires a directory, with a timeout. Retiring waits for the publisher, and if the publisher hangs in that directory,
+/// this broker would continue with stale metadata.
 async fn retire_in_time(broker: &Arc<Broker>, member: &Arc<Member>, dir: &Arc<LogDir>) {
     let timeout =
         Duration::from_millis(broker.config.load().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).max(0) as u64);

@@ -13,7 +13,7 @@ pub enum ServerError {
     /// The memory plan does not fit.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// The table of shares is wrong: our fault.
+    /// The table of budgets is inconsistent. This is a bug in the broker.
     #[error("budgets: {0}")]
     Budgets(#[from] BudgetError),
     /// SASL is configured wrongly, or a file or endpoint that it needs cannot be read.
@@ -40,19 +40,19 @@ pub enum ServerError {
     /// The directory belongs to another node, another cluster, or newer software.
     #[error("{0}")]
     Identity(String),
-    /// What is on the disk is more than a limit allows.
+    /// The metadata on disk exceeds a configured limit.
     #[error(
         "the metadata log has {count} {what}, and {property} = {limit}: set {property} to {count} or more, \
          and raise memory.budget.bytes if the memory plan no longer fits"
     )]
     Limit {
-        /// Of what there is too much.
+        /// The kind of item that exceeds the limit.
         what: &'static str,
-        /// How much there is.
+        /// The amount that the metadata log has.
         count: u64,
         /// The property to raise.
         property: &'static str,
-        /// Its value.
+        /// The property's current value.
         limit: u64,
     },
     /// The process may not open enough files.
@@ -60,13 +60,13 @@ pub enum ServerError {
     TooFewDescriptors {
         /// The limit in force.
         limit: u64,
-        /// The smallest one that will do.
+        /// The smallest limit with which the server starts.
         least: u64,
     },
     /// A listener cannot be opened.
     #[error("cannot listen on {listener}: {error}")]
     Listener {
-        /// Which one.
+        /// The listener that could not be opened.
         listener: Listener,
         /// The underlying error.
         error: std::io::Error,
@@ -74,7 +74,7 @@ pub enum ServerError {
     /// The stores or the settings of a TLS listener cannot be used.
     #[error("{0}")]
     Tls(String),
-    /// The HTTP side cannot be opened.
+    /// The HTTP listener cannot be opened.
     #[error(
         "cannot listen on http.listener = {address}: {error}; set another address, or an empty value to \
          disable it"
@@ -85,10 +85,10 @@ pub enum ServerError {
         /// The underlying error.
         error: std::io::Error,
     },
-    /// Something else that the system refused.
+    /// Another operating system call failed.
     #[error("{what}: {error}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The underlying error.
         error: std::io::Error,

@@ -1,7 +1,7 @@
 //! Finds the log directories whose disk does not respond, reports them, and fails them on a cluster member.
 //!
-//! Each has a thread that probes it. The duration of other calls would not do: a large sync or an index rebuild takes long
-//! on a healthy disk too.
+//! Each directory has a thread that probes it. Timing other calls would not work: a large sync or an index rebuild takes
+//! long on a healthy disk too.
 //!
 //! A maintenance round or a fetcher that may be stuck in a hung directory is replaced.
 
@@ -20,12 +20,13 @@ const TICK: Duration = Duration::from_millis(250);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 
-/// Its thread ends when this is dropped.
+/// The probe of one directory. Dropping it ends the probe's thread.
 pub(super) struct Probe {
     begin: SyncSender<()>,
     ended: Receiver<()>,
     is_running: bool,
-    /// Since the last probe began. It is counted in ticks, so that a pause of the process is not taken for the disk's.
+    /// The time since the last probe began. It is counted in ticks, so that a pause of the process is not mistaken for a
+    /// hung disk.
     age: Duration,
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use weir_metadata::image::{MetadataDelta, MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, Scope};
 
-/// A broker's dynamic configs may have any number of unknown names.
+/// Limits the warnings, because a broker's dynamic configs may have any number of unknown names.
 const MAX_LINES: usize = 128;
 
 /// Logs one line for each such config that is new or has changed in `new`, however many resources have it. `config` has the
@@ -37,7 +37,7 @@ pub(super) fn warn(config: &BrokerConfig, old: &MetadataImage, new: &MetadataIma
         }
     }
     for ((resource_type, property), (reason, name, others)) in found {
-        // It may repeat a part of the config's name.
+        // The reason may repeat a part of the config's name.
         let reason = reason.replace(char::is_control, " ");
         tracing::warn!(resource_type, name, others, property, "{reason}");
     }

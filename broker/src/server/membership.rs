@@ -21,7 +21,7 @@ use crate::cluster::quorum::ObservedLog;
 use crate::net::peer::{Dialer, Endpoint, Peers};
 use crate::plan::Memory;
 
-/// As `/health` names it once it has failed.
+/// The name under which `/health` reports a failed membership.
 pub(super) const PART: &str = "cluster membership";
 
 /// How many of `limit` file descriptors are kept for connections to controllers and other brokers.
@@ -77,7 +77,8 @@ impl Joining {
         let identity = identify(config, logs, &probed.cluster_id)?;
 
         let membership = Membership(Member::new(config, link, peers, memory));
-        // It is written while the clean-shutdown marker is still there, so its end is always checked, as in Kafka.
+        // The metadata log is written while the clean-shutdown marker still exists, so its end is always checked, as in
+        // Kafka.
         let options = metadata_log_options(config, false);
         let place = (Arc::clone(logs.shared()), Arc::clone(dir));
         let observer = Observer::open(&membership, config, &identity.cluster_id, place, &options, memory)?;
@@ -121,7 +122,7 @@ impl Joining {
         };
         let member = Arc::clone(&self.membership);
         member.spawn("weir-heartbeat", move |member| registration.run(member)).map_err(no_thread)?;
-        // It would keep a copy of whatever changes meanwhile.
+        // Drop the old image, or it would keep a copy of whatever changes meanwhile.
         self.image = MetadataImage::empty();
         // The epoch is not always the record's offset: a dynamic quorum may put a control record there.
         let is_registered = |image: &MetadataImage| {
@@ -147,7 +148,7 @@ impl Joining {
                 return Ok(());
             }
             match member.check_registration(&status.image) {
-                // Its successor may register as soon as the controlled shutdown is complete.
+                // A new incarnation of this broker may register as soon as the controlled shutdown is complete.
                 Err(_) if member.is_shutting_down() => return Ok(()),
                 checked => checked?,
             }
@@ -184,7 +185,8 @@ fn identify(
     }
 }
 
-/// Waits as long as the controllers respond; otherwise for `initial.broker.registration.timeout.ms`.
+/// Waits until the metadata has caught up. There is no limit while the controllers respond; otherwise the limit is
+/// `initial.broker.registration.timeout.ms`.
 async fn wait_until_caught_up(member: &Member, config: &BrokerConfig) -> Result<MetadataImage, ServerError> {
     let limit = member::millis(config, keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
     let mut last_fetch = None;

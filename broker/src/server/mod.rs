@@ -71,7 +71,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// The addresses that the server listens on, in the order of `listeners`; ports asked for as 0 are the real ones.
+    /// The addresses that the server listens on, in the order of `listeners`. A port configured as 0 is replaced by the
+    /// bound port.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
@@ -86,8 +87,8 @@ impl Server {
         self.broker.budgets.root.report(0)
     }
 
-    /// Waits until a part of the server has failed without which it must not go on, because of a bug, and returns its name.
-    /// Whoever runs the server then stops it.
+    /// Waits until an essential component of the server has failed because of a bug, and returns the component's name. The
+    /// caller should then stop the server.
     pub async fn failed(&self) -> &'static str {
         self.broker.failure.wait().await
     }
@@ -109,7 +110,8 @@ impl Server {
         for task in &self.tasks {
             task.abort();
         }
-        // First, so that waiting members are sent to look for another coordinator and nothing is written for them.
+        // Stop the coordinators first, so that waiting members look for another coordinator and nothing is written for
+        // them.
         broker.transactions.stop();
         broker.groups.stop();
         broker.share_states.stop();
@@ -138,13 +140,14 @@ impl Server {
             broker.metadata_log.close(now_ms(), true)
         };
         if let Err(error) = &metadata_closed {
-            // Its directory is not clean; the logs of the others are closed all the same.
+            // The metadata directory is not marked clean, but the logs of the other directories are still closed.
             broker.metadata_log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
         }
         let logs_closed = broker.logs.close(broker.role.broker_epoch(), now_ms());
-        // Last: the controlled shutdown may need this node's controller, which also holds a directory's lock.
+        // Stop the children last: the controlled shutdown may need this node's controller, which also holds a directory's
+        // lock.
         broker.children().for_each(Supervisor::stop);
-        // First, since a failed directory also keeps logs from being closed.
+        // Report this error first, because a failed directory also keeps logs from being closed.
         if let Some(reason) = member.and_then(|member| member.status().failure) {
             return Err(ServerError::Cluster(reason));
         }

@@ -46,7 +46,8 @@ fn is_stopping(broker: &Broker) -> bool {
     *broker.rounds.read()
 }
 
-/// A move waits until the metadata names the replica's present directory, by which a startup chooses between two copies.
+/// The next move that can start. A move waits until the metadata names the replica's present directory, because startup
+/// uses that to choose between two copies.
 fn next(broker: &Broker) -> Option<Arc<PlannedMove>> {
     broker.logs.next_move(|it| {
         !it.log().log_dir().is_online() || broker.recorded_directory(it.log()) == it.log().log_dir().id()
@@ -64,7 +65,7 @@ fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
     };
     match outcome {
         Ok(()) => tracing::info!(%partition, %from, %to, "moved a replica"),
-        // The next startup resumes it.
+        // The next startup resumes the move.
         Err(_) if is_stopping(broker) => return,
         Err(MoveError::Cancelled) => tracing::info!(%partition, %to, "the move of a replica was cancelled"),
         Err(error) => tracing::error!(%partition, %from, %to, "cannot move a replica: {error}"),
@@ -105,7 +106,7 @@ fn copy<'a>(
 }
 
 fn switch(broker: &Broker, planned: &PlannedMove, copied: MovingLog<'_>) -> Result<(), MoveError> {
-    // Shutdown waits for it.
+    // Shutdown waits for this lock.
     let is_stopping = broker.rounds.read();
     if *is_stopping || planned.is_over() {
         return Err(MoveError::Cancelled);

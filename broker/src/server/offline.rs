@@ -54,7 +54,8 @@ pub fn alter_scram_credentials_offline(
     }
     let image = log.image().clone();
     log.log().close(now_ms(), true)?;
-    // After a crash, the recovery is the next server's. After a clean shutdown, the directories are left clean again.
+    // After a crash, recovery is left to the next server startup. After a clean shutdown, the directories are left clean
+    // again.
     if was_clean && let Some(broker) = image.cluster().broker(config.node_id()) {
         directories::settle(&logs, &image, &identity, config)?;
         load_logs(&logs, config, &image, log.take_removed_topics(), None)?;

@@ -16,7 +16,7 @@ use crate::broker::{Broker, MemberRole};
 use crate::replica::Topic;
 use crate::replica::memory::{Limits, Refusal};
 
-/// As `/health` names it.
+/// The name of this problem in `/health`.
 const PROBLEM: &str = "offline_replicas";
 
 /// Why a replica has no log.
@@ -80,14 +80,15 @@ impl Broker {
         let directory = match self.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
             // A directory that has failed is reported by the heartbeats.
             Some(log) => {
-                // The controller holds an election with each assignment, but by the directory that it had before.
+                // The controller holds an election with each assignment, but bases it on the directory that the replica had
+                // before.
                 let awaits_election = state.leader < 0
                     && may_be_elected(state, node_id)
                     && image.cluster().is_active(node_id)
                     && log.log_dir().is_online();
                 log.log_dir().id().filter(|id| recorded != Some(*id) || awaits_election)
             }
-            // One whose directory is offline keeps that id, which says where its records are.
+            // A replica whose directory is offline keeps that directory id, which says where its records are.
             None => {
                 recorded.is_none_or(|id| self.logs.dir_with_id(id).is_some()).then_some(directory_id::LOST)
             }
@@ -95,7 +96,8 @@ impl Broker {
         self.to_assign.lock().extend(directory.map(|directory| (topic.id, index, directory)));
     }
 
-    /// Opens the logs that could not be opened so far: whatever kept them from it may be gone. Those on disk come first.
+    /// Retries opening the logs that could not be opened so far, because the cause may be gone. Logs that are on disk come
+    /// first.
     pub(crate) fn open_missing(&self) {
         if !self.lacks_logs.load(Ordering::Acquire) {
             return;

@@ -24,7 +24,7 @@ struct Host<'a> {
     is_local: &'a dyn Fn(IpAddr) -> bool,
 }
 
-/// Comes before anything is written. It blocks during name lookups.
+/// Checks the directory and the bootstrap server before anything is written. It blocks during name lookups.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), ServerError> {
     let stored = check_directory(config).map_err(ServerError::Identity)?;
     let Some(server) = unidentified_server(config) else { return Ok(()) };
@@ -88,7 +88,8 @@ pub(super) fn report(config: &BrokerConfig, report: &mut Report) {
     }
 }
 
-/// The storage tool formats alike for a static quorum and with `--no-initial-controllers`; only the properties differ.
+/// Checks the stored quorum. The storage tool formats the same way for a static quorum and with
+/// `--no-initial-controllers`; only the properties differ.
 fn check_directory(config: &BrokerConfig) -> Result<StoredQuorum, String> {
     let dir = config.metadata_log_dir();
     match has_dynamic_quorum(config).then(|| stored_quorum(Path::new(&dir))) {
@@ -107,7 +108,7 @@ fn is_same_name(first: &str, second: &str) -> bool {
     first.split('.').zip(second.split('.')).all(|(first, second)| first.eq_ignore_ascii_case(second))
 }
 
-/// `None` if it is unknown.
+/// Whether `server` is this node, or `None` if that is unknown.
 fn is_this_node(server: &UnidentifiedServer, host: &Host<'_>) -> Option<bool> {
     if server.is_another {
         return Some(false);

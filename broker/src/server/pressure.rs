@@ -16,7 +16,7 @@ const PRODUCER_IDLE_MS: i64 = 5 * 60 * 1000;
 /// A connection that made progress more recently is never closed for its socket queues.
 const STALLED: Duration = Duration::from_secs(1);
 const EVICT_IDS_EVERY: Duration = Duration::from_millis(250);
-/// Reclaiming walks all groups, so it also rests for a multiple of the time that it took.
+/// Reclaiming walks all groups, so it also pauses for this multiple of the time that it took.
 const RECLAIM_GROUPS_EVERY: (Duration, u32) = (Duration::from_secs(2), 50);
 const REPORT_GROUPS_EVERY: Duration = Duration::from_secs(60);
 

@@ -60,7 +60,7 @@ impl Publisher for ServerPublisher {
         let broker = &self.broker;
         let mut assignments = std::mem::take(&mut *broker.to_assign.lock());
         let later = assignments.split_off(assignments.len().min(ASSIGNED_AT_ONCE));
-        // One that was deleted meanwhile needs no directory.
+        // A partition that was deleted meanwhile needs no directory.
         assignments.retain(|(topic, index, _)| image.topics().partition(*topic, *index).is_some());
         broker.to_assign.lock().extend(later);
         let config = broker.config.load();
@@ -176,7 +176,7 @@ impl Broker {
         let (config, notes) =
             self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node_id));
         for note in notes {
-            // It may repeat a value that a client wrote.
+            // The text may repeat a value that a client wrote.
             tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
         }
         release::warn_of_broker(&config);
@@ -245,7 +245,7 @@ impl Broker {
         if let Role::Member(member) = &self.role {
             member.replica_charge.lock().forget(&name);
         }
-        // The next startup finds that the metadata no longer has it.
+        // The next startup finds that the metadata no longer has the partition.
         if partition.is_none()
             && self.logs.get(&name).is_some_and(|log| log.log_dir().is_hung() && !log.log_dir().is_online())
         {
@@ -257,7 +257,7 @@ impl Broker {
             }),
             false => self.logs.delete(&name, Instant::now()),
         };
-        // One whose log was never made has nothing to delete.
+        // A partition whose log was never created has nothing to delete.
         let Some(partition) = partition else { return };
         if let Err(error) = dropped {
             tracing::error!("cannot delete the log of {name}: {error}");
@@ -280,7 +280,7 @@ impl Broker {
         } else if served.is_err_and(|code| code != ErrorCode::KAFKA_STORAGE_ERROR) {
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
             match self.open_partition(image, &topic, state, false) {
-                // Logged once for its directory.
+                // This error is logged once for the whole directory.
                 Ok(())
                 | Err(Offline::DirectoryFailed | Offline::Storage(StorageError::HomeOffline { .. })) => {}
                 Err(Offline::Refused(refusal)) => {
@@ -330,9 +330,9 @@ impl Broker {
         count
     }
 
-    /// The directory in which the metadata has a cluster member's replica. A member whose directories are all online has
-    /// lost any other one for good, and creates the replica anew to copy it from its leader. So it does with a replica that
-    /// it reported as offline, unless the only copy may be in a directory that is offline.
+    /// The directory that the metadata assigns to a cluster member's replica. If all of the member's directories are online, any other
+    /// directory is lost for good, and the member recreates the replica and copies it from the leader. It does the same with a replica
+    /// that it reported as offline, unless the only copy may be in an offline directory.
     fn home_of_replica(&self, state: &PartitionState) -> Option<Uuid> {
         let is_lost = |id| {
             (id == directory_id::LOST && !may_be_elected(state, self.node_id))
@@ -341,8 +341,7 @@ impl Broker {
         state.directory_of(self.node_id).filter(|id| !is_lost(*id))
     }
 
-    /// Opens the log of a partition. Where that fails, the partition is there without a log, and its clients get an error that asks them
-    /// to retry.
+    /// Opens the log of a partition. If that fails, the partition exists without a log, and its clients get a retriable error.
     pub(super) fn open_partition(
         &self,
         image: &MetadataImage,

@@ -26,7 +26,7 @@ struct Claims<'a> {
     config: &'a BrokerConfig,
     image: &'a MetadataImage,
     removed_topics: HashSet<Uuid>,
-    /// Resolved once for each topic.
+    /// The log configs by topic id, resolved once for each topic.
     configs: parking_lot::Mutex<HashMap<Uuid, Arc<LogConfig>>>,
     /// `None` on a standalone server, which has every partition.
     replicas: Option<&'a ReplicaMemory>,
@@ -66,7 +66,8 @@ impl LogTopics for Claims<'_> {
         state_of(self.image, name)?.directory_of(self.config.node_id())
     }
 
-    /// A replica that may be elected without catching up must keep its records: no other may have them.
+    /// A replica that may be elected without catching up must keep its records: it may be the only replica that has
+    /// them.
     fn adopts_without_id(&self, name: &TopicPartition) -> bool {
         state_of(self.image, name).is_some_and(|state| may_be_elected(state, self.config.node_id()))
     }

@@ -32,10 +32,10 @@ pub(super) enum MetadataSource {
 pub(super) struct Registered {
     pub(super) source: PendingSource,
     pub(super) role: Role,
-    /// It includes the registration.
+    /// The metadata image, which includes the registration.
     pub(super) image: MetadataImage,
     pub(super) metadata_log: Arc<Log>,
-    /// The topics whose deletion is known to be meant, so that their directories are deleted and not set aside.
+    /// The topics whose deletion is known to be intended, so that their directories are deleted and not set aside.
     pub(super) removed_topics: HashSet<Uuid>,
 }
 
@@ -149,7 +149,8 @@ impl PendingSource {
     pub(super) fn run(self, broker: &Arc<Broker>) -> Result<RunningSource, ServerError> {
         match self {
             Self::Standalone { role, log, queue, charge } => {
-                // It takes every transaction without a local coordinator for abandoned, which holds only here.
+                // The survey treats every transaction without a local coordinator as abandoned, which is true only on a
+                // standalone server.
                 broker.transactions.survey(&broker.topics);
                 let policy = SnapshotPolicy::of(&broker.config.load());
                 let publisher = ServerPublisher { broker: Arc::clone(broker), role: Arc::clone(&role) };
@@ -168,7 +169,7 @@ impl PendingSource {
 }
 
 impl RunningSource {
-    /// Nothing is published or written to the metadata log afterwards.
+    /// Stops the source. Nothing is published or written to the metadata log afterwards.
     pub(super) async fn stop(self, node_id: i32) {
         match self {
             Self::Standalone(role, thread) => {

@@ -47,7 +47,7 @@ pub(super) fn metadata_log_options(config: &BrokerConfig, was_clean: bool) -> Op
         config: Arc::new(LogConfig {
             segment_bytes: config.get(keys::METADATA_LOG_SEGMENT_BYTES).max(0) as u32,
             segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
-            // Only what a snapshot has made superfluous is deleted, by the log start.
+            // The log is trimmed only by moving the log start past what a snapshot covers.
             retention_bytes: -1,
             retention_ms: -1,
             ..LogConfig::default()
@@ -84,7 +84,7 @@ pub(super) fn open_metadata_log(
     }
 }
 
-/// Takes the lead of the quorum of one.
+/// Becomes the leader of the single-node quorum.
 pub(super) fn lead(
     log: &mut MetadataLog,
     logs: &LogManager,
@@ -112,7 +112,7 @@ pub(super) fn lead(
     Ok(())
 }
 
-/// Registers this start of the broker and takes up its partitions. Returns the broker epoch.
+/// Registers this incarnation of the broker and takes over its partitions. Returns the broker epoch.
 pub(super) fn register(
     log: &mut MetadataLog,
     config: &BrokerConfig,

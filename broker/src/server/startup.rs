@@ -55,7 +55,7 @@ use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
 use crate::telemetry::Telemetry;
 
-/// Most connections that the kernel is asked to hold unless the operator sets a backlog.
+/// The largest listen backlog that is requested from the kernel, unless the operator sets one.
 const MAX_BACKLOG: i64 = 1024;
 
 impl Server {
@@ -88,7 +88,8 @@ impl Server {
 
 /// Memory and file descriptors are divided. Nothing is locked or written yet.
 struct Planned {
-    /// With the defaults that follow from the plan. Reading the metadata adds the Kafka release and the check of TLS changes.
+    /// The configuration, with the defaults that follow from the plan. Reading the metadata adds the Kafka release and the
+    /// check of TLS changes.
     config: BrokerConfig,
     static_config: BrokerConfig,
     descriptors: Descriptors,
@@ -100,14 +101,14 @@ struct Planned {
 
 /// The directories are locked and the ports are bound. Only the HTTP probes are served.
 struct Locked {
-    /// Of a combined node, once the metadata is read.
+    /// The controller process of a combined node, set once the metadata is read.
     controller: Option<Supervisor>,
     socket_buffers: Arc<SocketBuffers>,
     http: HttpServer,
     failure: Arc<Failure>,
     held: Vec<HeldListener>,
     addresses: Vec<SocketAddr>,
-    /// As they are advertised.
+    /// The listeners with their advertised addresses.
     listeners: Vec<Listener>,
     logs: LogManager,
     sasl: Sasl,
@@ -195,7 +196,7 @@ impl Planned {
             )
         };
         let logs = combined::lock_directories(config, lock).await.map_err(ServerError::LogDirs)?;
-        // Before a new directory is formatted: a startup that cannot listen leaves none behind.
+        // Bind before a new directory is formatted, so that a startup that cannot listen leaves no directory behind.
         let (sockets, listeners) = bind_listeners(config).await?;
         let addresses = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         let held: Vec<_> =
@@ -388,7 +389,7 @@ impl Recovered {
         });
         broker.follow(&MetadataImage::empty(), &image);
         if broker.layout().plan.limit > broker.config.load().memory_budget_bytes() {
-            // The dynamic value that it started with was deleted or lowered meanwhile.
+            // The dynamic value that the broker started with was deleted or lowered meanwhile.
             broker.follow_budget(BrokerConfig::clone(&broker.config.load()));
         }
         let has_users = !image.security().credentials().is_empty();
@@ -420,7 +421,7 @@ impl Running {
     ) -> Result<Server, ServerError> {
         let Self { mut server, held } = self;
         let Server { broker, tasks, http, .. } = &mut server;
-        // Before the broker is unfenced and others name it to their clients.
+        // Release the listeners before the broker is unfenced and other brokers advertise it to their clients.
         let mut sockets = Vec::new();
         for listener in held {
             sockets.push(listener.release().await?);

@@ -7,7 +7,8 @@ use weir_storage::{DirName, parse_dir_name};
 
 use crate::broker::Broker;
 
-/// Lists the online log directories, which blocks. What cannot be read is not counted.
+/// Measures the stray directories in the online log directories. It blocks. Entries that cannot be read are
+/// not counted.
 pub(super) fn measure(broker: &Broker) {
     let (mut count, mut bytes) = (0, 0);
     let online = broker.logs.dirs().iter().filter(|dir| dir.is_online() && !dir.is_hung());

@@ -24,17 +24,18 @@ use crate::broker::Broker;
 use crate::plan::{Feature, Memory};
 use crate::replica::remote::{self, Loaded, Opened, Tables};
 
-/// Topics that a refusal names; the rest are counted.
+/// The number of topics that a refusal names. The rest are only counted.
 const MAX_NAMED: usize = 20;
 /// How long startup waits to learn whether the store has Kafka's segments.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PROBES: usize = 8;
 const PLUGIN_START_WAIT: Duration = Duration::from_secs(30);
-/// The steps of copying and deleting that run at once, and their records.
+/// The memory for the copy and delete steps that run at once, and for their records.
 const TASK_BYTES: u64 = 128 * 1024;
-/// The files of the segments that are being copied.
+/// File descriptors for the segments that are being copied.
 const COPY_DESCRIPTORS: u64 = 24;
-/// Of each further copy: its files, and its connections or the file that it writes.
+/// File descriptors for each copy on borrowed memory: its segment's files, and its connections or the file that it
+/// writes.
 const BORROWED_COPY_DESCRIPTORS: u64 = 9;
 const MAX_BORROWED_COPIES: u64 = 60;
 
@@ -98,7 +99,7 @@ fn max_borrowed_copies(descriptors: u64) -> u64 {
     (descriptors / 16 / BORROWED_COPY_DESCRIPTORS).min(MAX_BORROWED_COPIES)
 }
 
-/// How many of `limit` file descriptors it takes.
+/// How many of `limit` file descriptors tiered storage takes.
 pub(super) fn descriptors(config: &BrokerConfig, limit: u64) -> u64 {
     let own = |kind: StoreKind| {
         (kind.descriptors() + cache_config(config, limit).max_entries) as u64
@@ -246,8 +247,8 @@ fn refuse_unrecorded_history(
     if topics.is_empty() { Ok(()) } else { Err(refusal(topics.iter().map(|name| &**name), &reason)) }
 }
 
-/// Why the store cannot be used, if it has none of some recorded segments. A store that does not respond is let through,
-/// and so is a plug-in.
+/// Why the store cannot be used, if it has none of a sample of the recorded segments. A store that does not respond
+/// passes this check, and so does a plug-in.
 async fn other_layout(store: &Store, loaded: &Loaded) -> Option<String> {
     if store.child().is_some() {
         return None;

@@ -38,7 +38,7 @@ pub(super) fn load(
     ))
 }
 
-/// Runs until it is aborted.
+/// Reloads the TLS stores when their files change. Runs until it is aborted.
 pub(super) async fn watch_files(broker: Arc<Broker>, tls: Arc<Tls>) {
     loop {
         let (broker, tls) = (Arc::clone(&broker), Arc::clone(&tls));

@@ -35,7 +35,7 @@ use crate::security::tls::check_tls;
 
 /// A running Kafka may delete a snapshot or a segment between its listing and its reading.
 const ATTEMPTS: usize = 3;
-/// Items that a finding names; the rest are counted.
+/// The number of items that a finding names. The rest are only counted.
 const MAX_NAMED: usize = 5;
 
 /// Something that the check found.
@@ -62,29 +62,29 @@ impl Finding {
 pub struct Node {
     /// `node.id`.
     pub node_id: i32,
-    /// From `meta.properties`.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
-    /// Whether it follows Apache Kafka's controllers.
+    /// Whether the node is a cluster member that follows Apache Kafka's controllers.
     pub is_member: bool,
-    /// Whether one of those is its own child.
+    /// Whether the node runs one of those controllers as its own child process.
     pub is_combined: bool,
     /// The level of `metadata.version`.
     pub metadata_version: i16,
-    /// Whose defaults and validation weir will follow.
+    /// The Kafka release whose defaults and validation weir will follow.
     pub release: Release,
-    /// Topics in the cluster.
+    /// The number of topics in the cluster.
     pub topics: u64,
-    /// Partitions on this node.
+    /// The number of partitions on this node.
     pub partitions: u64,
-    /// Their local segments.
+    /// The number of local segments on this node.
     pub segments: u64,
-    /// The size of those segments.
+    /// The total size of the local segments.
     pub log_bytes: u64,
     /// Entries in each partition's newest producer snapshot.
     pub producer_entries: u64,
     /// Estimated memory of the groups, offsets and transactional ids in the local coordinator partitions.
     pub coordinator_bytes: u64,
-    /// The idle transactional ids among them that a smaller budget would evict, without the margin.
+    /// The part of `coordinator_bytes` for idle transactional ids that a smaller budget would evict, without the margin.
     evictable_id_bytes: u64,
 }
 
@@ -92,17 +92,17 @@ pub struct Node {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Report {
-    /// `None` if the directories could not be read.
+    /// The contents of the node's directories, or `None` if they could not be read.
     pub node: Option<Node>,
-    /// `None` without a node, or if no budget is enough.
+    /// The memory budget that the node needs. `None` if `node` is `None`, or if no budget is enough.
     pub budget: Option<Budget>,
-    /// What refuses startup, or would break the cluster.
+    /// Problems that would refuse startup or break the cluster.
     pub blockers: Vec<Finding>,
-    /// What will behave differently than under Kafka.
+    /// Behaviour that will differ from Kafka's.
     pub warnings: Vec<Finding>,
-    /// What only startup can check.
+    /// Things that only startup can check.
     pub not_checked: Vec<Finding>,
-    /// What was tried on request, and worked.
+    /// Checks that were run on request and passed.
     pub verified: Vec<Finding>,
 }
 

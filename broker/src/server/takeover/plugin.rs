@@ -26,7 +26,7 @@ const READ_BYTES: u64 = 8 << 20;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Starts nothing.
+/// Checks the plug-in's installation without starting it.
 pub(super) fn check(config: &BrokerConfig, report: &mut Report) {
     if let Err(reason) = children::installation(config, Program::Plugin) {
         report.block(ID, reason);
@@ -57,7 +57,7 @@ pub fn decline_plugin(config: &BrokerConfig, report: &mut Report) {
 }
 
 /// Starts the node's plug-in and checks the CRCs of one remote segment. It asks the plug-in only to read, but a plug-in that
-/// starts may write what it likes, and empty the cache of another instance. Use it beside a running node only with the
+/// starts may write what it likes, and empty the cache of another instance. Use it on a running node only with the
 /// operator's consent. It blocks.
 pub fn try_plugin(config: &BrokerConfig, report: &mut Report) {
     let Some(class) = children::plugin_class(config) else {

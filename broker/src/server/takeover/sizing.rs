@@ -21,9 +21,10 @@ const CONNECTIONS: u64 = 2000;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Budget {
-    /// The configured values.
+    /// The configured budget.
     pub configured_bytes: u64,
-    /// The smallest, in whole MiB, that holds today's state, without the transactional ids that can be evicted.
+    /// The smallest budget, in whole MiB, that holds the current state, without the transactional ids that can
+    /// be evicted.
     pub minimum_bytes: u64,
     /// The smallest power of two from 64 MiB that holds that state twice, the producers, and 2,000 connections.
     pub recommended_bytes: u64,

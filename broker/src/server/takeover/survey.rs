@@ -68,7 +68,7 @@ pub(super) fn partitions(
                 let estimate = || coordinator_state(&dir, partition.topic());
                 match (1..ATTEMPTS).fold(estimate(), |result, _| result.or_else(|_| estimate())) {
                     Ok(state) => {
-                        // With the margin of the coordinators' leases.
+                        // Add the margin that the coordinators' leases include.
                         let (all, pinned) = (state.bytes(), state.pinned_bytes(idle_before_ms));
                         node.coordinator_bytes += all + all / 8;
                         node.evictable_id_bytes += all - pinned;
