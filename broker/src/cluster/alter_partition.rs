@@ -30,11 +30,12 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest time between two lag checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The metadata that explains a refusal normally arrives within a second.
+/// A refused ISR change is reported as stuck after this long. The metadata that explains a refusal normally arrives within a
+/// second.
 const STUCK_AFTER_MS: i64 = 30_000;
-/// As `/health` names it.
+/// The name of this problem in `/health`.
 const PROBLEM: &str = "isr_update";
-/// A proposal in lists that double, without its followers.
+/// The memory for a proposal in lists that double, excluding its followers.
 const PROPOSAL_BYTES: usize = 2 * size_of::<Sent>()
     + 2 * size_of::<AlterPartitionRequestTopicData>()
     + size_of::<AlterPartitionRequestPartitionData>();
@@ -59,7 +60,7 @@ pub(crate) struct IsrUpdates<'a> {
 }
 
 impl IsrUpdates<'_> {
-    /// Runs for ever.
+    /// Checks follower lag and sends ISR proposals. Never returns.
     pub(crate) async fn run(&self) {
         tokio::join!(self.check_lag(), self.send_proposals());
     }
@@ -69,7 +70,7 @@ impl IsrUpdates<'_> {
         loop {
             let began = Instant::now();
             sleep(every).await;
-            // After this process was stopped, the followers' fetches may still lie in the sockets.
+            // After this process was paused, the followers' fetches may still be waiting in the sockets.
             if began.elapsed() > every + CHECK_EVERY {
                 sleep(every).await;
             }
@@ -117,7 +118,7 @@ impl IsrUpdates<'_> {
             let mut lease = self.budget.empty_lease(Holder::new("alter partition", 0));
             let batch = self.collect(&mut lease);
             if batch.is_empty() {
-                // Also if memory was short: the next lag check finds the proposals again.
+                // Wait even if memory was short, because the next lag check finds the proposals again.
                 self.leaders.proposed.notified().await;
                 continue;
             }
@@ -204,7 +205,7 @@ impl IsrUpdates<'_> {
         let Sent { partition, proposal, .. } = sent;
         let AlterPartitionResponsePartitionData { error_code, leader_epoch, partition_epoch, .. } = *result;
         let metrics = &self.telemetry.metrics.replication;
-        // The latter ends a reassignment that removes this broker.
+        // NEW_LEADER_ELECTED ends a reassignment that removes this broker.
         let is_accepted = matches!(error_code, ErrorCode::NONE | ErrorCode::NEW_LEADER_ELECTED);
         match proposal.change {
             _ if !is_accepted => metrics.failed_isr_updates.inc(),

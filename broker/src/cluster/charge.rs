@@ -54,20 +54,21 @@ impl MetadataMemory for MetadataCharge {
     }
 }
 
-/// The stacks of the observer's and the heartbeats' threads, their runtimes, and the observer's buffer.
+/// The memory for the stacks of the observer's and the heartbeats' threads, their runtimes, and the observer's buffer.
 const MEMBER_BYTES: u64 = 256 * 1024;
-/// A topic in the broker's table, with its settings and counters. It is there also without a local replica.
+/// The memory for a topic in the broker's table, with its settings and counters. A topic is in the table even without a local
+/// replica.
 const TOPIC_BYTES: u64 = 1024;
 /// The image's lease stays this far ahead, so that it covers the next record before that is applied.
 const HEADROOM_BYTES: u64 = 64 * 1024;
 const RETRY_EVERY: Duration = Duration::from_millis(5);
 
-/// The leases of a cluster member's image. It cannot refuse metadata, so it blocks until it has the memory.
+/// The leases of a cluster member's image. A member cannot refuse metadata, so it blocks until it has the memory.
 pub(crate) struct ImageCharge {
     image: Lease,
-    /// What `image` lacks while clients' state has reached the pool's state limit.
+    /// Covers what `image` cannot lease while clients' state has reached the pool's state limit.
     overflow: Lease,
-    /// The parts of older images that the newest no longer shares.
+    /// Covers the parts of older images that the newest image no longer shares.
     copies: Lease,
     buffers: Lease,
     /// Takes how long memory has been short, and returns whether to keep waiting.

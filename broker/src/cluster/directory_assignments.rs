@@ -17,9 +17,9 @@ use crate::runtime::lease_or_retry;
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Assignments in one request.
+/// The maximum number of assignments in one request.
 const MAX_ASSIGNMENTS: usize = 500;
-/// An assignment's copy and its part of the request, if it is the only one of its topic.
+/// The memory for an assignment's copy and its part of the request, if it is the only one of its topic.
 const ASSIGNMENT_BYTES: usize = size_of::<Assignment>()
     + size_of::<AssignReplicasToDirsRequestTopicData>()
     + size_of::<AssignReplicasToDirsRequestPartitionData>()

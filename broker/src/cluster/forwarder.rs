@@ -33,7 +33,7 @@ impl Client {
         Client { principal: connection.principal(), address, client_id: client_id.to_owned() }
     }
 
-    /// What an envelope holds beside the request's body.
+    /// The memory that an envelope needs in addition to the request's body.
     pub(crate) fn envelope_bytes(&self) -> usize {
         256 + 3 * (self.principal.as_str().len() + self.client_id.len())
     }
@@ -99,7 +99,7 @@ pub(crate) struct Forwarder {
     pub(super) channel: ControllerChannel,
     /// `request.timeout.ms`.
     pub(super) timeout: Duration,
-    /// Pays for creations that no request waits for.
+    /// The budget for topic creations that no request waits for.
     pub(super) waiting: Budget,
     /// Topics that are being created on demand.
     pub(super) creating: Mutex<BTreeSet<String>>,

@@ -15,7 +15,7 @@ use crate::net::peer::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest,
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Knows the active controller. Clones share that.
+/// Tracks the active controller. Clones share this state.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerLink(Arc<Shared>);
 
@@ -23,7 +23,7 @@ pub(crate) struct ControllerLink(Arc<Shared>);
 struct Shared {
     dialer: Dialer,
     leader: watch::Sender<Option<Endpoint>>,
-    /// Of the controller that a channel last connected to.
+    /// The API versions of the controller that a channel last connected to.
     versions: RwLock<Vec<(ApiKey, RangeInclusive<i16>)>>,
 }
 
@@ -37,7 +37,8 @@ impl ControllerLink {
         &self.0.dialer
     }
 
-    /// Requests in flight to another controller are sent again to this one. With `None` they go on, and new ones wait.
+    /// Sets the active controller. Requests in flight to another controller are resent to this one. With `None`, they
+    /// continue and new requests wait.
     pub(crate) fn set_leader(&self, leader: Option<Endpoint>) {
         self.0.leader.send_if_modified(|current| {
             let previous = std::mem::replace(current, leader);

@@ -13,14 +13,14 @@ pub(crate) mod topic_creation;
 
 use weir_protocol::wire::Uuid;
 
-/// Where a partition lies: topic id, number, `directory.id`.
+/// The location of a replica: topic id, partition index and `directory.id`.
 pub(crate) type Assignment = (Uuid, i32, Uuid);
 
 /// A random id, for topics and directories.
 pub(crate) fn random_uuid() -> Uuid {
     loop {
         let id = Uuid(*uuid::Uuid::new_v4().as_bytes());
-        // Kafka never makes an id whose text could be taken for an option of its tools.
+        // Kafka never generates an id whose text could be mistaken for a command-line option.
         if !id.to_string().starts_with('-') {
             return id;
         }

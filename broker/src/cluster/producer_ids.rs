@@ -27,7 +27,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,
-    /// Held by the one who asks for the next block.
+    /// Held by the request that asks for the next block.
     asking: Semaphore,
 }
 
@@ -55,7 +55,7 @@ impl ProducerIds {
             let Ok(_asking) = self.asking.acquire().await else {
                 return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
             };
-            // Another one may have asked meanwhile.
+            // Another request may have fetched a block meanwhile.
             if !self.left.lock().is_empty() {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Topics that the broker creates by itself: on demand of a metadata request, and its coordinators' topics.
+//! Topics that the broker creates by itself: on demand for a metadata request, and its coordinators' topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::net::peer::PeerError;
 use crate::telemetry::Telemetry;
 use crate::telemetry::audit::Caller;
 
-/// The task of a creation in a cluster.
+/// The memory for the task that creates topics in a cluster.
 const TASK_BYTES: usize = 4096;
-/// One topic of it: in the set, the request and its envelope.
+/// The memory for one topic of such a task: in the set, the request and its envelope.
 const TOPIC_BYTES: usize = 1536;
 /// The version of CreateTopics that every controller has.
 const VERSION: i16 = 7;
@@ -34,7 +34,7 @@ const VERSION: i16 = 7;
 /// How a broker reaches the active controller.
 #[derive(Clone, Copy)]
 pub(crate) enum ControllerRoute<'a> {
-    /// A standalone server has it in its process.
+    /// A standalone server runs the controller in its own process.
     Local(&'a ControllerHandle),
     Forwarded(&'a Arc<Forwarder>),
 }
@@ -45,9 +45,9 @@ pub(crate) struct TopicCreator<'a> {
     pub(crate) config: &'a ArcSwap<BrokerConfig>,
     pub(crate) telemetry: &'a Arc<Telemetry>,
     pub(crate) quota: Option<Arc<dyn MutationQuota + Send>>,
-    /// Without one, the controller authorizes the broker itself.
+    /// The client on whose behalf topics are created. If `None`, the controller authorizes the broker itself.
     pub(crate) client: Option<Client>,
-    /// Whom a standalone server's log names.
+    /// The caller that a standalone server names in its log.
     pub(crate) caller: Option<Caller>,
 }
 
@@ -90,7 +90,8 @@ impl TopicCreator<'_> {
         }
     }
 
-    /// Without memory it does nothing: clients keep asking for a topic that they miss.
+    /// Starts creating topics in the background. Without memory it does nothing, because clients keep asking for a
+    /// missing topic.
     fn begin_creation(&self, forwarder: &Arc<Forwarder>, mut topics: Vec<CreatableTopic>) {
         let mut creating = forwarder.creating.lock();
         topics.retain(|topic| !creating.contains(&topic.name));
@@ -159,7 +160,7 @@ impl TopicCreator<'_> {
                 ("cleanup.policy", "delete"),
                 ("retention.ms", if is_member { written("retention.ms", "-1") } else { "-1" }),
                 ("retention.bytes", "-1"),
-                // Records that are no longer needed are deleted by the segment.
+                // Records that are no longer needed are deleted a whole segment at a time.
                 ("segment.bytes", "16777216"),
             ];
             return CreatableTopic {
@@ -268,7 +269,7 @@ fn log_results(telemetry: &Telemetry, response: &CreateTopicsResponse) {
         match topic.error_code {
             ErrorCode::NONE => tracing::info!(topic = topic.name, "topic auto-created"),
             ErrorCode::TOPIC_ALREADY_EXISTS => {}
-            // The limit behind it, if there is one, has its own line.
+            // If a limit caused the error, that limit is logged separately.
             code => {
                 if let Some(suppressed) = telemetry.client_log.allow() {
                     let why = topic.error_message.as_deref().unwrap_or_default();

@@ -27,7 +27,7 @@ const STEP_BYTES: u64 = 64 * 1024;
 pub(crate) struct StateCharge {
     budget: Budget,
     leases: Mutex<Leases>,
-    /// Their sum, for the charge that yields to this one.
+    /// The sum of the leases, for the charge that yields to this one.
     leased_bytes: AtomicU64,
     yields_to: Option<Arc<StateCharge>>,
     producers: Arc<ProducerIdQuota>,
@@ -36,7 +36,7 @@ pub(crate) struct StateCharge {
 #[derive(Debug)]
 struct Leases {
     own: Lease,
-    /// What `own` could not cover.
+    /// The lease for what `own` could not cover.
     failover: Lease,
 }
 
@@ -106,7 +106,8 @@ impl StateCharge {
         self.budget.limit() / 16
     }
 
-    /// Transactional ids are not evicted for new groups below this: the floor, unless other state has filled the pool.
+    /// Transactional ids are not evicted for new groups below this size. It equals the floor, unless other state has filled the
+    /// pool.
     pub(super) fn kept_bytes(&self) -> u64 {
         self.floor_bytes().min(self.budget.attainable() / 8)
     }

@@ -3,7 +3,7 @@
 use weir_coordinator::{ConsumerError, GroupError};
 use weir_protocol::messages::ErrorCode;
 
-/// The code that a client understands for what the group coordinator refused.
+/// The Kafka error code for a group coordinator error.
 pub(crate) fn group_code(error: &GroupError) -> ErrorCode {
     match error {
         GroupError::CoordinatorLoadInProgress => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

@@ -17,7 +17,7 @@ use super::transactions::TRANSACTION_STATE_TOPIC;
 use crate::replica::replay::{ReplayError, StoredBatch};
 use crate::replica::{Partition, Topics};
 
-/// Keys that the estimates of one topic keep together, which makes their sum accurate to a few percent.
+/// The total number of keys that the estimates of one topic keep, which makes their sum accurate to a few percent.
 const SAMPLES: usize = 8192;
 const SAMPLES_PER_PARTITION: (usize, usize) = (128, 4096);
 const HOLDER: Holder = Holder::new("failover estimate", 0);
@@ -54,7 +54,7 @@ pub(crate) struct Forecast {
 }
 
 impl Forecast {
-    /// Begins and ends estimates as leaderships move. They are leased from `budget`.
+    /// Begins and ends estimates as leaderships move. The estimates are leased from `budget`.
     pub(crate) fn follow(&mut self, topics: &Topics, budget: &Budget) {
         let mut former = std::mem::take(&mut self.followed);
         self.unestimated = 0;

@@ -29,13 +29,13 @@ fn own_controller(config: &BrokerConfig) -> Option<Endpoint> {
 
 #[derive(Debug)]
 pub(super) struct Discovery {
-    /// Never empty.
+    /// The controllers from the properties. The list is never empty.
     configured: Vec<Endpoint>,
-    /// From the log of a dynamic quorum.
+    /// The voters from the log of a dynamic quorum.
     voters: Vec<Endpoint>,
-    /// It only grows.
+    /// The highest known quorum epoch. It never decreases.
     epoch: i32,
-    /// Whom to ask before the others are tried in turn.
+    /// The controller to ask before the others are tried in turn.
     presumed_leader: Option<Endpoint>,
     turn: usize,
 }

@@ -30,7 +30,7 @@ pub(crate) fn check_features<'a>(
             let [level, min, max] = [level, MINIMUM_LEVEL, MAXIMUM_LEVEL].map(named);
             reasons.push(format!("the cluster has {name} {level}, and weir supports {min} to {max}. {fix}"));
         } else if level > max_level {
-            // It comes from a peer and goes into a command that somebody will paste.
+            // The name comes from a peer, and goes into a command that an operator will paste.
             let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
             enabled.push(format!("{name}={level}"));
             options.push_str(&format!(" --feature {name}={max_level}"));

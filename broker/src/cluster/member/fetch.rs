@@ -18,7 +18,7 @@ use crate::runtime::now_ms;
 pub(super) const MIN_VERSION: i16 = 17;
 /// A larger batch is spooled.
 pub(super) const BUFFER_BYTES: usize = 32 * 1024;
-/// The most that a response may have beside its records.
+/// The maximum size of a response, excluding its records.
 const MAX_REST_BYTES: usize = 16 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub(super) struct Response {
     pub(super) leader_endpoint: Option<(String, i32)>,
 }
 
-/// Takes the batches.
+/// The destination of the fetched batches.
 pub(super) trait Destination {
     fn end_offset(&self) -> i64;
     /// Keeps the next piece of a body that is larger than the buffer.
@@ -128,7 +128,8 @@ async fn append_batches(
         stream.read_records(frame, &mut header_bytes).await?;
         let header = BatchHeader::parse(&header_bytes).map_err(invalid)?;
         let body_bytes = header.body_size_bytes();
-        // The last batch may be cut off. One of a later epoch may replace what the leader has truncated (KAFKA-18723).
+        // The last batch may be incomplete. A batch of a later epoch may replace what the leader has truncated
+        // (KAFKA-18723).
         if body_bytes > stream.records_left(frame) || header.partition_leader_epoch > max_epoch {
             break;
         }

@@ -26,11 +26,11 @@ const REGISTRATION_BACKOFF: Duration = Duration::from_millis(250);
 pub(crate) struct Registration {
     pub(crate) config: BrokerConfig,
     pub(crate) cluster_id: String,
-    /// As advertised.
+    /// The listeners with their advertised addresses.
     pub(crate) listeners: Vec<Listener>,
     /// The usable directories for partitions.
     pub(crate) dirs: Vec<Arc<LogDir>>,
-    /// From the clean-shutdown markers; -1 after an unclean shutdown.
+    /// The broker epoch from the clean-shutdown markers, or -1 after an unclean shutdown.
     pub(crate) previous_broker_epoch: i64,
 }
 
@@ -203,7 +203,8 @@ impl Registration {
         self.dirs.iter().filter(|dir| dir.is_cordoned()).filter_map(|dir| dir.id()).collect()
     }
 
-    /// A broker without a directory is of no use, and one whose failure the controller does not know keeps leaderships
+    /// Fails the membership if all directories have failed, or if a failure stays unacknowledged for too long. A
+    /// broker without a directory is useless, and one whose failure the controller does not know of keeps leaderships
     /// that it cannot serve.
     fn check_dirs(&self, member: &Member, failed: usize, unacknowledged: Option<Instant>) {
         let limit_ms = self.config.get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);

@@ -45,7 +45,7 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 /// What this broker asks of the controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// It stays fenced while it catches up and opens its logs.
+    /// The broker stays fenced while it catches up and opens its logs.
     #[default]
     Starting,
     Running,
@@ -54,7 +54,7 @@ pub(crate) enum Phase {
     Stopped,
 }
 
-/// What the threads know.
+/// The membership state that the member's threads share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
     pub(crate) phase: Phase,
@@ -86,7 +86,7 @@ pub(crate) struct Member {
     pub(crate) forwarder: Arc<Forwarder>,
     /// The observer's traffic with the controllers.
     pub(crate) channel_metrics: Arc<ChannelMetrics>,
-    /// The metadata records that it has fetched.
+    /// The rate of metadata records that the observer fetches.
     pub(crate) fetched_records: Rate,
     node_id: i32,
     session_timeout: Duration,
@@ -127,7 +127,8 @@ impl Member {
         })
     }
 
-    /// -1 before the registration. It never changes afterwards: a broker that loses its registration exits.
+    /// The broker epoch, or -1 before the registration. It never changes afterwards: a broker that loses its registration
+    /// exits.
     pub(crate) fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Acquire)
     }
@@ -241,7 +242,7 @@ impl Member {
         self.link.dialer().reload(config);
     }
 
-    /// Phases only advance.
+    /// Enters `phase`, unless the member is already in a later phase.
     pub(crate) fn enter(&self, phase: Phase) {
         self.is_shutting_down.fetch_or(phase >= Phase::ControlledShutdown, Ordering::AcqRel);
         self.status.send_modify(|status| status.phase = status.phase.max(phase));
@@ -313,7 +314,7 @@ impl Member {
     pub(crate) fn stop(&self) {
         self.enter(Phase::Stopped);
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // Its panic was caught.
+            // The thread's panic was already caught.
             let _ = thread.join();
         }
     }

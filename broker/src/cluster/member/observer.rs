@@ -34,7 +34,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(250);
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
-/// Why a round has brought nothing.
+/// Why a round of fetching made no progress.
 enum Interruption {
     /// Another round may succeed.
     Retry(String),
@@ -84,7 +84,7 @@ impl Observer {
     ) -> Result<Self, MetadataLogError> {
         let waiting = Arc::clone(member);
         let mut charge = ImageCharge::new(&memory.metadata, &memory.controller, move |waited| {
-            // During startup nobody holds memory that would come back.
+            // During startup, no other use holds memory that it would release.
             matches!(waiting.phase(), Phase::Running | Phase::ControlledShutdown) && waited < MEMORY_TIMEOUT
         });
         let log = ObservedLog::open(shared, dir, options, config.is_combined_node(), &mut charge)?;
@@ -215,7 +215,7 @@ impl Observer {
             self.load_snapshot(member, runtime, snapshot_id)?;
         } else {
             self.high_watermark = self.high_watermark.max(partition.high_watermark);
-            // Only this response vouches for the local log.
+            // Only this response confirms that the local log matches the leader's.
             let removed = |offset, id| member.note_removed_topic(offset, id);
             self.log.apply(partition.high_watermark, &mut self.charge, removed)?;
             has_caught_up = self.log.catch_up(partition.high_watermark, &mut self.charge, now_ms())?;
@@ -253,7 +253,7 @@ impl Observer {
         }
     }
 
-    /// It grows with the failures, so that a slow controller is reached in the end.
+    /// The request timeout. It grows with consecutive failures, so that a slow controller is eventually reached.
     fn request_timeout(&self) -> Duration {
         millis(&self.config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS) * (1 + self.failures / 8).min(4)
     }
@@ -287,7 +287,7 @@ impl Observer {
                 replica_id: self.replica_id.in_epoch(self.discovery.epoch()),
                 ..Default::default()
             },
-            // Before version 18 the leader does not know that it has a high watermark to tell.
+            // Before version 18, the leader does not know that this observer is waiting for the high watermark.
             max_wait_ms: if self.high_watermark < 0 && version < 18 {
                 50
             } else {

@@ -17,9 +17,9 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// What a controller has reported.
 pub(crate) struct Probed {
-    /// As `host:port`.
+    /// The controller's address, as `host:port`.
     pub(crate) controller: String,
-    /// Or why it was not reported: that needs ALTER on the cluster, which a broker may lack.
+    /// The cluster id, or why it was not reported. Reading it needs ALTER on the cluster, which a broker may lack.
     pub(crate) cluster_id: Result<String, String>,
     features: Vec<(String, i16)>,
 }
@@ -85,7 +85,7 @@ pub(crate) async fn probe(
     }
 }
 
-/// `None` from a controller that has not loaded any metadata.
+/// Queries one controller. Returns `None` if the controller has not loaded any metadata.
 async fn ask(dialer: &Dialer, controller: &Endpoint, timeout: Duration) -> Result<Option<Probed>, PeerError> {
     let mut connection = dialer.connect(controller).await?;
     if connection.versions(ApiKey::BrokerRegistration).is_none() {

@@ -37,7 +37,7 @@ impl ReplicaId {
         Self::new(ANONYMOUS)
     }
 
-    /// For a request with this `current_leader_epoch`, which only that epoch's leader accepts.
+    /// The replica id for a request with this `current_leader_epoch`, which only that epoch's leader accepts.
     pub(super) fn in_epoch(&self, epoch: i32) -> i32 {
         self.decided.filter(|(decided, _)| *decided == epoch).map_or(ANONYMOUS, |(_, id)| id)
     }

@@ -13,11 +13,11 @@ use crate::replica::segment_files;
 
 /// What a metadata log holds.
 pub(crate) struct Inspected {
-    /// Up to the log's end, which on a running node may be ahead of what the quorum has committed.
+    /// The image up to the log's end, which on a running node may be ahead of what the quorum has committed.
     pub(crate) image: MetadataImage,
     /// Why this node could not lead the quorum alone.
     pub(crate) cannot_lead: Option<MetadataLogError>,
-    /// Why it could not follow other controllers.
+    /// Why this node could not follow other controllers.
     pub(crate) cannot_observe: Option<MetadataLogError>,
 }
 
@@ -67,15 +67,15 @@ pub(crate) fn inspect(log_dir: &Path, node_id: i32) -> Result<Inspected, Metadat
 /// The quorum that is stored in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoredQuorum {
-    /// Nothing: it is empty, or weir has only formatted it.
+    /// The directory stores no quorum: it is empty, or weir has only formatted it.
     Unknown,
-    /// Kafka's storage tool formatted it without voters, and it has no records.
+    /// Kafka's storage tool formatted the directory without voters, and it has no records.
     WithoutVoters,
-    /// It names voters or has records.
+    /// The directory names voters or has records.
     Established,
 }
 
-/// Looks at the metadata log in `log_dir`. What cannot be read is left to those who open the log.
+/// Determines the quorum from the metadata log in `log_dir`. Read errors are left to the code that opens the log.
 pub(crate) fn stored_quorum(log_dir: &Path) -> StoredQuorum {
     let (disk, dir) = (Disk::new(), log_dir.join(format!("{TOPIC}-0")));
     let bootstrap = log_dir.join(BOOTSTRAP_FILE);

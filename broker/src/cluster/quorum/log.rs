@@ -1,9 +1,9 @@
 //! The metadata log of a quorum of one: `__cluster_metadata-0` in the metadata log directory.
 //!
 //! Method: opening replays the newest snapshot that can be read and the log after it, and writes nothing, so that a startup
-//! that is refused for what it finds leaves a log of others as it was. Leading takes the next epoch and writes its
-//! LeaderChange record. Every append is one batch, synced before anybody acts on it.
-//! Invariant: the image never holds a record that is not durable.
+//! that is refused for what it finds leaves another server's log unchanged. Leading takes the next epoch and writes its
+//! LeaderChange record. Every append is one batch, synced before anybody acts on it. Invariant: the image never holds a
+//! record that is not durable.
 
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
@@ -25,35 +25,34 @@ use crate::replica::replay::{ReplayError, for_each_batch};
 
 /// Name of the topic and, with `-0`, of the directory.
 pub(crate) const TOPIC: &str = "__cluster_metadata";
-/// Its fixed id.
+/// The fixed id of the metadata topic.
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_halves(0, 1);
 
 /// Why the metadata log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MetadataLogError {
-    /// The disk refused.
+    /// A storage operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A file beside the log could not be read or written.
+    /// A file in the log's directory could not be read or written.
     #[error("metadata log in {dir}: {error}")]
     Io {
-        /// The directory.
+        /// The directory of the metadata log.
         dir: PathBuf,
         /// The underlying error.
         error: io::Error,
     },
-    /// What is stored cannot be read back.
+    /// The stored data cannot be replayed.
     #[error("{0}")]
     Replay(#[from] ReplayError),
-    /// A record does not fit the ones before it.
+    /// A record is inconsistent with the records before it.
     #[error("metadata record at offset {offset}: {error}")]
     Record {
-        /// Of which record.
+        /// The offset of the record.
         offset: i64,
-        /// Why.
         error: MetadataError,
     },
-    /// The folder was written by a quorum that is not this node alone.
+    /// The directory was written by a quorum that is not this node alone.
     #[error(
         "the metadata log in {0} belongs to a quorum with other controllers, and a standalone server \
          supports only a quorum of itself; for the directory of a broker in a cluster, set \
@@ -74,26 +73,25 @@ pub(crate) enum MetadataLogError {
          {committed}: they have lost metadata. Restore them; or, to accept the loss, remove that directory"
     )]
     Diverged { dir: PathBuf, offset: i64, committed: i64 },
-    /// The image has no lease.
+    /// The metadata image does not fit in its budget.
     #[error(
         "the cluster metadata does not fit in memory: {0}; raise memory.budget.bytes or max.metadata.bytes"
     )]
     Memory(weir_budget::BudgetError),
-    /// The folder was written by newer software.
+    /// The directory was written by newer software.
     #[error(
         "the metadata log in {dir} was written by newer software: kraft.version is {version}, and this \
          server supports 0 and 1"
     )]
     NewerQuorum {
-        /// The directory.
         dir: PathBuf,
-        /// What it has.
+        /// The `kraft.version` that the directory has.
         version: i16,
     },
-    /// A batch could not be made: our fault.
+    /// A batch could not be built. This is a bug in the broker.
     #[error("metadata batch: {0}")]
     Batch(#[from] BatchError),
-    /// A record could not be encoded: our fault.
+    /// A record could not be encoded. This is a bug in the broker.
     #[error("metadata record: {0}")]
     Encode(#[from] EncodeError),
 }
@@ -113,24 +111,23 @@ pub(crate) struct MetadataLog {
     /// The end offset of the newest snapshot known to be readable; 0 without one.
     snapshot_offset: i64,
     removed_topics: HashSet<Uuid>,
-    /// From here on the log holds a batch that was refused because it could not be synced, and must not stand.
+    /// The offset of a batch that was refused because it could not be synced, and that must still be truncated.
     refused: Option<i64>,
 }
 
 /// What opening needs besides the directory.
 pub(crate) struct OpenOptions {
-    /// This node.
     pub(crate) node_id: i32,
     /// `metadata.log.segment.*` and retention, resolved.
     pub(crate) config: Arc<LogConfig>,
-    /// Whether the last stop was clean.
+    /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
-    /// The wall clock, ms.
+    /// The wall-clock time.
     pub(crate) now_ms: i64,
 }
 
 impl MetadataLog {
-    /// Opens or makes the log in `log_dir` and reads it.
+    /// Opens or creates the log in `log_dir` and replays it.
     pub(crate) fn open(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
@@ -159,7 +156,7 @@ impl MetadataLog {
         }
         let first = image.last_offset() + 1;
         let topic_partition = TopicPartition::new(TOPIC, 0);
-        // Records below the checkpointed start serve as long as their segment is there.
+        // Records below the checkpointed log start are usable as long as their segment exists.
         let log_start_offset = log_dir.log_start_offset(&topic_partition).min(first);
         let log = Log::open(
             shared,
@@ -195,7 +192,7 @@ impl MetadataLog {
         let mut last_epoch = old_state.map_or(0, |state| state.leader_epoch);
         let mut removed_topics = HashSet::new();
         let mut lacks_bootstrap = first == 0;
-        // Nobody is served yet: what the shares are for is free.
+        // No request is served yet, so the memory of the request budgets is free.
         let reserve = |_| Ok(());
         for_each_batch(&log, first, reserve, |batch| {
             last_epoch = last_epoch.max(batch.header.partition_leader_epoch);
@@ -248,8 +245,8 @@ impl MetadataLog {
         self.lacks_bootstrap
     }
 
-    /// Becomes the leader, in the next epoch; comes before the first append. A log in which nothing was written yet becomes
-    /// that of a dynamic quorum where there is a `voter`.
+    /// Becomes the leader in the next epoch. Call it before the first append. If `voter` is set and the log is still empty,
+    /// the log becomes that of a dynamic quorum.
     pub(crate) fn lead(
         &mut self,
         node_id: i32,
@@ -290,7 +287,7 @@ impl MetadataLog {
         &self.replay
     }
 
-    /// The topics that the log behind the last snapshot removes. A snapshot is made only after the logs of removed topics
+    /// The topics that the log after the last snapshot removes. A snapshot is made only after the logs of removed topics
     /// are out of service, so these are all whose deletion a crash can have interrupted.
     pub(crate) fn take_removed_topics(&mut self) -> HashSet<Uuid> {
         std::mem::take(&mut self.removed_topics)
@@ -306,13 +303,13 @@ impl MetadataLog {
         self.quorum.voter_directory_id()
     }
 
-    /// The log itself, for the flush and for what describes it.
+    /// The underlying log, for flushing and describing it.
     pub(crate) fn log(&self) -> &Arc<Log> {
         &self.log
     }
 
-    /// Appends the records as one batch, syncs it and replays it. What does not fit the records before it is refused
-    /// before it is written, for a log that cannot be replayed is lost.
+    /// Appends the records as one batch, syncs it and replays it. Records that are inconsistent with earlier ones are
+    /// refused before they are written, because a log that cannot be replayed is lost.
     pub(crate) fn append(
         &mut self,
         records: &[VersionedRecord],
@@ -356,8 +353,7 @@ impl MetadataLog {
         let header = BatchHeader::parse(&header)?;
         self.log.append_as_is(&header, &[IoSlice::new(body)], now_ms)?;
         if let Err(error) = self.log.flush(now_ms) {
-            // The caller gets an error and may retry: if the batch stood, a startup would replay
-            // both.
+            // The caller gets an error and may retry: if the batch stayed in the log, a startup would replay both.
             self.refused = Some(header.base_offset);
             if let Err(error) = self.take_back(now_ms) {
                 tracing::warn!("{error}; the metadata log rejects appends until this succeeds");
@@ -368,7 +364,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Cuts a refused batch off.
+    /// Truncates a refused batch from the log.
     fn take_back(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
         if let Some(offset) = self.refused {
             self.log.truncate_to(offset, now_ms)?;

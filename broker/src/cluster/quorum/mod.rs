@@ -1,9 +1,9 @@
 //! The controller of a quorum of one: a thread that decides, appends, syncs, publishes and then responds.
 //!
-//! Method: handlers send closures that turn the committed image into records and a response. The thread takes what waits,
-//! appends each command's records as one batch, replays them, publishes the new image and only then lets the responses
-//! go. Invariants: the result of a successful command is durable and visible; a command that panics has changed nothing, and a panic
-//! at any later step ends the server ([`Failure`](crate::runtime::failure::Failure)).
+//! Method: handlers send closures that turn the committed image into records and a response. The thread takes the queued commands,
+//! appends each command's records as one batch, replays them, publishes the new image and only then releases the responses.
+//! Invariants: the result of a successful command is durable and visible; a command that panics has changed nothing, and a panic at
+//! any later step ends the server ([`Failure`](crate::runtime::failure::Failure)).
 
 mod inspect;
 mod log;
@@ -36,7 +36,7 @@ pub(crate) use log::{MetadataLog, MetadataLogError, OpenOptions, TOPIC, TOPIC_ID
 pub(crate) use observed::{ObservedLog, SnapshotId, was_sole_voter};
 pub(crate) use voters::Voter;
 
-/// Commands that may wait; more wait in their handlers.
+/// The capacity of the command queue. Further commands wait in their handlers.
 const QUEUE: usize = 64;
 const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
@@ -46,7 +46,7 @@ pub(crate) enum ControllerError {
     /// The metadata log refused the records.
     #[error("the metadata log is not writable: {0}")]
     Log(String),
-    /// The server stops.
+    /// The server is shutting down.
     #[error("the controller is shutting down")]
     Stopping,
     /// Deciding the command panicked; nothing was done.
@@ -59,7 +59,7 @@ type Decided = (Vec<VersionedRecord>, Vec<LimitReached>, Done);
 type Decide = Box<dyn FnOnce(Controller<'_>) -> Decided + Send>;
 
 enum Job {
-    /// With the time at which it was submitted, and the client that asked for it.
+    /// A command, with the time at which it was submitted and the client that asked for it.
     Decide(Decide, Instant, Option<Caller>),
     Stop(oneshot::Sender<()>),
 }
@@ -71,7 +71,7 @@ pub(crate) struct ControllerHandle {
     caller: Option<Caller>,
 }
 
-/// The other end, for the controller's thread.
+/// The receiving end of the command queue, for the controller's thread.
 #[derive(Debug)]
 pub(crate) struct ControllerQueue(mpsc::Receiver<Job>);
 
@@ -95,8 +95,8 @@ impl ControllerHandle {
         self.run_holding((), decide).await
     }
 
-    /// As [`ControllerHandle::run`] for somebody who may go before the controller is done: `held` is dropped after the last
-    /// of what the command made.
+    /// Like [`ControllerHandle::run`], for a caller that may be cancelled before the controller is done. `held` is dropped after
+    /// everything that the command allocated.
     pub(crate) async fn run_holding<R: Send + 'static>(
         &self,
         held: impl Send + 'static,
@@ -107,7 +107,7 @@ impl ControllerHandle {
             let decided = catch_unwind(AssertUnwindSafe(|| decide(controller)));
             let ControllerResult { records, reply, limits, .. } = match decided {
                 Ok(result) => result,
-                // Decisions are pure: what was half done is gone with the stack.
+                // Decisions are pure, so unwinding discards any partial work.
                 Err(payload) => {
                     let error = ControllerError::Panicked(failure::message(&*payload).to_owned());
                     let done: Done = Box::new(move |_| drop(sender.send(Err(error))));
@@ -115,7 +115,7 @@ impl ControllerHandle {
                 }
             };
             let done: Done = Box::new(move |outcome| {
-                // Nobody listens any more when the client has gone; the records stand all the same.
+                // If the client has disconnected, nobody receives the response, but the records stay committed.
                 drop(sender.send(outcome.map(|()| reply)));
                 drop(held);
             });
@@ -126,7 +126,7 @@ impl ControllerHandle {
         receiver.await.map_err(|_| ControllerError::Stopping)?
     }
 
-    /// Ends the controller after everything that waits.
+    /// Stops the controller after all queued commands.
     pub(crate) async fn stop(&self) {
         let (sender, receiver) = oneshot::channel();
         if self.jobs.send(Job::Stop(sender)).await.is_ok() {
@@ -153,19 +153,20 @@ impl SnapshotPolicy {
         }
     }
 
-    /// `bytes` were appended since the snapshot at `last`.
+    /// Whether a snapshot is due, given that `bytes` were appended since the snapshot at `last`.
     pub(crate) fn is_due(&self, bytes: u64, last: Instant) -> bool {
         bytes >= self.max_bytes || (bytes > 0 && self.max_interval.is_some_and(|it| last.elapsed() >= it))
     }
 }
 
-/// What the controller's thread needs of its surroundings.
+/// The interface through which the controller's thread uses the rest of the server.
 pub(crate) trait Publisher: Send {
     /// The configuration under which commands are decided.
     fn config(&self) -> Arc<BrokerConfig>;
     /// Makes the server follow the metadata from `old` to `new`.
     fn publish(&mut self, old: &MetadataImage, new: &MetadataImage, caller: Option<&Caller>);
-    /// Records of what publishing has made known, some at a time; empty when there is nothing more.
+    /// Returns the next batch of records that publishing has made necessary, such as the directory assignments of new partitions.
+    /// The result is empty when none are left.
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord>;
     /// Called when a limit refused a part of a command.
     fn limit_reached(&self, limit: &LimitReached);
@@ -179,8 +180,8 @@ pub(crate) trait Publisher: Send {
     fn failed(&self);
 }
 
-/// The controller's loop; ends with [`ControllerHandle::stop`], or when a step behind the decision panics: what waits is
-/// refused then, and the server is notified.
+/// The controller's loop. It ends with [`ControllerHandle::stop`], or when a step after the decision panics. In that case the queued
+/// commands are refused and the server is notified.
 pub(crate) fn run(
     log: MetadataLog,
     queue: ControllerQueue,
@@ -213,7 +214,8 @@ fn serve(
                 limits.iter().for_each(|limit| publisher.limit_reached(limit));
                 let outcome = commit(&mut log, &records, publisher);
                 let count = records.len();
-                // Gone before what they make is made: a partition's records and its log share the partition's charge.
+                // Drop the records before publishing opens the logs, because a partition's records and its log share the partition's
+                // charge.
                 drop(records);
                 if let Err(error) = &outcome {
                     tracing::error!("cannot append {count} metadata records: {error}");
@@ -269,7 +271,7 @@ fn follow_up(log: &mut MetadataLog, publisher: &mut impl Publisher) {
             return;
         }
         if let Err(error) = commit(log, &records, publisher) {
-            // The next startup finds it out again.
+            // The next startup derives these records again.
             tracing::error!("cannot append {} metadata records: {error}", records.len());
             return;
         }
@@ -311,8 +313,8 @@ pub(crate) mod untrusted {
     use super::{snapshot, state};
     use crate::replica::replay::ReplayError;
 
-    /// Reads a snapshot as it is and with its checksums made right, without which hardly any corruption would reach the parser;
-    /// what was read of the quorum can be written again.
+    /// Reads a snapshot both unchanged and with corrected checksums, without which hardly any corruption would reach the parser.
+    /// Checks that the quorum records that were read can be written again.
     pub(crate) fn snapshot(data: &[u8]) {
         for data in [data, &with_right_checksums(data)] {
             let source = |out: &mut [u8], at: u64| {

@@ -3,10 +3,10 @@
 //! Invariant: the image holds only records below the leader's high watermark. The copy is not synced, as on a JVM broker:
 //! what a crash loses is fetched again. It keeps the two newest snapshots and the log from the older one on.
 //!
-//! A snapshot without today's stamp may hold wrong partition epochs: an earlier release misapplied ClearElrRecord, and a JVM
-//! broker passes on what it has loaded. Such a copy is first followed as usual, which proves that the controllers still have
-//! all that it has. Only then is it fetched again from offset 0. The old snapshot stays until the new one is written, so a
-//! crash in between leads to the same steps.
+//! A snapshot without the current stamp may hold wrong partition epochs: an earlier release misapplied ClearElrRecord, and a JVM
+//! broker passes on what it has loaded. Such a copy is first followed as usual, which proves that the controllers still have all
+//! that it has. Only then is it fetched again from offset 0. The old snapshot stays until the new one is written, so a crash in
+//! between leads to the same steps.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::cluster::charge::ImageCharge;
 use crate::replica::replay::for_each_batch;
 use crate::replica::segment_files;
 
-/// A snapshot's batch while it is built and encoded.
+/// The memory for a snapshot's batch while it is built and encoded.
 const SNAPSHOT_WRITE_BYTES: u64 = 1 << 20;
 
 /// The first offset that a snapshot does not contain, and the epoch of its last record.
@@ -36,9 +36,9 @@ pub(crate) type SnapshotId = (i64, i32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trust {
     Sound,
-    /// It is based on a snapshot without today's stamp.
+    /// The image is based on a snapshot without the current stamp.
     Doubtful,
-    /// It is being fetched again, and had been committed up to this offset.
+    /// The image is being fetched again. The value is the offset up to which it had been committed.
     Rebuilding(i64),
 }
 
@@ -48,10 +48,10 @@ pub(crate) struct ObservedLog {
     replay: MetadataReplay,
     quorum: Quorum,
     trust: Trust,
-    /// The newest one; (0, 0) without any.
+    /// The newest snapshot, or (0, 0) if there is none.
     snapshot: SnapshotId,
     bytes_since_snapshot: u64,
-    /// From `quorum-state` or the log, whichever is newer.
+    /// The leader epoch from `quorum-state` or from the log, whichever is newer.
     stored_epoch: i32,
 }
 
@@ -212,7 +212,7 @@ impl ObservedLog {
             .map_err(|error| self.io_error(error))
     }
 
-    /// Removes what the leader does not have: its `epoch` ends at `end_offset`.
+    /// Truncates what the leader does not have. In the leader's log, `epoch` ends at `end_offset`.
     pub(crate) fn truncate(
         &mut self,
         epoch: i32,
@@ -228,7 +228,7 @@ impl ObservedLog {
         Ok(())
     }
 
-    /// Applies the batches below `high_watermark`. `removed` hears the offset and the id of each deleted topic.
+    /// Applies the batches below `high_watermark`. `removed` is called with the offset and the id of each deleted topic.
     pub(crate) fn apply(
         &mut self,
         high_watermark: i64,
@@ -343,7 +343,7 @@ impl ObservedLog {
         if self.trust == Trust::Doubtful {
             self.trust = Trust::Sound;
         }
-        // Written again with the stamp, or the next startup would doubt it.
+        // Rewrite the snapshot with the stamp, or the next startup would not trust it.
         self.write_snapshot(charge, now_ms)?;
         self.remove_snapshots(|file| file.end_offset < end_offset)
     }

@@ -1,7 +1,7 @@
 //! Metadata snapshots: `<end offset>-<epoch>.checkpoint`, and `bootstrap.checkpoint` of a formatted directory.
 //!
-//! Invariant: a file under its final name is whole and synced; a snapshot in the making ends in `.part`. One without its
-//! footer was cut short later, and is not read.
+//! Invariant: a file under its final name is whole and synced; a snapshot that is being written ends in `.part`. A snapshot
+//! without its footer was truncated later, and is not read.
 //!
 //! A fix that changes a metadata image needs a new `STAMP`, which makes cluster members fetch their metadata again.
 //! Control records take offsets, so the image must advance past them (`MetadataReplay::skip_to`).
@@ -33,21 +33,20 @@ const STAMP_TAG: u32 = 0x7765;
 /// Names the rules by which the writer applied records. A fix that changes an image needs a new stamp, which makes cluster
 /// members fetch their metadata again.
 const STAMP: &[u8] = b"weir-image-1";
-/// A stamped header's batch is smaller.
+/// An upper bound on the size of a batch with a stamped header.
 const MAX_HEADER_BATCH_BYTES: usize = 1024;
 
 /// A snapshot on disk.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SnapshotFile {
-    /// First offset that is not in it.
+    /// The first offset that the snapshot does not contain.
     pub(super) end_offset: i64,
-    /// Epoch of its last record.
+    /// The epoch of the snapshot's last record.
     pub(super) epoch: i32,
-    /// Where it is.
     pub(super) path: PathBuf,
 }
 
-/// The snapshots in `dir`, oldest first; parts that a crash left are removed.
+/// The snapshots in `dir`, oldest first; partial files that a crash left are removed.
 pub(super) fn list(disk: &Disk, dir: &Path) -> io::Result<Vec<SnapshotFile>> {
     let mut found = Vec::new();
     for (name, _) in disk.list(dir)? {
@@ -102,7 +101,7 @@ pub(super) fn read_quorum(disk: &Disk, snapshot: &SnapshotFile) -> Result<Quorum
     Ok(quorum)
 }
 
-/// Whether the snapshot at `path` has today's [`STAMP`]. Those of Kafka and of earlier releases do not.
+/// Whether the snapshot at `path` has the current [`STAMP`]. Those of Kafka and of earlier releases do not.
 pub(super) fn is_stamped(disk: &Disk, path: &Path) -> bool {
     disk.open_read(path).is_ok_and(|file| has_stamp(&|out, at| file.read_exact_at(out, at)))
 }
@@ -130,7 +129,7 @@ pub(super) fn has_stamp(source: &ReadAt<'_>) -> bool {
     read.is_ok() && is_found
 }
 
-/// Reads a snapshot of `size` bytes that stands for what comes before this offset, and is of this epoch. Input is untrusted.
+/// Reads a snapshot of `size` bytes that covers the log up to `end_offset` and ends in `epoch`. Input is untrusted.
 pub(super) fn parse<E: From<ReplayError>>(
     source: &ReadAt<'_>,
     size: u64,
@@ -170,7 +169,7 @@ pub(super) fn parse<E: From<ReplayError>>(
         })
     })?;
     if !is_whole {
-        // Cut off between two batches it would read as metadata that has lost topics.
+        // A snapshot that is truncated between two batches would otherwise read as metadata that has lost topics.
         return Err(corrupt("it is incomplete: the footer is missing".to_string()).into());
     }
     let (mut image, _) = growing.into_inner();

@@ -6,7 +6,6 @@ use std::path::Path;
 use weir_protocol::wire::Uuid;
 use weir_storage::disk::Disk;
 
-/// The file's name.
 pub(super) const FILE: &str = "quorum-state";
 /// Kafka ignores this field, and drops it when it writes the file.
 const OBSERVER: &str = "weirObserver";
@@ -16,13 +15,13 @@ const OBSERVER: &str = "weirObserver";
 pub(super) struct QuorumState {
     /// Epoch of the last leader.
     pub(super) leader_epoch: i32,
-    /// Its node id.
+    /// The node id of the last leader.
     pub(super) leader_id: i32,
     /// Whether the voters listed are this node alone; true where the file lists none.
     pub(super) is_alone: bool,
     /// Whether this node is among the voters listed. Only a static quorum lists them.
     pub(super) is_voter: bool,
-    /// A cluster member wrote it. The log is then a copy, even if a voter has this node's id.
+    /// Whether a cluster member wrote the file. The log is then a copy, even if a voter has this node's id.
     pub(super) is_observer: bool,
 }
 
@@ -57,7 +56,7 @@ pub(super) fn parse(bytes: &[u8], node_id: i32) -> Option<QuorumState> {
     })
 }
 
-/// Writes the state so that after a crash the old or the new one is there.
+/// Writes the state atomically, so that a crash leaves either the old or the new file.
 pub(super) fn write(
     disk: &Disk,
     dir: &Path,

@@ -119,7 +119,7 @@ fn records_that_do_not_fit_the_ones_before_them_are_refused_and_not_written() {
     assert!(matches!(error, MetadataLogError::Record { .. }), "{error}");
     assert_eq!((log.image().last_offset(), log.log().log_end_offset()), (image.last_offset(), end));
     drop(log);
-    // It would keep every start from reading the log.
+    // The refused record would keep every later startup from reading the log.
     assert_eq!(open_log(dir.path()).image().last_offset(), end.get());
 }
 

@@ -1,8 +1,9 @@
 //! The quorum's control records in its log and snapshots: its kraft.version and its voters (KIP-853).
 //!
-//! Of kraft.version 0 (a static quorum) there are none: the voters are in everybody's properties. From 1 on (a dynamic
-//! quorum, as `kafka-storage.sh format --standalone` makes it) the log and each snapshot hold them, and Kafka cannot start
-//! on a snapshot that lost them. Invariant: what was read is written to every snapshot, as it was.
+//! With kraft.version 0 (a static quorum) there are no such records, and the voters are in every node's properties. From
+//! version 1 on (a dynamic quorum, as `kafka-storage.sh format --standalone` creates it), the log and each snapshot hold
+//! them, and Kafka cannot start on a snapshot that lost them. Invariant: the records that were read are written unchanged
+//! to every snapshot.
 
 use weir_protocol::messages::{
     KRaftVersionRecord, LeaderChangeMessage, LeaderChangeMessageVoter, VotersRecord, VotersRecordEndpoint,
@@ -19,26 +20,25 @@ const DECODE_BYTES: usize = 1 << 20;
 /// Why a control record cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControlError {
-    /// Its key.
+    /// The record's key is invalid.
     #[error(transparent)]
     Key(#[from] BatchError),
-    /// Its value.
+    /// The record's value is invalid.
     #[error(transparent)]
     Value(#[from] DecodeError),
 }
 
-/// The one voter of a dynamic quorum that is to be made.
+/// The only voter of a new dynamic quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
-    /// This node.
     pub(crate) node_id: i32,
     /// The id of the directory with the metadata log.
     pub(crate) directory_id: Uuid,
     /// Name of the controllers' listener.
     pub(crate) listener: String,
-    /// Where it can be reached.
+    /// The host of the controller listener.
     pub(crate) host: String,
-    /// Where it can be reached.
+    /// The port of the controller listener.
     pub(crate) port: u16,
 }
 
@@ -81,7 +81,7 @@ impl Quorum {
     pub(super) fn apply(&mut self, record: &RecordView<'_>) -> Result<(), ControlError> {
         let value = record.value.unwrap_or_default();
         let mut reader = Reader::new(value, DECODE_BYTES);
-        // Each begins with its version, which is a field of it, too.
+        // Each record begins with its version, which is also one of its fields.
         let version = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         match ControlRecordType::parse_key(record.key.unwrap_or_default())? {
             ControlRecordType::KRaftVersion => {
@@ -103,13 +103,13 @@ impl Quorum {
         (0..=MAX_KRAFT_VERSION).contains(&self.kraft_version())
     }
 
-    /// Whether this node is the only voter; true of a static quorum, whose voters are not here.
+    /// Whether this node is the only voter. Always true for a static quorum, whose voters are not in the log.
     pub(super) fn is_alone(&self, node_id: i32) -> bool {
         let voters = self.voters.as_ref().map(|record| record.voters.as_slice());
         voters.is_none_or(|voters| matches!(voters, [only] if only.voter_id == node_id))
     }
 
-    /// Empty for a static quorum.
+    /// The ids of the voters. Empty for a static quorum.
     pub(super) fn voter_ids(&self) -> impl Iterator<Item = i32> {
         self.voters.iter().flat_map(|record| &record.voters).map(|voter| voter.voter_id)
     }
@@ -133,7 +133,7 @@ impl Quorum {
     /// # Errors
     /// None in practice.
     pub(super) fn leader_change(node_id: i32) -> Result<Vec<u8>, EncodeError> {
-        // Kafka 4.4 reads no other version of it, though there is one that names the directory.
+        // Kafka 4.4 reads no other version of this message, although a version that names the directory exists.
         const VERSION: i16 = 0;
         let voter = LeaderChangeMessageVoter { voter_id: node_id, ..LeaderChangeMessageVoter::default() };
         let message = LeaderChangeMessage {
@@ -148,7 +148,7 @@ impl Quorum {
         Ok(value)
     }
 
-    /// The control records that a snapshot needs behind its header: none of a static quorum.
+    /// The control records that a snapshot needs after its header. A static quorum has none.
     ///
     /// # Errors
     /// None in practice: what was decoded can be encoded.
@@ -197,7 +197,7 @@ mod tests {
         let dir = root.path().join("__cluster_metadata-0");
         for start in 0..3 {
             let mut log = open(root.path()).unwrap();
-            // Only a log without anything is made one; this one is known as such later.
+            // Only an empty log is turned into a dynamic quorum. On later startups, this log is recognized as one.
             log.lead(1, Some(&voter()), 1).unwrap();
             assert_eq!(log.voter_directory_id(), DIRECTORY, "{start}");
             log.append(&bootstrap_records(metadata_version::DEFAULT_LEVEL, &[]), 1).unwrap();

@@ -1,4 +1,5 @@
-//! Tells the operator which application leaves empty groups behind, once their memory makes others be refused.
+//! Tells the operator which application leaves empty groups behind, once their memory causes other groups to
+//! be refused.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -36,7 +36,7 @@ pub(crate) struct Consumers {
     pub(super) configs: GroupConfigs,
 }
 
-// It only reads immutable images.
+// `Consumers` only reads immutable images.
 impl RefUnwindSafe for Consumers {}
 
 impl Consumers {

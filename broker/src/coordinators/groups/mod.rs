@@ -25,9 +25,9 @@ use crate::telemetry::Telemetry;
 
 /// The topic that holds groups and their offsets.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Longest text that a waiting request keeps of itself, in bytes.
+/// The longest string that a waiting request keeps, in bytes.
 const MAX_KEPT_BYTES: usize = 256;
-/// The most that a batch and the framing of its records are assumed to take beside keys and values.
+/// The most that a batch and the framing of its records are assumed to take in addition to keys and values.
 const MAX_BATCH_OVERHEAD_BYTES: usize = 16 * 1024;
 
 /// All group shards of the server.
@@ -70,7 +70,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Most bytes of keys and values in one batch, by the offsets topic's current `max.message.bytes`.
+    /// The maximum bytes of keys and values in one batch, according to the offsets topic's current
+    /// `max.message.bytes`.
     fn max_append_bytes(&self) -> usize {
         let limit =
             self.topics.by_name(OFFSETS_TOPIC).map(|topic| topic.settings.load().config.max_message_bytes);
@@ -177,8 +178,9 @@ impl Coordinator for GroupCoordinator {
 }
 
 impl Groups {
-    /// Memory of records that repeat names and notes of this many bytes, on their way into the log: the records, the
-    /// batch's growing buffer, the batch. What is more than a batch may be is refused before there is a batch.
+    /// The memory for writing records whose names and metadata strings total `names_bytes`: the records, the batch
+    /// builder's growing buffer, and the batch. Records that exceed the maximum batch size are refused before a
+    /// batch is built.
     pub(crate) fn records_bytes(&self, names_bytes: usize) -> usize {
         let most = self.coordinator.max_append_bytes();
         if names_bytes > most { most } else { 3 * names_bytes }
@@ -235,7 +237,7 @@ impl Groups {
         &self.coordinator.consumers
     }
 
-    /// The committed offsets of deleted topics go too.
+    /// Deletes the committed offsets of deleted topics.
     pub(crate) fn topics_deleted(&self, topics: impl Iterator<Item = String>) {
         let topics: Vec<String> = topics.collect();
         for slot in self.all() {
@@ -250,7 +252,7 @@ impl Groups {
             || usage.pending_members() > limits.pending_members / 2
     }
 
-    /// Frees what no client needs before its time: see [`Shard::reclaim`].
+    /// Frees unneeded group state before it would expire: see [`Shard::reclaim`].
     pub(crate) fn reclaim(&self) {
         for slot in self.all().iter().filter(|slot| slot.is_writable()) {
             self.update(slot, Shard::reclaim);
@@ -266,7 +268,8 @@ impl Groups {
     }
 }
 
-/// What a waiting request may keep of itself; longer texts are rare, and done without.
+/// A copy of `text` for a waiting request to keep. Returns `None` for a longer string, which is rare and can be
+/// omitted.
 pub(crate) fn kept(text: &str) -> Option<Box<str>> {
     (text.len() <= MAX_KEPT_BYTES).then(|| text.into())
 }

@@ -29,16 +29,16 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How an append is written.
 pub(crate) enum BatchKind {
     Plain,
-    /// As part of the producer's transaction.
+    /// The records are written as part of the producer's transaction.
     Transactional(Producer, VerificationGuard),
-    /// As a marker, in place of the records.
+    /// A transaction marker is written in place of the records.
     Marker {
         marker: Marker,
         coordinator_epoch: i32,
     },
 }
 
-/// Why a batch is not in the log: for the shard, and for a transactional request.
+/// Why a batch is not in the log: the error for the shard, and the error code for a transactional request.
 type Refusal = (AppendError, ErrorCode);
 
 const UNAVAILABLE: Refusal = (AppendError::NotAvailable, ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -58,7 +58,7 @@ pub(super) struct Unwritten {
     queue: VecDeque<Queued>,
     /// When the append in progress began. Set while the shard's task exists.
     writing_since_ms: Option<i64>,
-    /// When the requests after a stalled append were last ended.
+    /// When the requests queued after a stalled append were last failed.
     swept_ms: i64,
 }
 
@@ -163,13 +163,13 @@ impl<C: Coordinator> Runtime<C> {
             _ => None,
         };
         if let Some((sender, _)) = token.and_then(|token| state.waiting.remove(&token)) {
-            // A client that has gone needs no response.
+            // A client that has disconnected needs no response.
             let _ = sender.send(Err(code));
         }
         C::append_done(&mut state.shard, self.now_ms(), queued.id, Err(error))
     }
 
-    /// Refuses the appends that are queued after a stalled one, and ends the requests that wait for that.
+    /// Refuses the appends that are queued after a stalled one, and fails the requests that wait for them.
     pub(super) fn time_out_appends(&self, slot: &Slot<C>, state: &mut SlotState<C>, now_ms: i64) {
         // The effects wake the ticker, which calls this again at once.
         if !state.unwritten.is_stalled(now_ms) || now_ms - state.unwritten.swept_ms < MAX_SLEEP_MS {
@@ -248,7 +248,7 @@ impl<C: Coordinator> Runtime<C> {
 }
 
 impl<C: Coordinator> Slot<C> {
-    /// After an error, nothing of the batch is in the log, unless its directory has failed.
+    /// Writes one batch to the log. After an error, nothing of the batch is in the log, unless its directory has failed.
     fn append(&self, queued: &mut Queued) -> Result<AppendInfo, StorageError> {
         let (_lease, records) = (queued.lease.take(), std::mem::take(&mut queued.records));
         let (partition, batch, now_ms) = (&self.partition, BatchBuilder::new(Codec::None), now_ms());

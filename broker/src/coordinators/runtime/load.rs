@@ -1,8 +1,8 @@
 //! Loads and unloads shards as the leadership of their partitions changes.
 //!
-//! A partition gets its shard at once, so that clients get COORDINATOR_LOAD_IN_PROGRESS and not sent away. One
-//! blocking thread replays the logs in turn. A partition that cannot be read, or whose state does not fit, is not served
-//! in part, because its state would go back. It is tried again.
+//! A partition gets its shard at once, so that clients get COORDINATOR_LOAD_IN_PROGRESS and are not sent to another
+//! broker. One blocking thread replays the logs in turn. A partition that cannot be read, or whose state does not fit, is
+//! not served in part, because its state would revert to older values. The load is retried.
 //!
 //! A replay sees only committed records. It pauses at a high watermark below the log end: the shard then serves reads, and
 //! takes commands once the rest is committed and replayed. No write could be committed before that anyway.
@@ -29,27 +29,28 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// After an election, followers that are alive move the high watermark well within this time.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// Leased before loading begins; a larger batch grows the lease.
+/// Bytes leased for a batch before loading begins. A larger batch grows the lease.
 const USUAL_BATCH_BYTES: u64 = 1 << 20;
-/// Passes over a log whose history does not fit. Each takes a part of the ids, so that few deleted ones are held at once.
+/// The number of passes over a log whose history does not fit in memory. Each pass takes a subset of the ids, so that few
+/// deleted ids are held at once.
 const PASSES: u64 = 32;
-/// What reading takes beside the largest batch and its decompression: the windows of look-ups.
+/// The memory that reading needs in addition to the largest batch and its decompression: the windows for lookups.
 const READ_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-/// How far a shard is.
+/// The load state of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// To be replayed.
+    /// The log is waiting to be replayed.
     Wanted,
-    /// Being replayed.
+    /// The log is being replayed.
     Running,
-    /// Replayed up to the high watermark, which is below the log end.
+    /// The log is replayed up to the high watermark, which is below the log end.
     Paused(Pause),
-    /// Served.
+    /// The shard is loaded and serves requests.
     Done,
-    /// Failed at this moment; tried again later.
+    /// The load failed at this time, and is retried later.
     Failed(Instant),
-    /// Not wanted any more.
+    /// The shard is unloaded and will not be loaded again.
     GivenUp,
 }
 
@@ -95,7 +96,7 @@ impl<C: Coordinator> Runtime<C> {
         if is_leader && self.slots.read().get(&index).is_some_and(is_current) {
             return;
         }
-        // First, so that no append of the former shard can follow the new one's replay.
+        // Unload the former shard first, so that none of its appends can follow the new shard's replay.
         let former = self.slots.write().remove(&index);
         if let Some(former) = former {
             self.unload(&former, &mut former.lock(), Load::GivenUp);
@@ -132,12 +133,12 @@ impl<C: Coordinator> Runtime<C> {
         })
     }
 
-    /// Waits until the shards of these ids are served, those that are to be loaded at all, or until `deadline`.
+    /// Waits until none of the shards of these ids is still loading, or until `deadline`.
     pub(crate) async fn wait_loaded(&self, ids: &[String], deadline: Instant) {
         loop {
             let loaded = self.loaded.notified();
             tokio::pin!(loaded);
-            // Registered before the look, so that no end of a load is missed.
+            // Register before checking, so that the end of a load cannot be missed.
             loaded.as_mut().enable();
             if !self.are_loading(ids) || tokio::time::timeout_at(deadline.into(), loaded).await.is_err() {
                 return;
@@ -145,7 +146,7 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Loads what is to be loaded, for ever.
+    /// Loads the shards that are due. Never returns.
     pub(crate) async fn load_all(self: Arc<Self>) {
         loop {
             let (due, early): (Vec<_>, Vec<_>) = (self.all().into_iter().filter(|slot| slot.is_due()))
@@ -163,7 +164,8 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// A shard takes a topic that the image lacks for a deleted one, so it waits for the image that made it the leader.
+    /// Whether the metadata image is older than the shard's leader epoch. A shard treats a topic that the image lacks as
+    /// deleted, so it waits for the image that made this broker the leader.
     fn is_ahead_of_image(&self, slot: &Slot<C>) -> bool {
         let image = self.services.image.load();
         let state = image.topics().by_name(C::TOPIC).and_then(|topic| topic.partition(slot.index()));
@@ -299,7 +301,7 @@ impl<C: Coordinator> Runtime<C> {
                             continue;
                         }
                         Err(ShardError::NotLoading) => return Err(LoadError::GivenUp),
-                        // Written by newer software: the other records still count.
+                        // The record was written by newer software. The other records still apply.
                         Ok(false) | Err(_) => unknown += 1,
                     }
                     return Ok(());

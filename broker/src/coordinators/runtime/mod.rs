@@ -49,20 +49,20 @@ use crate::telemetry::Telemetry;
 const MAX_SLEEP_MS: i64 = 1_000;
 /// A sleep that ends this much too late means that the process was paused.
 const PAUSE_MS: i64 = 2_000;
-/// After a pause, how long clients have to be heard before timeouts apply again.
+/// After a pause of the process, how long clients get to make contact before timeouts apply again.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a thread of the runtime waits for a shard's lock before its other tasks go on elsewhere.
+/// How long a thread of the runtime waits for a shard's lock before its other tasks move to other workers.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 /// Capacity that a shard keeps for waiting requests.
 const KEPT_WAITING: usize = 16;
 
-/// What one call to a shard leads to.
+/// The responses and appends that result from one call to a shard.
 pub(crate) struct Step<R> {
     pub(crate) replies: Vec<(Token, R)>,
     pub(crate) appends: Vec<Append>,
 }
 
-/// A kind of coordinator: how the runtime makes and calls its shards. `now_ms` is a clock that nobody sets.
+/// A kind of coordinator: how the runtime creates and calls its shards. `now_ms` is from a monotonic clock.
 pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     type Shard: Send + 'static;
     type Effects;
@@ -70,9 +70,9 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     /// The internal topic. Its keys are a type and then the id that selects the partition.
     const TOPIC: &'static str;
 
-    /// What all shards hold together.
+    /// The memory usage of all shards together.
     fn usage(&self) -> &Usage;
-    /// Resizes the lease of that state.
+    /// Resizes the lease that covers the shards' state.
     fn settle(&self);
     /// An empty shard that is loading.
     fn new_shard(&self) -> Self::Shard;
@@ -87,9 +87,9 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     ) -> Result<bool, ReplayError>;
     /// Pauses the replay at the high watermark, above which `uncommitted` have records. The shard serves reads.
     fn serve_committed(shard: &mut Self::Shard, uncommitted: UncommittedIds);
-    /// That pause is not about to end.
+    /// Tells the shard that the pause of its replay is not about to end.
     fn replication_stalled(_: &mut Self::Shard) {}
-    /// Why the shard's own work does not end, if it does not.
+    /// Why the shard's own work is stuck, if it is.
     fn stuck(_: &Self::Shard, _now_ms: i64) -> Option<String> {
         None
     }
@@ -103,7 +103,7 @@ pub(crate) trait Coordinator: Send + Sync + Sized + 'static {
     ) -> Self::Effects;
     fn tick(&self, shard: &mut Self::Shard, now_ms: i64) -> Self::Effects;
     fn next_deadline_ms(shard: &Self::Shard) -> Option<i64>;
-    /// The connection of a waiting request is gone.
+    /// Tells the shard that the connection of a waiting request has closed.
     fn cancel(shard: &mut Self::Shard, now_ms: i64, token: Token) -> Self::Effects;
     /// Replication has stalled: the shard ends the responses that it holds without an append of their own.
     fn fail_held_responses(_: &mut Self::Shard) -> Option<Self::Effects> {
@@ -120,13 +120,13 @@ pub(crate) struct Slot<C: Coordinator> {
     partition: Arc<Partition>,
     epoch: i32,
     state: Mutex<SlotState<C>>,
-    /// An append or an update has ended.
+    /// Signals that an append or an update has ended.
     wrote: Notify,
 }
 
 struct SlotState<C: Coordinator> {
     shard: C::Shard,
-    /// Each with the time at which it was submitted.
+    /// The waiting requests, each with the time at which it was submitted.
     waiting: HashMap<Token, (oneshot::Sender<Outcome<C>>, i64)>,
     unwritten: Unwritten,
     /// Appends above the high watermark, oldest first. The shard charges them.
@@ -160,7 +160,7 @@ impl<C: Coordinator> Slot<C> {
         !self.is_below_min_isr() && self.lock().load == Load::Done
     }
 
-    /// Another request may hold the lock for as long as a large assignment takes.
+    /// Locks the shard. Another request may hold the lock for as long as a large assignment takes.
     fn lock(&self) -> MutexGuard<'_, SlotState<C>> {
         lock(&self.state)
     }
@@ -181,12 +181,12 @@ pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, id: &str) -> Op
 /// of shards.
 pub(crate) type FreeMemory = Box<dyn Fn() -> bool + Send + Sync>;
 
-/// What a runtime uses of the server.
+/// The parts of the server that a coordinator runtime uses.
 #[derive(Clone)]
 pub(crate) struct Services {
-    /// Pays for large records on their way into the log.
+    /// The budget for large records while they are written to the log.
     pub(crate) work: Budget,
-    /// Pays for the batches that are replayed.
+    /// The budget for the batches that are replayed.
     pub(crate) receive: Budget,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) telemetry: Arc<Telemetry>,
@@ -202,7 +202,7 @@ pub(crate) struct Runtime<C: Coordinator> {
     this: Weak<Self>,
     /// Runs the tasks that append; commands also come from other threads.
     executor: Handle,
-    /// Each of those tasks holds a clone.
+    /// Each append task holds a clone.
     writers: Arc<()>,
     pub(super) coordinator: C,
     pub(super) services: Services,
@@ -223,7 +223,7 @@ type Outcome<C> = Result<<C as Coordinator>::Response, ErrorCode>;
 pub(crate) type Submitted<'a, C> = Result<<C as Coordinator>::Response, Waiting<'a, C>>;
 
 impl<C: Coordinator> Runtime<C> {
-    /// No shards yet.
+    /// Creates a runtime without shards.
     pub(crate) fn new(coordinator: C, services: Services) -> Arc<Self> {
         Arc::new_cyclic(|this| Runtime {
             this: this.clone(),
@@ -242,7 +242,7 @@ impl<C: Coordinator> Runtime<C> {
         })
     }
 
-    /// The shards' clock: the wall clock's time at startup, and what has passed since.
+    /// The shards' clock: the wall-clock time at startup plus the monotonic time since.
     pub(crate) fn now_ms(&self) -> i64 {
         let (began, began_ms) = self.began;
         let now = began_ms.saturating_add(began.elapsed().as_millis() as i64);
@@ -250,7 +250,7 @@ impl<C: Coordinator> Runtime<C> {
         now
     }
 
-    /// What all shards hold together.
+    /// The memory usage of all shards together.
     pub(crate) fn usage(&self) -> &Usage {
         self.coordinator.usage()
     }
@@ -331,12 +331,12 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Requests that wait, in all shards.
+    /// The number of waiting requests in all shards.
     pub(crate) fn waiting_count(&self) -> usize {
         self.all().iter().map(|slot| slot.lock().waiting.len()).sum()
     }
 
-    /// Partitions that are active, are being loaded, and could not be loaded.
+    /// The numbers of partitions that are active, that are loading, and that failed to load.
     pub(crate) fn partitions_by_state(&self) -> [u64; 3] {
         let mut counts = [0; 3];
         for slot in self.all() {
@@ -379,12 +379,13 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Calls shards when a deadline is reached or a high watermark has moved, for ever.
+    /// Calls shards when a deadline is reached or a high watermark has moved. Never returns.
     pub(crate) async fn tick(&self) {
         let mut grace_end_ms = i64::MIN;
         loop {
             let now_ms = self.now_ms();
-            // While the shards are asked, every new deadline wakes: the shard it is of may have been passed already.
+            // While the shards are being polled, every new deadline wakes the ticker, because its shard may have been
+            // polled already.
             self.next_tick_ms.store(i64::MAX, Ordering::SeqCst);
             let (mut next_ms, mut watch) = (i64::MAX, Watch::default());
             for slot in self.all() {
@@ -411,7 +412,7 @@ impl<C: Coordinator> Runtime<C> {
             }
             let late_ms = self.now_ms() - began_ms - rest_ms;
             if late_ms > PAUSE_MS {
-                // The clients were not silent: their requests may lie in the sockets at this moment.
+                // The clients were not silent: their requests may be waiting in the sockets.
                 tracing::warn!(
                     topic = C::TOPIC,
                     late_ms,
@@ -428,7 +429,7 @@ impl<C: Coordinator> SlotState<C> {
     fn respond(&mut self, replies: Vec<(Token, C::Response)>) {
         for (token, response) in replies {
             if let Some((sender, _)) = self.waiting.remove(&token) {
-                // A client that has gone needs no response.
+                // A client that has disconnected needs no response.
                 let _ = sender.send(Ok(response));
             }
         }
@@ -438,14 +439,14 @@ impl<C: Coordinator> SlotState<C> {
     }
 }
 
-/// A request that waits for its response; withdrawn when its connection goes before that.
+/// A request that waits for its response. It is withdrawn if its connection closes first.
 pub(crate) struct Waiting<'a, C: Coordinator> {
     receiver: oneshot::Receiver<Outcome<C>>,
     runtime: &'a Runtime<C>,
     slot: &'a Slot<C>,
-    /// `None` once it has its response.
+    /// `None` once the request has its response.
     token: Option<Token>,
-    /// Its batch was refused at once.
+    /// The error code, if the request's batch was refused immediately.
     refusal: Option<ErrorCode>,
 }
 

@@ -164,7 +164,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
         drop(runtime.request(&slot, BatchKind::Plain, count));
     }
     written(&runtime).await;
-    // One that is still queued ends with its epoch.
+    // An append that is still queued ends with its epoch.
     drop(runtime.request(&slot, BatchKind::Plain, count));
     elect(true, 3);
     runtime.follow(&partition);
@@ -198,7 +198,8 @@ fn while_a_request_waits_for_a_shard_the_other_tasks_of_its_thread_go_on() {
     });
     held.recv().unwrap();
     let waiting = runtime.spawn(async move { drop(lock(&shard)) });
-    // The thread is taken by the first task: whoever wants to be heard meanwhile is this one.
+    // The first task occupies the thread. This second task stands for a request that must be served
+    // meanwhile.
     let other = runtime.spawn(async move { release.send(()).unwrap() });
     runtime.block_on(async { (waiting.await, other.await) }).0.unwrap();
     syncing.join().unwrap();

@@ -19,7 +19,7 @@ pub(super) struct Uncommitted {
     first_offset: i64,
     last_offset: i64,
     appended_ms: i64,
-    /// When the responses held behind it were last failed.
+    /// When the responses that wait for this append were last failed.
     swept_ms: i64,
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct ShareCoordinator {
 }
 
 impl ShareStates {
-    /// Its state counts as that of groups.
+    /// Creates the share coordinator. Its state is charged together with that of `groups`.
     pub(crate) fn beside(groups: &Groups, config: &BrokerConfig, peers: Option<&Peers>) -> Arc<Self> {
         let coordinator = ShareCoordinator {
             usage: Arc::clone(&groups.coordinator.usage),
@@ -128,7 +128,7 @@ impl Coordinator for ShareCoordinator {
         if batch.is_control() { Ok(true) } else { shard.replay(batch.base_offset, key, value) }
     }
 
-    /// A leader's read is a write, so the shard goes on loading.
+    /// A leader's read of share state also writes, so the shard serves nothing until it is fully loaded.
     fn serve_committed(_: &mut ShareShard, _: UncommittedIds) {}
 
     fn loaded(&self, shard: &mut ShareShard, _: &Partition, now_ms: i64) -> Vec<ShareEffects> {

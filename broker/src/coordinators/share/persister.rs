@@ -1,4 +1,5 @@
-//! Sends a command to the share coordinator of its key, which may be another broker, and a JVM one.
+//! Sends a command to the share coordinator of its key, which may be on another broker, including an Apache
+//! Kafka broker.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,9 +17,9 @@ use crate::replica::share::PartitionId;
 
 /// How many commands of one request are under way at a time.
 pub(crate) const CONCURRENT_CALLS: usize = 8;
-/// A call to another broker while it waits for a connection.
+/// The memory for a call to another broker while it waits for a connection.
 const WAITING_CALL_BYTES: usize = 1024;
-/// What it takes in addition once it has one.
+/// The additional memory for such a call once it has a connection.
 const REMOTE_CALL_BYTES: usize = 6 * 1024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);

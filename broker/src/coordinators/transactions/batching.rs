@@ -21,7 +21,7 @@ const MAX_ITEMS: usize = 256;
 /// A request takes no further item once the leases of its items add up to this.
 const MAX_BYTES: u64 = 256 * 1024;
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
-/// Requests with first attempts, to one broker.
+/// The maximum number of first-attempt requests in flight to one broker.
 const MAX_IN_FLIGHT: usize = 4;
 const MAX_RETRIES_IN_FLIGHT: usize = 2;
 
@@ -36,7 +36,7 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
     fn is_retry(&self) -> bool {
         false
     }
-    /// Whether it needs everything that a request with these items may be waiting for.
+    /// Whether this item needs everything that a request with these items may be waiting for.
     fn would_stall_like(&self, _overdue: &[Self]) -> bool {
         false
     }
@@ -48,7 +48,7 @@ pub(super) trait Item: Send + Sync + Sized + 'static {
 /// The lease covers the item, its copy in the request, and its outcome.
 type Waiter<T> = (oneshot::Sender<<T as Item>::Outcome>, Lease);
 type Queue<T> = VecDeque<(T, Waiter<T>)>;
-/// With the signal of an added item.
+/// A queue with the signal that an item was added.
 type WatchedQueue<T> = (Queue<T>, Arc<Notify>);
 
 pub(super) struct Batcher<T: Item> {
@@ -109,7 +109,7 @@ impl<T: Item> Batcher<T> {
         }
     }
 
-    /// Returns `items`.
+    /// Sends one request and delivers its outcomes to `waiters`. Returns `items`.
     async fn exchange(&self, node_id: i32, items: Arc<[T]>, waiters: Vec<Waiter<T>>) -> Arc<[T]> {
         match self.peers.call(node_id, &T::request(&items), self.timeout).await {
             Ok(response) => {
@@ -129,7 +129,7 @@ impl<T: Item> Batcher<T> {
         items
     }
 
-    /// `None` ends the broker's task.
+    /// Takes the next batch for a broker. `None` ends the broker's task.
     fn next_batch(&self, node_id: i32, in_flight: &[Arc<[T]>]) -> Option<(Vec<T>, Vec<Waiter<T>>)> {
         let mut queues = self.queues.lock();
         let batch = take_batch(&mut queues.get_mut(&node_id)?.0, in_flight);
@@ -205,7 +205,8 @@ mod tests {
         }
     }
 
-    /// The keys of all batches that can be sent, one after the other, beside `overdue`. Partition `-` marks a withdrawn item.
+    /// The keys of all batches that can be sent, one after the other, while `overdue` is in flight. Partition `-` marks a
+    /// withdrawn item.
     fn batches(items: impl IntoIterator<Item = Pair>, bytes: u64, overdue: &[Pair]) -> Vec<Vec<i32>> {
         let (budget, mut queue, mut receivers) = (Budget::root("test", 1 << 30), Queue::new(), Vec::new());
         for item in items {

@@ -11,7 +11,7 @@ use crate::runtime::watchdog::yield_now;
 
 /// How soon markers that could not be written are tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// In a cluster that happens with every change of a leader.
+/// The retry interval in a cluster, where markers fail with every leader change.
 const RETRY_IN_CLUSTER_EVERY: Duration = Duration::from_millis(200);
 
 /// Markers taken from a shard. Its drop reports the result, so a cancelled request loses none.
@@ -30,8 +30,9 @@ impl Drop for Delivery<'_> {
 }
 
 impl Transactions {
-    /// Makes one attempt at the id's markers, if it has any. Returns whether some were all written. In a cluster it only
-    /// begins the attempt, so that an unreachable leader holds up neither a response nor other transactions.
+    /// Makes one attempt to write the id's markers, if it has any. Returns true if there were markers and all were
+    /// written. In a cluster it only begins the attempt, so that an unreachable leader delays neither a response nor
+    /// other transactions.
     pub(super) async fn deliver(
         self: &Arc<Self>,
         slot: &Arc<Slot<TransactionCoordinator>>,
@@ -74,7 +75,7 @@ impl Transactions {
         });
     }
 
-    /// Delivers the markers that no request does, for ever.
+    /// Delivers the markers that no request is delivering. Never returns.
     pub(crate) async fn deliver_all(self: &Arc<Self>) {
         let pause = if self.coordinator.remote.is_some() { RETRY_IN_CLUSTER_EVERY } else { RETRY_EVERY };
         loop {

@@ -10,7 +10,7 @@ use weir_coordinator::transaction::TransactionShard;
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
 
-/// Ids that one step compares per shard.
+/// The number of ids per shard that one step compares.
 const CANDIDATES: usize = 32;
 /// The most that one call evicts, which bounds its duration and the memory of its tombstones.
 const MAX_ROUND_BYTES: u64 = 2 << 20;
@@ -24,7 +24,7 @@ type Slots = [Arc<Slot<TransactionCoordinator>>];
 /// Why ids are evicted, which decides from which shards and how.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
-    /// There are too many. Writable shards write tombstones.
+    /// There are too many ids. Writable shards write tombstones.
     Routine,
     /// A load needs the memory. The other shards drop ids too, without tombstones.
     Load,
@@ -32,8 +32,8 @@ enum Need {
     StalledLoad,
 }
 
-/// The bytes of ids from which idle ones are evicted, given what the groups leave. With its margin, the lease is then 3/4
-/// of that.
+/// The size of the ids' state above which idle ids are evicted, given the memory that the groups leave. With its margin,
+/// the lease is then 3/4 of that memory.
 pub(crate) fn eviction_threshold_bytes(available_bytes: u64) -> u64 {
     available_bytes / 3 * 2
 }
@@ -88,7 +88,7 @@ impl Transactions {
     }
 
     /// For a shard that is loading: evicts the oldest idle ids of all shards, and blocks until their memory is free.
-    /// Returns whether any is.
+    /// Returns whether any memory was freed.
     pub(crate) fn evict_for_load(&self) -> bool {
         let has_freed = self.evict_and_wait(Need::Load) || self.evict_and_wait(Need::StalledLoad);
         if has_freed {
@@ -140,7 +140,7 @@ impl Transactions {
         if excess == 0 || evicting >= MAX_ROUND_BYTES {
             return evicting > 0;
         }
-        // A little more, so that tombstones are written in batches.
+        // Evict a little more than the excess, so that tombstones are written in batches.
         let bytes = self.usage().bytes() as u64;
         let mut wanted = (excess + bytes / 32).min(bytes / 4).clamp(1, MAX_ROUND_BYTES);
         let mut newest_ms = None;

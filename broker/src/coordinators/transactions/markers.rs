@@ -16,11 +16,12 @@ use crate::replica::errors::storage_code;
 use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
-/// Markers of one request that wait for replication at the same time.
+/// The number of markers of one request that wait for replication at the same time.
 const CONCURRENT_WRITES: usize = 64;
-/// The futures of one of them.
+/// The memory for the futures of one marker write.
 const WRITE_BYTES: usize = 1024;
-/// Well within `request.timeout.ms`, after which a coordinator would give up the results of the other partitions too.
+/// The timeout of a marker write. It is well within `request.timeout.ms`, after which a coordinator would discard the
+/// results of the other partitions too.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One marker for one partition, and its result.
@@ -29,7 +30,7 @@ pub(crate) struct MarkerWrite<'a> {
     index: i32,
     marker: Marker,
     coordinator_epoch: i32,
-    /// As in a response to WriteTxnMarkers.
+    /// The result, as in a WriteTxnMarkers response.
     pub(crate) code: ErrorCode,
 }
 
@@ -39,7 +40,8 @@ impl<'a> MarkerWrite<'a> {
     }
 }
 
-/// Whether a partition with this result needs the marker no more. A later epoch shows that the transaction has ended there.
+/// Whether a partition with this result no longer needs the marker. A later epoch shows that the transaction has ended
+/// there.
 pub(super) fn is_settled(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NONE | ErrorCode::INVALID_PRODUCER_EPOCH)
 }
@@ -52,12 +54,12 @@ pub(crate) struct LocalMarkers {
 }
 
 impl LocalMarkers {
-    /// What [`LocalMarkers::write_all`] holds for so many writes, with the writes themselves.
+    /// The memory that [`LocalMarkers::write_all`] holds for `count` writes, including the writes themselves.
     pub(crate) fn work_bytes(count: usize) -> usize {
         2 * count * size_of::<MarkerWrite<'_>>() + count.min(CONCURRENT_WRITES) * WRITE_BYTES
     }
 
-    /// Appends the markers in order, and waits for their replication side by side.
+    /// Appends the markers in order, and waits for their replication concurrently.
     pub(crate) async fn write_all(&self, writes: &mut [MarkerWrite<'_>]) {
         let appending = Mutex::new(());
         let (mut running, deadline) = (FuturesUnordered::new(), Instant::now() + WRITE_TIMEOUT);

@@ -27,7 +27,7 @@ use crate::telemetry::Telemetry;
 
 /// How often a wait for another broker checks whether that broker still leads.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// A task, or an item in a queue with its channel.
+/// The memory for a task, or for an item in a queue with its channel.
 const FIXED_BYTES: usize = 1024;
 
 /// What a cluster member's transaction coordinator has besides its shards.
@@ -172,7 +172,7 @@ impl Remote {
     }
 }
 
-/// Two copies of the set, one of them with its names.
+/// The memory for two copies of the partition set, one of them with its names.
 fn partitions_bytes(partitions: &Partitions) -> usize {
     partitions.by_topic().iter().map(|(topic, indexes)| 256 + topic.len() + 16 * indexes.len()).sum()
 }
@@ -216,7 +216,7 @@ struct BrokerMarker {
 
 impl Item for BrokerMarker {
     type Request = WriteTxnMarkersRequest;
-    /// The partitions that still need it, and the first of their errors.
+    /// The partitions that still need the marker, and the first of their errors.
     type Outcome = (Partitions, ErrorCode);
 
     fn key(&self) -> impl Hash {

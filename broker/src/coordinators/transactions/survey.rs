@@ -12,14 +12,14 @@ use weir_coordinator::transaction::{OpenTransaction, ProducerTraces};
 use super::Transactions;
 use crate::replica::Topics;
 
-/// One producer id in the tree, or one open transaction in its list.
+/// The memory for one producer id in the tree, or for one open transaction in its list.
 const ENTRY_BYTES: u64 = 128;
 
 /// The producers that no shard has claimed.
 #[derive(Default)]
 pub(super) struct Survey {
     producers: BTreeMap<i64, ProducerTraces>,
-    /// The highest one in any marker, which no partition fences.
+    /// The highest coordinator epoch in any marker, which no partition fences.
     coordinator_epoch: i32,
     lease: Option<Lease>,
 }
@@ -31,8 +31,9 @@ impl Survey {
 }
 
 impl Transactions {
-    /// Call it after recovery, before shards load and requests are accepted. It does nothing in a cluster, where
-    /// other brokers coordinate most of the transactions that are open here.
+    /// Collects the transactional producers of all partitions. Call it after recovery, before shards load and
+    /// requests are accepted. It does nothing in a cluster, where other brokers coordinate most of the
+    /// transactions that are open here.
     pub(crate) fn survey(&self, topics: &Topics) {
         if self.coordinator.remote.is_some() {
             return;
