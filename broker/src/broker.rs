@@ -47,7 +47,6 @@ use crate::telemetry::Telemetry;
 /// A listener as clients know it.
 #[derive(Clone, Debug)]
 pub(crate) struct AdvertisedListener {
-    /// Its name.
     pub(crate) name: String,
     /// The host that is advertised to clients.
     pub(crate) host: String,
@@ -64,7 +63,7 @@ pub(crate) struct Broker {
     pub(crate) apis: Vec<(ApiKey, VersionRange)>,
     /// `config` as it was at startup, without derived defaults and dynamic values.
     pub(crate) static_config: BrokerConfig,
-    /// Replaced when the budget is raised.
+    /// The memory plan. It is replaced when the budget is raised.
     pub(crate) layout: ArcSwap<Layout>,
     /// The file descriptors that connections may take.
     pub(crate) connection_descriptors: u64,
@@ -110,11 +109,11 @@ pub(crate) struct Broker {
     pub(crate) socket_request_max_bytes: i32,
     pub(crate) fetch_max_bytes: i32,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
-    /// How often `image` was replaced.
+    /// The number of times that `image` has been replaced.
     pub(crate) image_changes: AtomicU64,
-    /// Held while the server follows the metadata.
+    /// Held while the server applies a metadata change.
     pub(crate) following: Mutex<()>,
-    /// Some partition's log could not be opened.
+    /// Whether the log of some partition could not be opened.
     pub(crate) lacks_logs: AtomicBool,
     /// Partitions whose directory the metadata does not know yet.
     pub(crate) to_assign: Mutex<Vec<Assignment>>,
@@ -122,12 +121,12 @@ pub(crate) struct Broker {
     pub(crate) started: Instant,
     /// Read-locked while log maintenance or a background flush runs. True once the broker is stopping.
     pub(crate) rounds: parking_lot::RwLock<bool>,
-    /// Set once a part of the server is gone.
+    /// Set once a component of the server has failed.
     pub(crate) failure: Arc<Failure>,
 }
 
 impl Broker {
-    /// Bytes of chunks and read windows that wait to be used again.
+    /// Bytes of pooled chunks and read windows that are idle.
     pub(crate) fn idle_chunk_bytes(&self) -> u64 {
         self.pool.idle_bytes() + self.window_pool.idle_bytes()
     }
@@ -146,12 +145,12 @@ impl Broker {
         self.remote.iter().filter_map(|remote| remote.store.child()).chain(&self.controller_process)
     }
 
-    /// The memory plan as of now.
+    /// The current memory plan.
     pub(crate) fn layout(&self) -> Arc<Layout> {
         self.layout.load_full()
     }
 
-    /// The metadata as of now; immutable.
+    /// The current metadata image, which is immutable.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
@@ -222,7 +221,7 @@ impl Broker {
         }
     }
 
-    /// The broker to which a client sends admin requests. Any will do, since each forwards them.
+    /// The broker to which a client sends admin requests. Any broker will do, since every broker forwards them.
     pub(crate) fn controller_id(&self, image: &MetadataImage, listener: usize) -> i32 {
         let mut ids = std::iter::once(self.node_id).chain(image.cluster().brokers().keys().copied());
         ids.find(|id| self.address_of(image, *id, listener).is_some()).unwrap_or(-1)

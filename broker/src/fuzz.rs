@@ -2,22 +2,22 @@
 
 use crate::cluster::quorum::untrusted;
 
-/// A metadata snapshot.
+/// Fuzzes the reader of metadata snapshots.
 pub fn fuzz_snapshot(data: &[u8]) {
     untrusted::snapshot(data);
 }
 
-/// `quorum-state`.
+/// Fuzzes the parser of the `quorum-state` file.
 pub fn fuzz_quorum_state(data: &[u8]) {
     untrusted::quorum_state(data);
 }
 
-/// A controller's response to a fetch of the metadata log.
+/// Fuzzes the reader of a controller's response to a fetch of the metadata log.
 pub fn fuzz_metadata_fetch(data: &[u8]) {
     crate::cluster::member::fuzz_fetch_response(data);
 }
 
-/// The start of a request that exceeds `socket.request.max.bytes`.
+/// Fuzzes the parser of the start of a request that exceeds `socket.request.max.bytes`.
 pub fn fuzz_oversized_request(data: &[u8]) {
     std::hint::black_box(crate::api::sizes::first_batch(data));
 }

@@ -33,17 +33,17 @@ pub(crate) struct StandaloneRole {
     pub(crate) broker_epoch: i64,
     /// The epoch under which it leads the metadata log.
     pub(crate) metadata_epoch: i32,
-    /// As the quorum names it from kraft.version 1 on.
+    /// The directory id that identifies this voter in the quorum from kraft.version 1 on.
     pub(crate) voter_directory_id: Uuid,
 }
 
 /// A broker under Kafka's controllers, which replicates with other brokers.
 pub(crate) struct MemberRole {
-    /// Its registration, and its connections to controllers and brokers.
+    /// The broker's registration, and its connections to controllers and other brokers.
     pub(crate) cluster: Arc<Member>,
     pub(crate) leaders: Leaders,
     pub(crate) followers: Followers,
-    /// Covers its replicas.
+    /// The memory charge for this broker's replicas.
     pub(crate) replica_charge: Mutex<ReplicaMemory>,
 }
 

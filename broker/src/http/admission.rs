@@ -13,7 +13,7 @@ const GRACE: Duration = Duration::from_millis(100);
 /// How often a waiting connection looks for a silent one.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The place of one connection.
+/// The slot of one connection.
 pub(super) struct Slot {
     opened: Instant,
     has_request: AtomicBool,
@@ -22,7 +22,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// From now on the connection keeps its place.
+    /// Notes that a request has arrived. From now on the connection is not evicted.
     pub(super) fn note_request(&self) {
         self.has_request.store(true, Ordering::Relaxed);
     }
@@ -36,10 +36,10 @@ impl Slot {
     }
 }
 
-/// A fixed number of places.
+/// A fixed number of connection slots.
 pub(super) struct Slots {
     free: Arc<Semaphore>,
-    /// Oldest first.
+    /// The connections that have sent no request, oldest first.
     silent: VecDeque<Weak<Slot>>,
 }
 
@@ -48,7 +48,7 @@ impl Slots {
         Slots { free: Arc::new(Semaphore::new(count)), silent: VecDeque::with_capacity(count) }
     }
 
-    /// Waits for a place. While there is none, closes the oldest connection that has sent no request.
+    /// Waits for a slot. While none is free, closes the oldest connection that has sent no request.
     pub(super) async fn take(&mut self) -> Arc<Slot> {
         loop {
             self.silent

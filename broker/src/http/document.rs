@@ -1,4 +1,5 @@
-//! A text of limited size under a lease: it is leased whole before it is rendered and shrunk to what it takes after.
+//! A text of limited size under a lease. The maximum size is leased before rendering, and the lease then shrinks to
+//! the actual size.
 
 use std::fmt;
 use std::io;
@@ -6,7 +7,7 @@ use std::io;
 use hyper::body::Bytes;
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 
-/// Most bytes of one document: what `/memory` and `/health` name is limited far below it.
+/// The maximum size of one document. The lists in `/memory` and `/health` are limited to far less.
 pub(crate) const MAX_BYTES: usize = 64 * 1024;
 
 /// A text that is being rendered.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::document::Document;
 use crate::broker::Broker;
 
-/// Read-only logs that are named; the rest are counted.
+/// The number of read-only logs that are named. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
 /// Writes the JSON document: `status` is `"ok"`, `"degraded"` (some work is refused) or `"failed"`.

@@ -5,7 +5,7 @@
 //! keeps a lease of its own size until its last byte is sent or its reader is cut off; `/metrics`, which grows with the
 //! partitions, is written piece by piece while it is sent.
 //!
-//! Invariant: whatever clients of this side do, it takes no more than the base term of the plan has for it.
+//! Invariant: whatever its clients do, the HTTP server takes no more memory than the plan's base term provides for it.
 
 mod admission;
 mod cleaner_metrics;
@@ -64,9 +64,9 @@ const CONNECTION_DEADLINE: Duration = Duration::from_secs(15);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a request may wait for the memory of its document.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of a connection's buffer, the least that the library takes; larger headers are refused.
+/// The size of a connection's buffer, which is the smallest that hyper accepts. Larger headers are refused.
 const HEADER_BYTES: usize = 8192;
-/// Rest after the system refused to accept.
+/// How long to pause after `accept` has failed.
 const REST: Duration = Duration::from_millis(100);
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -117,7 +117,8 @@ async fn serve_connection(site: Arc<Site>, stream: TcpStream, peer: SocketAddr, 
         .max_buf_size(HEADER_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let ended = tokio::select! {
-        // First, so that a request that has arrived is seen before its connection is taken for silent.
+        // Poll the connection first, so that a request that has arrived is seen before the connection is treated as
+        // silent.
         biased;
         ended = tokio::time::timeout(CONNECTION_DEADLINE, connection) => ended,
         () = slot.evicted() => return tracing::debug!(%peer, "closed an idle HTTP connection to admit a new one"),
@@ -129,7 +130,7 @@ async fn serve_connection(site: Arc<Site>, stream: TcpStream, peer: SocketAddr, 
     }
 }
 
-/// What is sent: bytes that are there, or pieces as they come.
+/// A response body: either complete bytes, or pieces that are streamed as they are rendered.
 enum Content {
     Whole(Bytes),
     Pieces(mpsc::Receiver<Bytes>),
@@ -212,7 +213,7 @@ async fn metrics(broker: &Arc<Broker>, is_ready: bool) -> Response<Content> {
     let lease = broker.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
     let Ok(Ok(lease)) = tokio::time::timeout(MEMORY_TIMEOUT, lease).await else { return too_many() };
     let (sender, pieces) = mpsc::channel(1);
-    // Ends with the page, or with its reader: sending fails then.
+    // The task ends when the page is complete, or when the client disconnects and sending fails.
     tokio::spawn(metrics_page::render(Arc::clone(broker), is_ready, Page::new(sender, lease)));
     response(StatusCode::OK, PROMETHEUS, Content::Pieces(pieces))
 }

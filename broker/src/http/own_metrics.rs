@@ -14,7 +14,6 @@ use crate::telemetry::times::{TIME_BUCKETS, bucket_us};
 
 type Written = Result<(), Gone>;
 
-/// Writes it.
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     budgets(page, broker).await?;
     pool(page, broker).await?;
@@ -328,7 +327,7 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
     ] {
         page.family(name, help, Kind::Gauge).await?;
         for dir in logs.dirs() {
-            // Offline or gone: another metric reports that.
+            // The directory is offline or gone, which another metric reports.
             let Ok((capacity, free)) = dir.space_bytes() else { continue };
             let path = dir.path().display().to_string();
             page.value(&[("logDirectory", &path)], if is_free { free } else { capacity }).await?;

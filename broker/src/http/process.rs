@@ -6,15 +6,14 @@ use std::io::Read;
 /// Memory of a process as the kernel counts it, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProcessMemory {
-    /// Anonymous memory: what the contract bounds.
+    /// Anonymous memory, which is what `memory.budget.bytes` bounds.
     pub(crate) anonymous: u64,
     /// Pages of files that are mapped or were read through a mapping.
     pub(crate) file: u64,
-    /// Threads.
     pub(crate) threads: u64,
 }
 
-/// Reads `/proc/self/status`; `None` where there is no such thing.
+/// Reads `/proc/self/status`; `None` if it cannot be read.
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
     let mut buffer = [0; 4096];
     let mut file = File::open("/proc/self/status").ok()?;
@@ -32,7 +31,7 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
 /// 6.2; before that the size is 0, and the entries are counted.
 pub(crate) fn open_descriptors() -> Option<u64> {
     match std::fs::metadata("/proc/self/fd").ok()?.len() {
-        // One of them is the listing's own.
+        // One of the entries is the descriptor of the listing itself.
         0 => Some(std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1) as u64),
         count => Some(count),
     }

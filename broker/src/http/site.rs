@@ -25,7 +25,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Stage {
     #[default]
     Starting,
-    /// Its listeners accept clients.
+    /// The server's listeners accept clients.
     Serving,
     Stopping,
 }
@@ -44,7 +44,7 @@ pub(super) struct Site {
     /// Requests that may wait for the broker. The other connections stay free for probes.
     waiting: Semaphore,
     pub(super) failure: Arc<Failure>,
-    /// As `http.listener` names it.
+    /// The host as `http.listener` names it.
     pub(super) host: String,
     pub(super) is_loopback: bool,
 }
@@ -59,7 +59,8 @@ impl Site {
             .await
     }
 
-    /// The broker, for which it waits a while during startup; otherwise the stage in which there is none.
+    /// Returns the broker, waiting a while for it during startup. If there is none, returns the current
+    /// stage.
     pub(super) async fn broker(&self) -> Result<Arc<Broker>, Stage> {
         let is_settled = |state: &State| state.broker.is_some() || state.stage == Stage::Stopping;
         if let Ok(_waiting) = self.waiting.try_acquire() {
@@ -79,7 +80,7 @@ pub(crate) struct HttpServer {
 }
 
 impl HttpServer {
-    /// Without a socket it serves nothing.
+    /// Starts the HTTP server. Without a socket it serves nothing.
     pub(crate) fn start(socket: Option<TcpListener>, host: String, failure: &Arc<Failure>) -> Self {
         let address = socket.as_ref().and_then(|socket| socket.local_addr().ok());
         let has_socket = socket.is_some();

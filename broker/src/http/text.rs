@@ -1,7 +1,7 @@
 //! Prometheus' text format, written piece by piece while it is sent: a page of any length takes a few pieces of memory.
 //!
-//! Method: whoever renders writes into one piece; when it is full it goes to the connection through a channel that holds
-//! one, and the renderer waits until its reader has taken the piece before.
+//! Method: the renderer writes into one piece. A full piece goes to the connection through a channel with a capacity of
+//! one, so the renderer waits until the connection has taken the previous piece.
 
 use std::fmt::{self, Write};
 
@@ -13,7 +13,7 @@ use weir_budget::Lease;
 const PIECE_BYTES: usize = 16 * 1024;
 /// The longest line that is written at once: a label of 249 bytes, escaped, and the rest.
 const MAX_LINE_BYTES: usize = 2048;
-/// Memory of a page: the piece in the making, the one that waits, the one that is sent.
+/// The memory for a page: the piece being written, the piece in the channel, and the piece being sent.
 pub(super) const PAGE_BYTES: u64 = 3 * (PIECE_BYTES + MAX_LINE_BYTES) as u64;
 
 /// Quantiles that the JMX exporter gives for Kafka's histograms.
@@ -41,11 +41,11 @@ impl Kind {
     pub(super) const COUNTER_AND_METER: [Kind; 2] = [Kind::Counter, Kind::Meter];
 }
 
-/// The reader has gone.
+/// The error when the client has disconnected.
 #[derive(Debug)]
 pub(super) struct Gone;
 
-/// A page in the making.
+/// A metrics page that is being written.
 pub(super) struct Page {
     text: String,
     /// `kafka_server_...{`: what lines of the family begin with, its suffix included.
@@ -54,7 +54,7 @@ pub(super) struct Page {
     _lease: Lease,
 }
 
-/// A piece on its way; the bytes keep no more than their own memory.
+/// Takes the text as a piece to send, and leaves an empty buffer. The bytes hold only their own memory.
 fn piece(text: &mut String) -> Bytes {
     let next = String::with_capacity(PIECE_BYTES + MAX_LINE_BYTES);
     Bytes::from(std::mem::replace(text, next).into_bytes())
@@ -67,7 +67,7 @@ impl Page {
         Page { text, name: String::new(), out, _lease: lease }
     }
 
-    /// Sends what has gathered, if it is enough for a piece.
+    /// Sends the accumulated text if it is enough for a piece.
     pub(super) async fn breathe(&mut self) -> Result<(), Gone> {
         if self.text.len() < PIECE_BYTES {
             return Ok(());
@@ -97,7 +97,7 @@ impl Page {
         self.name.clear();
         self.name.push_str(name);
         self.name.push_str(suffix);
-        // A String takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.text, "# HELP {0} {help}.\n# TYPE {0} {kind}", self.name);
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Page {
         self.line("", labels, &[], value).await
     }
 
-    /// Writes a histogram: `buckets` of upper bounds and counts, each of its bucket alone.
+    /// Writes a histogram. `buckets` has each bucket's upper bound and its own, non-cumulative count.
     pub(super) async fn histogram(
         &mut self,
         labels: Labels<'_>,
@@ -151,7 +151,7 @@ impl Page {
         Ok(())
     }
 
-    /// A family of one series without labels.
+    /// Writes a gauge family with one series and no labels.
     pub(super) async fn gauge(
         &mut self,
         name: &str,
@@ -162,7 +162,7 @@ impl Page {
         self.value(&[], value).await
     }
 
-    /// The same for a counter.
+    /// Writes a counter family with one series and no labels.
     pub(super) async fn counter(
         &mut self,
         name: &str,
@@ -173,7 +173,7 @@ impl Page {
         self.value(&[], value).await
     }
 
-    /// The same under both names of [`Kind::COUNTER_AND_METER`].
+    /// Writes one series without labels under both names of [`Kind::COUNTER_AND_METER`].
     pub(super) async fn meter(&mut self, name: &str, help: &str, value: u64) -> Result<(), Gone> {
         for kind in Kind::COUNTER_AND_METER {
             self.family(name, help, kind).await?;
@@ -202,7 +202,7 @@ pub(super) struct Small {
 }
 
 impl Small {
-    /// `value` as text; cut off behind 32 bytes.
+    /// `value` as text, truncated after 32 bytes.
     pub(super) fn of(value: impl fmt::Display) -> Self {
         let mut small = Small::default();
         let _ = write!(small, "{value}");

@@ -7,19 +7,20 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use weir_net::SocketBuffers;
 
-/// Most unsent bytes in a send buffer (`TCP_NOTSENT_LOWAT`), so that a slow reader does not fill it.
+/// The maximum unsent bytes in a send buffer (`TCP_NOTSENT_LOWAT`), so that a slow reader does not fill it.
 const UNSENT_BYTES: u32 = 128 * 1024;
 
 /// Sets the options that an accepted socket does not inherit. The connection works without them.
 pub(crate) fn configure(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let _ = socket.set_tcp_nodelay(true);
-    // With the system's timers, as in Kafka: operators tune those for their load balancers.
+    // Keepalive uses the system's timers, as in Kafka, because operators tune those for their load balancers.
     let _ = socket.set_keepalive(true);
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 
-/// Binds `host`, an address or name; empty for all interfaces, those of both families where the machine has both.
+/// Binds `host`, which is an address or a name. An empty host means all interfaces, both IPv4 and IPv6 if the
+/// machine has both.
 pub(crate) async fn bind(host: &str, port: u16, backlog: i32) -> io::Result<TcpListener> {
     let addresses: Vec<SocketAddr> = match host {
         "" if has_ipv6() => vec![SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))],
@@ -50,7 +51,7 @@ fn bind_address(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     SocketBuffers::prepare_listener(&socket);
     if address.ip() == Ipv6Addr::UNSPECIFIED {
-        // Whatever the system's default is, as Java does.
+        // Accept IPv4 too, regardless of the system's default, as Java does.
         socket.set_only_v6(false)?;
     }
     socket.bind(&address.into())?;

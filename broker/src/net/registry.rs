@@ -1,5 +1,6 @@
-//! Every open connection: who it is, when it last moved, whether it holds leased memory; limits in all, per address and
-//! in a second; and the reaper that cuts off idle ones and, while somebody waits for memory, stalled ones.
+//! The registry of open connections: each one's peer, last activity and leased memory. It enforces the total,
+//! per-address and per-second connection limits. Its reaper closes idle connections and, while others wait for memory,
+//! stalled ones.
 //!
 //! Invariant: a connection is counted from before its task starts until after its last byte of state is dropped.
 
@@ -26,10 +27,10 @@ const KEPT_ENTRIES: usize = 1024;
 /// Why a connection was refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    /// As many are open as may be in all.
+    /// The limit on all connections is reached.
     #[error("{}", .1.explain(*.0))]
     InAll(u32, Bound),
-    /// As many are open from this address as may be.
+    /// The limit on connections from this address is reached.
     #[error("max.connections.per.ip or its overrides = {0}")]
     PerAddress(u32),
     #[error("the memory pool is full; raise memory.budget.bytes")]
@@ -78,7 +79,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) per_address: u32,
     /// `max.connections.per.ip.overrides`.
     pub(crate) overrides: HashMap<IpAddr, u32>,
-    /// `max.connection.creation.rate`, in a second.
+    /// `max.connection.creation.rate`, per second.
     pub(crate) rate: u32,
 }
 
@@ -112,12 +113,12 @@ impl Allowance {
 struct Entry {
     state: Arc<ConnectionState>,
     task: Option<Task>,
-    /// The charge for its principal.
+    /// The bytes charged for the connection's principal.
     principal_bytes: u32,
     software: Place,
 }
 
-/// What happened on one listener.
+/// The connection rates of one listener.
 #[derive(Debug, Default)]
 pub(crate) struct ListenerRates {
     pub(crate) opened: Rate,
@@ -133,9 +134,9 @@ struct Open {
     entries: HashMap<u64, Entry>,
     per_address: HashMap<IpAddr, u32>,
     software: SoftwareTable,
-    /// By listener.
+    /// The rates, indexed by listener.
     rates: Vec<Arc<ListenerRates>>,
-    /// All were ended, and so is whatever was accepted at that moment.
+    /// Set once all connections have been closed. A connection that was being accepted at that moment is closed too.
     is_closed: bool,
 }
 
@@ -185,7 +186,7 @@ impl Registry {
         })
     }
 
-    /// Other limits hold for new connections from now on; those that are open stay.
+    /// Sets the limits for new connections. Open connections stay open.
     pub(crate) fn set_limits(&self, limits: ConnectionLimits) {
         *self.limits.write() = limits;
     }
@@ -196,7 +197,7 @@ impl Registry {
         self.allowance.lock().pause(rate, now)
     }
 
-    /// Counts a new connection in, unless a limit is reached.
+    /// Registers a new connection, unless a limit is reached.
     pub(crate) fn register(
         self: &Arc<Self>,
         peer: SocketAddr,
@@ -212,7 +213,7 @@ impl Registry {
         if open.entries.len() >= in_all as usize {
             return Err(Refused::InAll(in_all, bound));
         }
-        // Looked at before an entry is made: an address without connections leaves nothing behind.
+        // Check before creating an entry, so that an address without connections leaves nothing in the table.
         if open.per_address.get(&address).copied().unwrap_or(0) >= per_address {
             return Err(Refused::PerAddress(per_address));
         }
@@ -271,7 +272,8 @@ impl Registry {
         let is_closed = open.is_closed;
         match open.entries.get_mut(&id) {
             Some(entry) if !is_closed => entry.task = Some(task),
-            // It has ended already, or does so now. A task that ends may come back here.
+            // The connection has already ended, or ends now. Release the lock first, because a task that ends may call
+            // back into the registry.
             _ => {
                 drop(open);
                 drop(task);
@@ -289,7 +291,7 @@ impl Registry {
         (self.stalled.load(Ordering::Relaxed), self.idled.load(Ordering::Relaxed))
     }
 
-    /// Most connections open at once.
+    /// The maximum number of open connections.
     pub(crate) fn limit(&self) -> u32 {
         self.limits.read().in_all
     }
@@ -362,7 +364,7 @@ impl Registry {
         let mut open = self.open.lock();
         for entry in open.entries.values_mut() {
             let state = &entry.state;
-            // Its task ends as soon as it has a turn.
+            // The connection's task ends as soon as it is next scheduled.
             if state.is_given_up() && state.is_awaiting() {
                 continue;
             }
@@ -405,7 +407,7 @@ impl Drop for Registered {
         let entry = open.entries.remove(&self.state.id);
         open.software.leave(entry.as_ref().map_or(Place::Unknown, |it| it.software));
         open.rates(self.state.listener).closed.inc_by(1);
-        // A table keeps its capacity while there are many; after a flood it is given back.
+        // The tables keep their capacity while there are many connections, and release it after a flood.
         if open.entries.capacity() > KEPT_ENTRIES && open.entries.len() < open.entries.capacity() / 8 {
             let keep = (2 * open.entries.len()).max(KEPT_ENTRIES / 2);
             open.entries.shrink_to(keep);

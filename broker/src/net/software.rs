@@ -8,7 +8,7 @@ const TEXT_BYTES: usize = 40;
 /// A connection's place in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Place {
-    /// It has announced nothing.
+    /// The connection has announced no software.
     #[default]
     Unknown,
     /// The table was full.

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use weir_budget::{Budget, Holder, Lease};
 use weir_net::tls::{TlsConfigError, TlsSettings};
 
-/// The copies of a store while it is decoded.
+/// The memory per byte of a store, for the copies that exist while it is decoded.
 const LOADING_BYTES_PER_BYTE: u64 = 8;
 
 /// Settings and their files. Files are distinguished by inode, size and change time, so links may be replaced.

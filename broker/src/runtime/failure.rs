@@ -1,8 +1,8 @@
 //! Panics: most end only one connection or command, but one in an essential task stops the server.
 //!
-//! A panic in a request's handler ends its connection, one in a command's decision is that command's error. One in a part
-//! that the whole server needs (the controller, an accept loop, a background task) ends the server: half of one is worse
-//! than none, for nobody restarts it.
+//! A panic in a request handler closes its connection, and a panic in a controller decision becomes that command's error.
+//! A panic in a component that the whole server needs (the controller, an accept loop, a background task) stops the
+//! server, because nothing would restart a server that half works.
 
 use std::any::Any;
 use std::panic::PanicHookInfo;
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 /// Panics of this process since [`log_panics`].
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
-/// From now on each panic of the process is counted, and is a line of the log instead of text on standard error.
+/// Installs a panic hook that counts each panic of the process, and writes it to the log instead of standard error.
 pub fn log_panics() {
     std::panic::set_hook(Box::new(|info: &PanicHookInfo<'_>| {
         PANICS.fetch_add(1, Ordering::Relaxed);
@@ -44,7 +44,7 @@ pub(crate) fn panics() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
 
-/// Whether a part has failed without which the server must not go on.
+/// Records whether an essential component of the server has failed.
 #[derive(Debug, Default)]
 pub(crate) struct Failure {
     part: OnceLock<&'static str>,
@@ -52,7 +52,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Notes that `part` is gone; only the first counts.
+    /// Records that `part` has failed. Only the first failure is kept.
     pub(crate) fn note(&self, part: &'static str) {
         if self.part.set(part).is_ok() {
             tracing::error!("{part} has failed; shutting down the server");
@@ -65,7 +65,7 @@ impl Failure {
         self.part.get().copied()
     }
 
-    /// Waits until one has.
+    /// Waits until a part has failed, and returns its name.
     pub(crate) async fn wait(&self) -> &'static str {
         loop {
             if let Some(part) = self.part() {

@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 use weir_budget::{Budget, BudgetError, Holder, Lease};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A Produce response of this size has about 2,000 partitions.
+/// A request that holds this many bytes counts as a large holder. A Produce response of this size has about 2,000
+/// partitions.
 const LARGE_HOLDER_BYTES: u64 = 64 << 10;
 const LARGE_HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
@@ -32,7 +33,8 @@ pub(crate) async fn lease_or_retry(
     }
 }
 
-/// For a request that may already hold part of the budget: such requests could wait for each other forever.
+/// Leases with a timeout, for a request that may already hold part of the budget. Without the timeout, such requests could
+/// wait for each other forever.
 pub(crate) fn lease_with_timeout(
     budget: &Budget,
     bytes: u64,

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 /// The memory that this process can have at most.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryLimit {
-    /// How much.
     pub(crate) bytes: u64,
     /// Where the limit comes from.
     pub(crate) of: &'static str,
@@ -52,8 +51,8 @@ fn limits_below(root: &Path) -> Vec<(MemoryLimit, u64)> {
     machine.into_iter().chain(grouped).collect()
 }
 
-/// The limits of a group and of the groups around it. Inside a container the path may be one of the host, which is not
-/// there: the mount itself is the group then.
+/// The limits of a cgroup and of its ancestors. Inside a container, the path may be a host path that does not exist
+/// there. The mount point itself is then the cgroup.
 fn limits_of_group(mount: &Path, path: &str, [limit, usage]: [&str; 2]) -> Vec<(MemoryLimit, u64)> {
     let read = |group: &Path, file| read_to_string(mount.join(group).join(file)).ok()?.trim().parse().ok();
     let of = |group| {
@@ -81,7 +80,7 @@ fn missing_mount_in(fstab: &str, mounted: &str, path: &Path) -> Option<PathBuf> 
         .find(|point| !mounted.contains(point))
 }
 
-/// A path as both tables write it: what would part the fields is `\\` and three octal digits.
+/// Decodes a path from either table, in which a field separator is written as `\\` and three octal digits.
 fn unescaped(field: &str) -> PathBuf {
     let mut path = String::new();
     let mut rest = field;

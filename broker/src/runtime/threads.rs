@@ -6,12 +6,13 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::plan::Layout;
 
-/// Tasks that a thread of the runtime runs before it looks at the sockets again. A task may hold its thread for about a
-/// millisecond, the time that a batch of 1 MiB takes into the page cache: after so many of them a small request should
-/// not have waited longer than a few milliseconds. The runtime's own default is 61.
+/// The number of tasks that a worker runs before it polls the sockets again. A task may hold its thread for about a
+/// millisecond, which is the time to write a batch of 1 MiB into the page cache. With this interval, a small request
+/// should wait no more than a few milliseconds. Tokio's default is 61.
 const EVENT_INTERVAL: u32 = 5;
 
-/// The runtime that a server of this plan runs on. Work that blocks beyond the plan's threads waits for one of them.
+/// Builds the Tokio runtime for a server with this plan. Blocking work beyond the plan's thread count waits for a free
+/// thread.
 ///
 /// # Errors
 /// The operating system's error if a thread cannot be started.

@@ -30,7 +30,7 @@ fn note_yield(context: &Context<'_>) {
     }
 }
 
-/// Lets other tasks run. The caller goes on even if one of them blocks this worker.
+/// Lets other tasks run. The caller continues even if one of them blocks this worker.
 pub(crate) async fn yield_now() {
     std::future::poll_fn(|context| {
         note_yield(context);
@@ -66,7 +66,7 @@ impl<F: Future> Future for Watched<F> {
     }
 }
 
-/// Its thread ends when this is dropped.
+/// The handle of the watchdog thread. Dropping it ends the thread.
 pub(crate) struct Watchdog {
     _running: mpsc::Sender<()>,
 }
@@ -81,7 +81,7 @@ impl Watchdog {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let yielded = std::mem::take(&mut *YIELDED.lock());
                 yielded.into_iter().for_each(Waker::wake);
-                // They must not pile up while all workers are stuck.
+                // The empty tasks must not pile up while all workers are stuck.
                 if last.is_finished() && is_any_worker_busy(&runtime) {
                     last = runtime.spawn(async {});
                 }
@@ -167,7 +167,7 @@ mod tests {
             runtime.spawn(echo);
             peers.push(peer);
         }
-        // Until all workers are at rest: one that is about to look at the sockets would do so again.
+        // Wait until all workers are idle, because one that is about to poll the sockets would poll them again.
         std::thread::sleep(Duration::from_millis(200));
         peers[0].write_all(&[1]).unwrap();
         // Alone on the socket's worker: nothing else makes the runtime wake another one.

@@ -16,7 +16,7 @@ use crate::telemetry::Telemetry;
 
 /// The tracing target of the audit log.
 const AUDIT: &str = "weir::audit";
-/// Most bytes of a client's text in one field of the audit log.
+/// The maximum bytes of a client's text in one field of the audit log.
 const LOGGED_BYTES: usize = 256;
 
 /// An `authorized_operations` field that the client did not ask for.
@@ -179,7 +179,7 @@ impl Access {
 
     /// Whether the client may do `operation` on at least one topic.
     pub(crate) fn allows_on_some_topic(&self, operation: Operation) -> bool {
-        // Kafka asks for this name first, which decides where `allow.everyone.if.no.acl.found` is set.
+        // Kafka checks this topic name first, which decides the result if `allow.everyone.if.no.acl.found` is set.
         self.0.as_ref().is_none_or(|client| {
             client.allows(operation, Resource::Topic("hardcode"))
                 || client.policy.acls.allows_on_some_topic(client.requester(), operation)

@@ -22,7 +22,8 @@ use crate::runtime::now_ms;
 use crate::telemetry::Telemetry;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A failed reload is repeated after this even without a change: a certificate can become valid, and memory free.
+/// A failed reload is retried after this time even without a change, because a certificate can become valid and memory can
+/// become free.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 const EXPIRY_WARNING_SECONDS: i64 = 7 * 24 * 3600;
 const EXPIRY_WARNING_EVERY: Duration = Duration::from_secs(6 * 3600);
@@ -172,7 +173,7 @@ impl TlsListener {
 
 /// The TLS side of a server with at least one such listener.
 pub(crate) struct Tls {
-    /// By the listener's index.
+    /// The TLS state by listener index. `None` for a listener without TLS.
     listeners: Vec<Option<TlsListener>>,
     pub(crate) acceptor: Acceptor,
     budgets: TlsBudgets,
@@ -251,7 +252,7 @@ impl Tls {
         Ok(())
     }
 
-    /// Runs the handshake if the connection's listener uses TLS. Returns whether the connection may go on.
+    /// Runs the handshake if the connection's listener uses TLS. Returns whether the connection may continue.
     pub(crate) async fn handshake(
         &self,
         receiver: &Receiver,
@@ -336,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_handshake_before_its_admission_fits_in_the_buffer_that_its_connection_does_not_use_yet() {
-        /// Its entry in the acceptor's half-full tree.
+        /// The memory for a handshake's entry in the acceptor's half-full tree.
         const ENTRY_BYTES: usize = 96;
         let future = size_of_handshake(Tls::handshake);
         assert!(future + ENTRY_BYTES <= weir_net::SMALL_BYTES, "{future}");

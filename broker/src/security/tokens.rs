@@ -10,7 +10,7 @@ use weir_net::sasl::delegation::TokenKey;
 use crate::cluster::quorum::ControllerHandle;
 use crate::runtime::now_ms;
 
-/// `None` disables delegation tokens.
+/// The key for delegation tokens, or `None` if they are disabled.
 pub(crate) fn key(config: &BrokerConfig) -> Option<TokenKey> {
     let secret = config
         .get(keys::DELEGATION_TOKEN_SECRET_KEY)

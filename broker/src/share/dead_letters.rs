@@ -1,4 +1,5 @@
-//! Dead-letter topics (KIP-1191): one record for each that a share group rejects or has delivered too often.
+//! Dead-letter topics (KIP-1191): one dead letter for each record that a share group rejects or has delivered too
+//! often.
 //!
 //! As in Kafka, a dead letter may be written twice, and its record is archived also if it cannot be written.
 
@@ -27,13 +28,15 @@ use crate::runtime::task::block_in_place;
 
 const TOPIC_CONFIG: &str = "errors.deadletterqueue.group.enable";
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// After that, dead letters go without the copy of their records, and after twice that they are given up.
+/// After failing for this long, dead letters are written without a copy of their records. After twice as long, they
+/// are dropped.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A batch takes no further record at this size.
 const BATCH_BYTES: usize = 64 * 1024;
-/// An attempt while it waits for a connection or for replication. A slow topic can make one wait in each partition.
+/// The memory for an attempt while it waits for a connection or for replication. A slow topic can make one wait in
+/// each partition.
 const WAITING_BYTES: u64 = 1536;
-/// The future that builds and sends a batch, with its request.
+/// The memory for the future that builds and sends a batch, with its request.
 const WRITING_BYTES: u64 = 16 * 1024;
 
 enum Failure {
@@ -234,11 +237,11 @@ async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure>
     Err("the topic could not be created".into())
 }
 
-/// A batch of dead letters in the making.
+/// A batch of dead letters that is being built.
 struct Letters<'a> {
     leader: &'a ShareLeader,
     source: &'a Partition,
-    /// The offsets that have none yet.
+    /// The offsets that have no dead letter yet.
     rest: StateBatch,
     cause: &'static str,
     batch: BatchBuilder,

@@ -17,13 +17,13 @@ use crate::replica::remote::find_timestamp;
 use crate::replica::share::{PartitionId, Session, ShareLeader, ShareLeaders};
 use crate::runtime::now_ms;
 
-/// No lock is shorter, so the timer need not hear of new ones.
+/// No record lock is shorter than this, so the timer need not be notified of new locks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// What Tokio adds to a future.
 const TASK_BYTES: usize = 512;
 
-/// The share partition of a partition that is led here under an epoch; `None` without memory.
+/// Opens the share partition of a partition that this broker leads. Returns `None` if no memory is available.
 pub(crate) fn open(
     broker: &Arc<Broker>,
     session: &Session,
@@ -55,7 +55,7 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         Err(code) = persist(&broker, &leader) => code,
         Err(_) = expire_locks(&broker, &leader) => return,
         Err(_) = dead_letters::run(&broker, &leader) => return,
-        // No version is that high, so this ends when it is closed.
+        // No version is that high, so this ends when the share partition is closed.
         _ = leader.written(u64::MAX) => return,
     };
     let is_fenced = matches!(
@@ -113,7 +113,7 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
     }
 }
 
-/// Returns the state epoch.
+/// Loads the share partition's state from the share coordinator, and returns the state epoch.
 async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
     loop {
         let mut stored =

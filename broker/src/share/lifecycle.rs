@@ -15,7 +15,7 @@ use crate::coordinators::groups::{Groups, Slot};
 use crate::coordinators::share::{CONCURRENT_CALLS, SHARE_STATE_TOPIC, ShareStates};
 use crate::replica::share::PartitionId;
 
-/// A partition in the lists of commands and outcomes.
+/// The memory for one partition in the lists of commands and outcomes.
 const PARTITION_BYTES: usize = 256;
 
 /// The memory for commands to the share coordinator. Deletions must work while the share budget is full.
@@ -38,7 +38,7 @@ pub(crate) struct Initialization {
 }
 
 impl Initialization {
-    /// The first one creates `__share_group_state`.
+    /// Prepares an initialization. The first initialization creates `__share_group_state`.
     pub(crate) async fn prepare(
         broker: &Broker,
         slot: Arc<Slot>,

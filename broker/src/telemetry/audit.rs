@@ -1,4 +1,4 @@
-//! The log's record of administrative changes. Unlike complaints, these lines are never suppressed.
+//! The log's record of administrative changes. Unlike warnings about clients, these lines are never suppressed.
 
 use std::net::IpAddr;
 

@@ -24,7 +24,7 @@ pub(crate) struct Point {
 
 #[derive(Debug)]
 pub(crate) struct History {
-    /// Oldest first.
+    /// One ring for each range, with the oldest point first.
     rings: [VecDeque<Point>; Range::ALL.len()],
 }
 
@@ -50,7 +50,7 @@ impl History {
         }
     }
 
-    /// Oldest first.
+    /// The points of a range, oldest first.
     pub(crate) fn points(&self, range: Range) -> Vec<Point> {
         self.rings[range as usize].iter().copied().collect()
     }

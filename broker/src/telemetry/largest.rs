@@ -24,11 +24,12 @@ pub(crate) const MIN_BYTES: usize = 1024;
 pub(crate) const COUNTED_BYTES: usize = 256 * 1024;
 /// Longer client ids and principals are truncated.
 pub(crate) const NAME_BYTES: usize = 128;
-/// Kafka's limit.
+/// Kafka's limit on the length of a topic name.
 const TOPIC_BYTES: usize = 249;
-/// Rows of one period: of received requests, and of failed ones.
+/// The maximum rows of one period, for received requests and for failed requests.
 const MAX_ROWS: [usize; 2] = [24, 12];
-/// A row whose sender has the longest names and is shared with no other row, with the allocator's rounding.
+/// The memory for a row whose sender has the longest names and is shared with no other row, including the allocator's
+/// rounding.
 const ROW_BYTES: usize = size_of::<Row>()
     + (size_of::<Sender>() + 2 * size_of::<usize>()).next_multiple_of(16)
     + 2 * NAME_BYTES
@@ -59,12 +60,12 @@ pub(crate) struct Observation<'a> {
     pub(crate) client_id: &'a str,
     pub(crate) principal: &'a str,
     pub(crate) address: IpAddr,
-    /// Empty if there is none, or if it is not known.
+    /// The topic, or an empty string if there is none or it is not known.
     pub(crate) topic: &'a str,
     pub(crate) request_bytes: u32,
     /// 0 if there is no batch.
     pub(crate) batch_bytes: u32,
-    /// Wall clock.
+    /// The wall-clock time of the request.
     pub(crate) time_ms: i64,
 }
 
@@ -107,7 +108,7 @@ pub(crate) struct Sizes {
     pub(crate) largest_at_ms: i64,
     /// Requests of at least [`Sizes::count_min_bytes`]. Counting all would hide how rare the large ones are.
     pub(crate) count: u64,
-    /// When the last of those came.
+    /// When the last counted request arrived.
     pub(crate) last_at_ms: i64,
 }
 
@@ -181,7 +182,7 @@ impl Ranking {
 /// The two periods of a range. Each has the rankings of [`MAX_ROWS`].
 #[derive(Debug, Default)]
 struct Periods {
-    /// Of the current period, counted from startup.
+    /// The number of the current period, counted from startup.
     number: u32,
     previous: [Ranking; 2],
     current: [Ranking; 2],
@@ -196,13 +197,13 @@ struct Table {
 /// What was recorded for one range.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// The start of the time that it covers, in seconds since startup.
+    /// The start of the time that the report covers, in seconds since startup.
     pub(crate) since_uptime_seconds: u32,
     pub(crate) received: Ranking,
     pub(crate) failed: Ranking,
 }
 
-/// In a cache line of its own, since every request reads it.
+/// The size from which a request is recorded. It has its own cache line, because every request reads it.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Threshold(AtomicUsize);

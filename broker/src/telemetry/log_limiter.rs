@@ -12,7 +12,7 @@ use crate::telemetry::metrics::LIMITS;
 const PER_WINDOW: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// The complaints about each of the server's limits.
+/// One log limiter for each of the server's limits.
 #[derive(Debug)]
 pub(crate) struct LimitLog([LogLimiter; LIMITS.len()]);
 
@@ -30,7 +30,7 @@ impl LimitLog {
     }
 }
 
-/// One kind of complaint.
+/// Rate-limits one kind of log line.
 #[derive(Debug)]
 pub(crate) struct LogLimiter {
     window: Mutex<(Instant, u32)>,
@@ -38,12 +38,11 @@ pub(crate) struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// Nothing is logged yet.
     pub(crate) fn new() -> Self {
         LogLimiter { window: Mutex::new((Instant::now(), 0)), suppressed: AtomicU64::new(0) }
     }
 
-    /// Whether the next one may be logged; the number is how many were suppressed since the last one.
+    /// Returns `Some` if the next line may be logged, with the number of lines suppressed since the last logged one.
     pub(crate) fn allow(&self) -> Option<u64> {
         self.allow_at(Instant::now())
     }

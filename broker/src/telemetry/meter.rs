@@ -29,12 +29,12 @@ pub(crate) struct Sample {
 /// What one client used recently. Quotas are amounts per second.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    /// Oldest first. They start at least a window apart, so at most `Windows::count` are live.
+    /// The samples, oldest first. They start at least a window apart, so at most `Windows::count` are live.
     samples: VecDeque<Sample>,
-    /// Of a token bucket: the tokens missing from a full one, as of `spent_at_ms`.
+    /// In a token bucket, the tokens missing from a full bucket as of `spent_at_ms`.
     spent: f64,
     spent_at_ms: u64,
-    /// From this time on it equals a new meter.
+    /// From this time on, the meter is equivalent to a new one.
     pub(crate) expires_ms: u64,
 }
 

@@ -1,9 +1,9 @@
 //! Counters of the data path, of requests by API, of topics, and of limits that were reached: what
 //! `http/metrics_page.rs` renders besides the budgets.
 //!
-//! Invariant: nothing here is labelled by what a client names, but for topics, whose counters are a part of the topic
-//! and go with it. The number of the others is bounded by the code: supported APIs and their versions, Kafka's error codes,
-//! the properties of [`LIMITS`].
+//! Invariant: nothing here is labelled by a name that a client chooses, except topics, whose counters are part of the topic
+//! and are deleted with it. The number of other series is bounded by the code: supported APIs and their versions, Kafka's
+//! error codes, and the properties of [`LIMITS`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,20 +19,20 @@ use super::quorum::ControllerMetrics;
 use super::replication::ReplicationMetrics;
 use super::times::Times;
 
-/// What goes in and out: of one topic, and of all.
+/// The traffic counters of one topic, or of all topics.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub(crate) messages_in: Counter,
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
     pub(crate) bytes_rejected: Counter,
-    /// Batches that came, the refused ones included.
+    /// Batches received, including refused ones.
     pub(crate) produces: Counter,
     pub(crate) failed_produces: Counter,
     /// Reads of partitions, the failed ones included.
     pub(crate) fetches: Counter,
     pub(crate) failed_fetches: Counter,
-    /// Of a topic: the traffic of all topics.
+    /// In a topic's counters, a reference to the counters of all topics.
     total: OnceLock<Arc<Traffic>>,
 }
 
@@ -84,7 +84,7 @@ pub(crate) const LIMITS: &[&str] = &[
 /// All counters of the server.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    /// Of all topics, deleted ones included.
+    /// The traffic of all topics, including deleted ones.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) produce_batches: Counter,
     pub(crate) invalid_crc: Counter,
@@ -94,25 +94,25 @@ pub(crate) struct Metrics {
     pub(crate) connections_accepted: Counter,
     pub(crate) connections_refused: Counter,
     pub(crate) foreign_protocols: Counter,
-    /// Fetch requests whose wait ended with its time.
+    /// Fetch requests whose wait timed out.
     pub(crate) expired_fetches: Counter,
     /// Fetch requests that wait now.
     pub(crate) waiting_fetches: AtomicU64,
     pub(crate) replication: ReplicationMetrics,
-    /// Most anonymous memory seen by a sample, bytes.
+    /// The peak of the sampled anonymous memory, in bytes.
     peak_rss_anon: AtomicU64,
-    /// The latest sample.
+    /// The latest sample of anonymous memory, in bytes.
     rss_anon: AtomicU64,
     /// Requests by API.
     pub(crate) apis: Apis,
     /// Operations that the authorizer denied.
     pub(crate) denials: Counter,
     limits: [AtomicU64; LIMITS.len()],
-    /// The idle part of the runtime's threads lately, in thousandths.
+    /// The recent idle fraction of the runtime's threads, in thousandths.
     pub(crate) idle_thousandths: AtomicU64,
-    /// Its moving average over one minute, in millionths.
+    /// The one-minute moving average of the idle fraction, in millionths.
     pub(crate) idle_minute_millionths: AtomicU64,
-    /// Of a standalone server.
+    /// The metrics of a standalone server's controller.
     pub(crate) controller: ControllerMetrics,
     /// Records in batches that were recompressed for their topic.
     pub(crate) converted_records: Counter,
@@ -137,7 +137,7 @@ impl Metrics {
         Metrics { apis: Apis::new(apis), ..Metrics::default() }
     }
 
-    /// A fetch that waits from now on.
+    /// Counts a fetch as waiting until the result is dropped.
     pub(crate) fn waiting_fetch(&self) -> WaitingFetch<'_> {
         self.waiting_fetches.fetch_add(1, Ordering::Relaxed);
         WaitingFetch(self)
@@ -204,13 +204,13 @@ impl Metrics {
 /// The parts of the time that a request took, in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Took {
-    /// Until it was whole: for its bytes, and for memory.
+    /// The time until the request was fully received, spent waiting for its bytes and for memory.
     pub(crate) queue_us: u32,
-    /// While it was worked on.
+    /// The time spent processing the request.
     pub(crate) local_us: u32,
-    /// While it waited for others: for records, for members.
+    /// The time spent waiting for others, such as for records or for group members.
     pub(crate) remote_us: u32,
-    /// While its response was sent.
+    /// The time spent sending the response.
     pub(crate) send_us: u32,
 }
 
@@ -218,7 +218,7 @@ pub(crate) struct Took {
 #[derive(Debug, Default)]
 pub(crate) struct Apis {
     rows: Vec<Api>,
-    /// On a cluster member, the fetches of consumers and of followers again.
+    /// On a cluster member, Fetch requests are counted again here, split into consumers and followers.
     fetches: Vec<Api>,
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
 }
@@ -226,7 +226,6 @@ pub(crate) struct Apis {
 /// Requests of one API.
 #[derive(Debug)]
 pub(crate) struct Api {
-    /// Which.
     pub(crate) key: ApiKey,
     name: &'static str,
     first_version: i16,
@@ -234,9 +233,9 @@ pub(crate) struct Api {
     /// Requests that ended their connection: malformed, refused for good, or cut off.
     pub(crate) ended: AtomicU64,
     without_error: AtomicU64,
-    /// From a request's header to the last byte of its response.
+    /// The time from a request's header to the last byte of its response.
     pub(crate) total: Times,
-    /// The parts of that, in the order of [`Took`].
+    /// The parts of `total`, in the order of [`Took`].
     pub(crate) parts: [Times; 4],
 }
 

@@ -43,11 +43,11 @@ pub(crate) struct Telemetry {
     pub(crate) client_log: LogLimiter,
     pub(crate) storage_log: LogLimiter,
     pub(crate) group_log: LogLimiter,
-    /// Failed SASL logins.
+    /// Limits the log lines about failed SASL logins.
     pub(crate) login_log: LogLimiter,
-    /// Changes of the ISR.
+    /// Limits the log lines about ISR changes.
     pub(crate) change_log: LogLimiter,
-    /// Denied requests.
+    /// Limits the log lines about denied requests.
     pub(crate) audit_log: LogLimiter,
     limit_log: LimitLog,
     /// When each property last refused new state.

@@ -14,7 +14,7 @@ pub(crate) struct ControllerMetrics {
     commit_us: Rate,
     /// How long commands waited for the controller's thread.
     pub(crate) queue_times: Times,
-    /// How long it worked on them.
+    /// How long the controller's thread worked on commands.
     pub(crate) processing_times: Times,
 }
 
@@ -26,7 +26,7 @@ impl ControllerMetrics {
         self.commit_us.inc_by(took.as_micros() as u64);
     }
 
-    /// As in Kafka, NaN without a recent commit.
+    /// The recent average commit latency. As in Kafka, it is NaN without a recent commit.
     pub(crate) fn average_commit_ms(&self) -> f64 {
         match self.commits.recent() {
             0 => f64::NAN,

@@ -12,7 +12,7 @@ pub(crate) enum Range {
 impl Range {
     pub(crate) const ALL: [Range; 4] = [Range::TenMinutes, Range::Hour, Range::Day, Range::Week];
 
-    /// Its name in a URL.
+    /// The range's name in a URL.
     pub(crate) fn name(self) -> &'static str {
         ["10m", "1h", "24h", "7d"][self as usize]
     }

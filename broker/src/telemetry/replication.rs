@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::counter::Counter;
 use super::rate::Rate;
 
-/// All stay 0 on a standalone server.
+/// The replication counters. All stay 0 on a standalone server.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationMetrics {
     /// ISR changes of this leader that the controller accepted.
@@ -84,7 +84,7 @@ impl FetcherStatus {
 pub(crate) struct Waiting(Arc<()>);
 
 impl Waiting {
-    /// Counts one more until the result is dropped.
+    /// Counts one more waiting request until the result is dropped.
     pub(crate) fn enter(&self) -> Arc<()> {
         Arc::clone(&self.0)
     }

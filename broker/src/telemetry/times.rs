@@ -11,8 +11,8 @@ pub(crate) fn bucket_us(index: usize) -> u64 {
     128 << index
 }
 
-/// Times of one kind: since startup, and of the present minute and the one before it. What a short time counts in lies
-/// together: each request notes several.
+/// A histogram of durations: since startup, and for the current and the previous minute. The counters that a short
+/// duration updates are adjacent in memory, because each request records several durations.
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
 pub(crate) struct Times {
@@ -28,7 +28,7 @@ struct Bucket {
 }
 
 impl Times {
-    /// Counts one.
+    /// Records one duration.
     pub(crate) fn note(&self, took: Duration) {
         let us = took.as_micros() as u64;
         let bucket = (0..TIME_BUCKETS).find(|index| us <= bucket_us(*index)).unwrap_or(TIME_BUCKETS);
@@ -50,7 +50,7 @@ impl Times {
         (self.counts(|bucket| bucket.all.load(Ordering::Relaxed)), self.sum_us.load(Ordering::Relaxed))
     }
 
-    /// How many there were since startup.
+    /// The number of durations recorded since startup.
     pub(crate) fn count(&self) -> u64 {
         self.since_start().0.iter().sum()
     }

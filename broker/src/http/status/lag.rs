@@ -21,7 +21,7 @@ use crate::telemetry::largest::{NAME_BYTES, truncated};
 /// One group's offsets of one topic.
 #[derive(Default)]
 struct Lag {
-    /// With a committed offset.
+    /// The number of partitions with a committed offset.
     partitions: u32,
     unknown_partitions: u32,
     sum: u64,

@@ -12,13 +12,14 @@ use weir_rpc::{Connection, Sent};
 use super::{Dialer, Endpoint, PeerError, PeerRequest, within};
 use crate::runtime::lease_or_retry;
 
-/// The socket, the peer's versions, the small read buffer, and [`INCLUDED_BYTES`].
+/// The memory for the socket, the peer's versions, the small read buffer, and [`INCLUDED_BYTES`].
 pub(super) const CONNECTION_BYTES: u64 = 6 * 1024;
 /// A message up to this size needs no lease, so a heartbeat never waits for memory.
 const INCLUDED_BYTES: usize = 2 * 1024;
 /// A request's size and header, with the longest client id that a dialer makes.
 const HEADER_BYTES: usize = 128;
-/// What is leased first for a response and its decoded form, for each byte on the wire. It grows if that is too little.
+/// The bytes first leased for a response and its decoded form, per byte on the wire. The lease grows if that is too
+/// little.
 const LEASED_PER_BYTE: usize = 3;
 const REBALANCE_EVERY: Duration = Duration::from_millis(250);
 
@@ -43,7 +44,7 @@ impl<T> DerefMut for PeerResponse<T> {
     }
 }
 
-/// After an error or a cancelled call, drop it: a response may still be on its way.
+/// A connection to a peer. Drop it after an error or a cancelled call, because a response may still be on its way.
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     raw: Connection,

@@ -16,7 +16,7 @@ use crate::plan::Memory;
 use crate::runtime::lease_or_retry;
 use crate::telemetry::quorum::ChannelMetrics;
 
-/// Clones share the credentials.
+/// Opens connections to one listener of other nodes. Clones share the credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     shared: Arc<Shared>,
@@ -38,7 +38,8 @@ struct Shared {
 }
 
 impl Dialer {
-    /// For the inter-broker listener. It reads the TLS stores, which blocks. An error names the property to change.
+    /// Creates a dialer for the inter-broker listener. It reads the TLS stores, which blocks. An error names the
+    /// property to change.
     pub(crate) fn inter_broker(
         config: &BrokerConfig,
         memory: &Memory,
@@ -54,7 +55,7 @@ impl Dialer {
         Ok(Self::new(config, memory, security, &memory.peers, &memory.replication, Some(sockets)))
     }
 
-    /// For the first of `controller.listener.names`; otherwise like [`Dialer::inter_broker`].
+    /// Creates a dialer for the first of `controller.listener.names`; otherwise like [`Dialer::inter_broker`].
     pub(crate) fn controller(config: &BrokerConfig, memory: &Memory) -> Result<Self, String> {
         let listener =
             controller_listener(config).ok_or("controller.listener.names names no known listener")?;
@@ -85,17 +86,18 @@ impl Dialer {
         Self { shared: Arc::new(shared), client_id, messages: messages.clone(), metrics: None }
     }
 
-    /// Its connections have the client id `broker-<node.id>-<purpose>`.
+    /// A dialer whose connections have the client id `broker-<node.id>-<purpose>`.
     pub(crate) fn named(&self, purpose: &str) -> Self {
         Self { client_id: format!("broker-{}-{purpose:.64}", self.shared.node_id).into(), ..self.clone() }
     }
 
-    /// Its connections lease their messages from `budget`. Requests on behalf of clients must not use a reserve.
+    /// A dialer whose connections lease their messages from `budget`. Requests on behalf of clients must not use a
+    /// reserve.
     pub(crate) fn charging(&self, budget: &Budget) -> Self {
         Self { messages: budget.clone(), ..self.clone() }
     }
 
-    /// Its connections count their requests and responses, except those of the login.
+    /// A dialer whose connections count their requests and responses, except those of the login.
     pub(crate) fn counting(self, metrics: &Arc<ChannelMetrics>) -> Self {
         Self { metrics: Some(Arc::clone(metrics)), ..self }
     }
@@ -116,7 +118,7 @@ impl Dialer {
         }
     }
 
-    /// In upper case.
+    /// The listener's name, in upper case.
     pub(crate) fn listener_name(&self) -> &str {
         &self.shared.security.listener
     }

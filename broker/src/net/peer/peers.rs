@@ -9,12 +9,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerResponse, within};
 
-/// Further requests to a broker wait for one of its connections. Stalled transactions can occupy ten.
+/// The number of shared connections to one broker. Further requests wait for one of them. Stalled transactions can occupy
+/// ten.
 const CONNECTIONS_PER_BROKER: usize = 16;
 /// How many lanes to a broker can have a further connection at a time; see [`Peers::turn`].
 const LANES_PER_BROKER: usize = 64;
 
-/// Each has its own connections, so that its requests never wait for those of another.
+/// What a connection is used for. Each purpose has its own connections, so that its requests never wait for those of
+/// another.
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     General,
@@ -23,7 +25,7 @@ enum Purpose {
     DeadLetters,
 }
 
-/// Clones share the endpoints and the connections.
+/// The connections to the other brokers. Clones share the endpoints and the connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     dialer: Dialer,
@@ -68,8 +70,8 @@ impl Peers {
         Self { dialer, purpose: Purpose::General, brokers: Arc::default() }
     }
 
-    /// For a follower's questions about offsets. They get connections of their own, with the client id by which a leader
-    /// knows a replica fetcher.
+    /// The same brokers, for a follower's offset requests. These get their own connections, with the client id by which a
+    /// leader recognizes a replica fetcher.
     pub(crate) fn for_fetchers(&self) -> Self {
         Self {
             dialer: self.dialer.named("fetcher-offsets"),
@@ -142,7 +144,8 @@ impl Peers {
     }
 
     /// Waits for a connection, for a request whose response can stall. Requests that stall together have the same `lane`.
-    /// Each lane has one connection beside the shared ones, so it goes on while other lanes occupy all of those.
+    /// Each lane has one connection in addition to the shared ones, so it makes progress while other lanes occupy all of
+    /// those.
     pub(crate) async fn turn(
         &self,
         node_id: i32,

@@ -33,7 +33,7 @@ const LOGIN_PROPERTIES: [&str; 14] = [
     "sasl.oauthbearer.scope",
     "sasl.oauthbearer.token.endpoint.url",
 ];
-/// A parsed key and rustls's own structures.
+/// The memory for a parsed key and rustls's own structures.
 const TLS_CONFIG_BYTES: u64 = 16 * 1024;
 
 pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, SecurityProtocol), String> {
@@ -43,11 +43,12 @@ pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, Se
     Ok((found.name.clone(), found.security_protocol))
 }
 
-/// Invariant: it has what the listener's protocol needs. What fails to reload leaves the previous state in use.
+/// The credentials for connecting to one listener. Invariant: they include everything that the listener's protocol
+/// needs. A failed reload leaves the previous state in use.
 pub(super) struct Security {
     pub(super) listener: String,
     mechanism_property: Key<String>,
-    /// With the budget for the stores.
+    /// The TLS memory, with the budget for the stores.
     tls_memory: Option<(TlsMemory, Budget)>,
     tls: Mutex<Option<(Source, ClientTls, Lease)>>,
     login: Mutex<Option<(LoginSource, Arc<Login>)>>,

@@ -95,12 +95,12 @@ pub(crate) struct Quotas {
     mutation_windows: Windows,
     clock: Instant,
     telemetry: Arc<Telemetry>,
-    /// By kind.
+    /// The throttling counters, indexed by quota kind.
     pub(crate) throttled: [Throttled; Kind::ALL.len()],
 }
 
 impl Quotas {
-    /// No quotas yet. Meters are leased from `budget`.
+    /// Creates the state without any quota. Meters are leased from `budget`.
     pub(crate) fn new(config: &BrokerConfig, budget: &Budget, telemetry: &Arc<Telemetry>) -> Arc<Self> {
         let windows = |count: Key<i32>, seconds: Key<i32>| Windows {
             count: config.get(count).max(1) as u64,
@@ -131,7 +131,7 @@ impl Quotas {
         self.is_active.store(is_active, Ordering::Relaxed);
     }
 
-    /// Whom a request is metered for; `None` while there are no quotas.
+    /// The client that a request is metered for, or `None` while there are no quotas.
     #[inline]
     pub(crate) fn client(&self, connection: &ConnectionState, client_id: &str) -> Option<Client> {
         self.is_active.load(Ordering::Relaxed).then(|| Client {
@@ -175,7 +175,7 @@ impl Quotas {
                 meter.record(bytes as f64, self.windows, now_ms);
                 return (true, delay_ms);
             }
-            // By then the meter is empty.
+            // The delay is capped at the time when the meter is empty.
             (false, delay_ms.min(meter.expires_ms.saturating_sub(now_ms) as f64).max(1.0))
         });
         let (is_admitted, delay_ms) = outcome.unwrap_or((true, 0.0));
@@ -239,7 +239,7 @@ impl Quotas {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// With the slots that a growing hash table holds twice.
+    /// The memory for one meter, including the slots that a growing hash table holds twice.
     fn meter_bytes(&self) -> u64 {
         4 * size_of::<(MeterKey, Meter)>() as u64 + self.windows.count * size_of::<Sample>() as u64 * 5 / 4
     }
@@ -307,7 +307,7 @@ pub(crate) struct Mutations {
 }
 
 impl Mutations {
-    /// The delay for the response, in ms. To be called once.
+    /// The delay for the response, in ms. Call it only once.
     pub(crate) fn delay_ms(&self) -> u32 {
         self.quotas.throttle(Kind::Mutation, self.delay_ms.load(Ordering::Relaxed).into())
     }

@@ -27,7 +27,7 @@ pub(crate) struct Exchange {
 }
 
 impl Verifier {
-    /// What an exchange holds beside copies of its messages.
+    /// The memory that an exchange holds in addition to copies of its messages.
     pub(crate) fn exchange_bytes(&self) -> u64 {
         match self.method {
             Method::Kerberos(_) => gssapi::CONTEXT_BYTES as u64,

@@ -23,13 +23,13 @@ const HOLDER: &str = "OAuth keys";
 pub(super) struct Keys {
     endpoint: Endpoint,
     refresh_every: Duration,
-    /// The first pause between attempts at startup, and how long they go on.
+    /// The first pause between attempts at startup, and how long the attempts continue.
     backoff: Range<Duration>,
     pub(super) current: ArcSwap<(KeySet, Option<Lease>)>,
     wanted: Notify,
     /// When the last finished refresh began.
     refreshed: watch::Sender<Instant>,
-    /// For a download, which may wait for the provider.
+    /// The budget for a download, which may wait for the provider.
     receive: Budget,
     connections: Budget,
 }

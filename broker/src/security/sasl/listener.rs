@@ -30,7 +30,7 @@ pub(crate) struct SaslListener {
     pub(crate) timeout: Duration,
     /// The pause before a failure is sent to the client.
     pub(crate) failure_delay: Duration,
-    /// First logins, then re-authentications.
+    /// The counts of successful first logins and of successful re-authentications, in that order.
     pub(crate) successes: [Counter; 2],
     pub(crate) failures: [Counter; 2],
     /// Logins of clients that cannot re-authenticate.
@@ -51,9 +51,9 @@ pub(crate) struct Verifier {
 #[derive(Debug)]
 pub(super) enum Method {
     Plain(Accounts),
-    /// With the key from which unknown users' salts are derived.
+    /// SCRAM, with the key from which the salts of unknown users are derived.
     Scram(Hash, Secret),
-    /// Without keys, tokens are unsecured.
+    /// OAUTHBEARER. Without keys, tokens are unsecured.
     Bearer(Validator, Option<Arc<Keys>>),
     Kerberos(Acceptor),
 }
@@ -124,7 +124,7 @@ impl Settings<'_> {
 
     fn list(&self, property: &str) -> Vec<String> {
         let text = self.text(property).unwrap_or_default();
-        // Java's trim, which keeps Unicode's white space.
+        // This is Java's trim, which keeps Unicode white space.
         text.split(',')
             .map(|item| item.trim_matches(|c| c <= ' '))
             .filter(|item| !item.is_empty())

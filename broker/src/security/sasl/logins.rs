@@ -15,10 +15,10 @@ use crate::net::registry::Registry;
 use crate::plan::CONNECTION_BYTES;
 use crate::telemetry::Telemetry;
 
-/// A login's future, its entries here and a small response.
+/// The memory for a login's future, its entries in these tables and a small response.
 pub(crate) const LOGIN_BYTES: u64 = 3072;
 const FIRST_BYTES: u64 = CONNECTION_BYTES + LOGIN_BYTES;
-/// More than a real client's login takes.
+/// A login above this size counts as large. No real client's login needs this much.
 const LARGE_BYTES: u64 = 128 << 10;
 const GRACE: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
@@ -34,7 +34,7 @@ pub(crate) struct Logins {
 struct Pending {
     /// The start and the bytes of each login, by connection id and therefore by age.
     by_age: BTreeMap<u64, (Instant, u64)>,
-    /// Bytes and id of those above [`LARGE_BYTES`].
+    /// The size and connection id of each login above [`LARGE_BYTES`].
     large: BTreeSet<(u64, u64)>,
     bytes: u64,
 }
@@ -86,7 +86,7 @@ impl Logins {
                 return;
             }
             match self.evict(FIRST_BYTES, registry, telemetry) {
-                // Its slot is free once its task has ended.
+                // The evicted connection's slot is free once its task has ended.
                 Some(id) => {
                     while is_full && registry.peer(id).is_some() {
                         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -114,7 +114,7 @@ impl Logins {
         self.resume(id)
     }
 
-    /// A re-authentication, which is leased but never gives way.
+    /// Begins a re-authentication, which is leased but never evicted.
     pub(crate) fn resume(self: &Arc<Self>, id: u64) -> Login {
         Login { logins: Arc::clone(self), id, lease: self.budget.empty_lease(Holder::new("login", id)) }
     }

@@ -19,7 +19,7 @@ use crate::plan::Memory;
 /// The SASL state of a server.
 #[derive(Debug)]
 pub(crate) struct Sasl {
-    /// By listener index.
+    /// The SASL settings by listener index. `None` for a listener without SASL.
     listeners: Vec<Option<SaslListener>>,
     keys: Vec<Arc<Keys>>,
     pub(crate) logins: Arc<Logins>,
