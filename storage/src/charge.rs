@@ -4,7 +4,7 @@ use weir_budget::{Budget, Holder, Lease};
 
 #[derive(Debug)]
 pub(crate) struct Charge {
-    /// `None`: memory is not limited.
+    /// The budget to lease from, or `None` if memory is not limited.
     budget: Option<Budget>,
     lease: Option<Lease>,
     what: &'static str,
@@ -34,7 +34,7 @@ impl Charge {
         }
     }
 
-    /// Releases what `items` do not need.
+    /// Shrinks the lease to the size that `items` items need.
     pub(crate) fn shrink_to(&mut self, items: usize) {
         match &mut self.lease {
             Some(lease) if items > 0 => lease.shrink_to(items as u64 * self.item_bytes),

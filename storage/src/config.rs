@@ -7,11 +7,12 @@ pub struct LogConfig {
     pub segment_bytes: u32,
     /// `segment.ms`: a segment is rolled when it is this old, measured by the timestamps of its batches.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: the most that is taken off `segment_ms`, at random per segment.
+    /// `segment.jitter.ms`: the largest random amount subtracted from `segment_ms` for each segment.
     pub segment_jitter_ms: i64,
     /// `segment.index.bytes`: an index that reaches this size rolls the segment.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: an index entry each time that more than this was appended.
+    /// `index.interval.bytes`: an index entry is added whenever more than this was appended since the last
+    /// entry.
     pub index_interval_bytes: u32,
     /// `retention.bytes`, -1 for no limit.
     pub retention_bytes: i64,
@@ -21,7 +22,7 @@ pub struct LogConfig {
     pub delete: bool,
     /// `cleanup.policy` contains `compact`: offsets may have gaps.
     pub compact: bool,
-    /// `flush.messages`: a flush is asked for after so many records.
+    /// `flush.messages`: a flush is required after this many records.
     pub flush_messages: i64,
     /// `flush.ms`: a flush is due this long after the last one.
     pub flush_ms: i64,

@@ -3,26 +3,26 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What happened to all logs of a process since its start. Each is a counter that only grows.
+/// Monotonic counters of events in all logs since the process started.
 #[derive(Debug, Default)]
 pub struct StorageCounters {
     /// Indexes that were wrong and were rebuilt from the log.
     pub index_rebuilds: AtomicU64,
-    /// Holes between or inside of segments that were met by startup, a read or the scrub.
+    /// Offset gaps between or inside segments, found by startup, a read or the scrub.
     pub gaps_found: AtomicU64,
-    /// Corrupt batches that were met by a read or the scrub.
+    /// Corrupt batches found by a read or the scrub.
     pub corrupt_batches: AtomicU64,
     /// Appends that failed because of the disk.
     pub failed_appends: AtomicU64,
     /// Times that a log became read-only.
     pub went_read_only: AtomicU64,
-    /// Times that a read-only log took writes again.
+    /// Times that a read-only log became writable again.
     pub recovered_from_read_only: AtomicU64,
-    /// Logs that were checked after a crash.
+    /// Logs that were recovered after a crash.
     pub logs_recovered: AtomicU64,
-    /// Bytes that such checks read.
+    /// Bytes read by log recovery.
     pub recovery_bytes: AtomicU64,
-    /// Bytes that such checks cut off.
+    /// Bytes truncated by log recovery.
     pub truncated_bytes: AtomicU64,
     /// Small files (checkpoints, snapshots, epochs) that were corrupt or missing and were rebuilt.
     pub files_rebuilt: AtomicU64,
@@ -32,7 +32,7 @@ pub struct StorageCounters {
     pub segments_deleted: AtomicU64,
     /// Syncs of segments.
     pub flushes: AtomicU64,
-    /// Flushes that were served by the sync of another one.
+    /// Flushes that shared another flush's sync (group commit).
     pub flushes_joined: AtomicU64,
     /// How long syncs took.
     pub flush_times: FlushTimes,
@@ -46,7 +46,7 @@ pub struct FlushTimes {
 }
 
 impl FlushTimes {
-    /// Buckets with an upper bound; one more takes what is longer.
+    /// The number of buckets with an upper bound. One more bucket counts longer syncs.
     pub const BUCKETS: usize = 19;
 
     /// The upper bound of bucket `index`, microseconds: powers of two from 128 µs to 34 s.
@@ -63,7 +63,7 @@ impl FlushTimes {
         count(&self.sum_us, us);
     }
 
-    /// Counts by bucket since the start, and the sum of all times, microseconds.
+    /// Returns the count of each bucket since startup, and the sum of all sync times in microseconds.
     pub fn read(&self) -> ([u64; FlushTimes::BUCKETS + 1], u64) {
         let mut counts = [0; FlushTimes::BUCKETS + 1];
         for (out, counter) in counts.iter_mut().zip(&self.counts) {

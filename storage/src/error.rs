@@ -13,14 +13,15 @@ pub enum StorageError {
     /// The operating system refused `action` on `path`.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, an infinitive: "read", "rename".
+        /// The failed operation, as a verb: "read", "rename".
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
         /// The cause.
         source: io::Error,
     },
-    /// The log takes no writes because an earlier write failed; reads go on. It is tried again by itself.
+    /// The log rejects writes because an earlier write failed. Reads continue, and the log retries writing
+    /// automatically.
     #[error("{topic_partition} is read-only because a write failed: {reason}")]
     ReadOnly {
         /// The partition.
@@ -34,7 +35,7 @@ pub enum StorageError {
         /// The partition.
         topic_partition: TopicPartition,
     },
-    /// An offset outside of what the log holds.
+    /// The offset is outside the log's range.
     #[error("offset {offset} of {topic_partition} is out of range: the log holds {start} to {end}")]
     OffsetOutOfRange {
         /// The partition.
@@ -55,7 +56,7 @@ pub enum StorageError {
         offset: i64,
         /// The next offset that exists.
         next: i64,
-        /// The segment that should hold it.
+        /// The segment that should contain the missing offset.
         path: PathBuf,
     },
     /// A batch on disk is corrupt.
@@ -63,16 +64,16 @@ pub enum StorageError {
     CorruptBatch {
         /// The partition.
         topic_partition: TopicPartition,
-        /// The offset that was looked for, or the first of the corrupt batch.
+        /// The requested offset, or the first offset of the corrupt batch.
         offset: i64,
         /// The segment.
         path: PathBuf,
-        /// Where in the segment, bytes.
+        /// The batch's byte position in the segment.
         position: u64,
         /// What is wrong.
         reason: String,
     },
-    /// A small file (checkpoint, snapshot, index, properties) does not hold what it should.
+    /// A small file (checkpoint, snapshot, index, properties) has invalid content.
     #[error("{} is corrupt: {reason}", path.display())]
     CorruptFile {
         /// The file.
@@ -89,14 +90,14 @@ pub enum StorageError {
         topic_partition: TopicPartition,
         /// The producer.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch.
         epoch: i16,
         /// The first sequence number of the batch.
         sequence: i32,
-        /// The last one that was appended, -1 for none.
+        /// The last sequence number appended, or -1 for none.
         last_sequence: i32,
     },
-    /// A batch of an earlier incarnation of a producer.
+    /// The batch has an older producer epoch than the log has seen.
     #[error(
         "epoch {epoch} of producer {producer_id} in {topic_partition} is below the last seen {last_epoch}"
     )]
@@ -110,7 +111,7 @@ pub enum StorageError {
         /// The epoch that the log has seen.
         last_epoch: i16,
     },
-    /// A marker of a transaction coordinator that is no longer in office.
+    /// The transaction marker comes from a fenced transaction coordinator.
     #[error(
         "coordinator epoch {epoch} of producer {producer_id} in {topic_partition} is below the last seen {last_epoch}"
     )]
@@ -134,7 +135,8 @@ pub enum StorageError {
         /// The producer.
         producer_id: i64,
     },
-    /// A batch that claims what it must not claim (producer id without epoch or sequence, offsets that go back).
+    /// The batch's header is invalid, for example a producer id without epoch or sequence, or decreasing
+    /// offsets.
     #[error("invalid batch for {topic_partition}: {reason}")]
     InvalidBatch {
         /// The partition.
@@ -150,7 +152,7 @@ pub enum StorageError {
         /// The limit over all logs.
         limit: usize,
     },
-    /// The active segment can take no further batch, and no further segment may be made.
+    /// The active segment is full, and `max.segments` allows no new segment.
     #[error("cannot roll a full segment of {topic_partition}: max.segments = {limit} is reached")]
     TooManySegments {
         /// The partition.
@@ -158,7 +160,7 @@ pub enum StorageError {
         /// The limit over all logs.
         limit: usize,
     },
-    /// The active segment can take no further batch, and there is no memory for another.
+    /// The active segment is full, and there is no memory for a new segment.
     #[error(
         "{topic_partition} has a full segment and no memory for another: raise memory.budget.bytes or delete segments"
     )]
@@ -175,7 +177,7 @@ pub enum StorageError {
     SegmentsExceedBudget {
         /// Segments on disk.
         segments: usize,
-        /// Their charge.
+        /// The memory that these segments need.
         needed_bytes: u64,
         /// The budget's limit.
         limit_bytes: u64,
@@ -191,14 +193,14 @@ pub enum StorageError {
         /// `max.segments`.
         limit: usize,
     },
-    /// A batch larger than a whole segment may be.
+    /// The batch is larger than the maximum segment size.
     #[error(
         "a batch of {size_bytes} bytes does not fit into a segment of {limit_bytes} bytes ({topic_partition})"
     )]
     BatchTooLarge {
         /// The partition.
         topic_partition: TopicPartition,
-        /// Its size.
+        /// The size of the batch.
         size_bytes: u64,
         /// `segment.bytes`.
         limit_bytes: u64,
@@ -221,7 +223,7 @@ pub enum StorageError {
         /// The log directory.
         path: PathBuf,
     },
-    /// One log directory under two names.
+    /// The same log directory is configured under two paths.
     #[error("{} and {} are the same directory: list it only once", path.display(), other.display())]
     DirNamedTwice {
         /// The name that came second.
@@ -252,7 +254,7 @@ pub enum StorageError {
     UnknownLog {
         /// The partition.
         topic_partition: TopicPartition,
-        /// Why.
+        /// Why the operation does not apply to this partition.
         reason: &'static str,
     },
     /// The log is in a directory that cannot be used now; it must not be recreated in another.
@@ -260,13 +262,13 @@ pub enum StorageError {
     HomeOffline {
         /// The partition.
         topic_partition: TopicPartition,
-        /// `directory.id` of its directory.
+        /// The `directory.id` of the log directory that holds the partition.
         directory: weir_protocol::wire::Uuid,
     },
     /// No log directory is usable.
     #[error("no usable log directory: {reason}")]
     NoLogDir {
-        /// Why.
+        /// Why no directory is usable.
         reason: String,
     },
 }
@@ -318,7 +320,7 @@ impl StorageError {
     }
 }
 
-/// Adds what was tried, and where, to an error of the operating system.
+/// Adds the failed operation and its path to an operating system error.
 pub(crate) trait IoContext<T> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, StorageError>;
 }

@@ -1,4 +1,5 @@
-//! One entry per decoder of this crate. Each takes any bytes, must not panic, and checks what it can.
+//! One fuzz entry point per decoder of this crate. Each accepts any bytes, must not panic, and checks what invariants
+//! it can.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ fn nowhere() -> &'static Path {
     Path::new("fuzz")
 }
 
-/// `.index`.
+/// Fuzzes the `.index` parser.
 pub fn fuzz_offset_index(data: &[u8]) {
     let (entries, _) = offset_index::parse(data, 1000);
     for pair in entries.windows(2) {
@@ -38,12 +39,12 @@ pub fn fuzz_offset_index(data: &[u8]) {
     }
 }
 
-/// The uncompressed records of a batch, as the cleaner reads them.
+/// Fuzzes the cleaner's reader of uncompressed records.
 pub fn fuzz_cleaner_records(data: &[u8]) {
     crate::log::cleaner::records::fuzz(data);
 }
 
-/// `.timeindex`.
+/// Fuzzes the `.timeindex` parser.
 pub fn fuzz_time_index(data: &[u8]) {
     let (entries, _) = time_index::parse(data, 1000);
     for (entry, bytes) in entries.iter().zip(data.as_chunks::<{ time_index::TIME_ENTRY_BYTES }>().0) {
@@ -51,7 +52,7 @@ pub fn fuzz_time_index(data: &[u8]) {
     }
 }
 
-/// `.txnindex`.
+/// Fuzzes the `.txnindex` parser.
 pub fn fuzz_transaction_index(data: &[u8]) {
     if let Ok(entries) = transaction_index::parse(data, 1000, nowhere()) {
         let bytes: Vec<u8> = entries.iter().flat_map(|entry| entry.encode()).collect();
@@ -59,14 +60,14 @@ pub fn fuzz_transaction_index(data: &[u8]) {
     }
 }
 
-/// `.snapshot`.
+/// Fuzzes the producer `.snapshot` parser.
 pub fn fuzz_producer_snapshot(data: &[u8]) {
     if let Ok(entries) = snapshot::parse(data, nowhere()) {
         assert_eq!(snapshot::format(&entries), data);
     }
 }
 
-/// The offset checkpoints.
+/// Fuzzes the offset checkpoint parser.
 pub fn fuzz_offset_checkpoint(data: &[u8]) {
     if let Ok(offsets) = checkpoint::parse_offsets(data, nowhere()) {
         let bytes = checkpoint::format_offsets(offsets.iter().map(|(name, offset)| (name, *offset)));
@@ -74,21 +75,21 @@ pub fn fuzz_offset_checkpoint(data: &[u8]) {
     }
 }
 
-/// `leader-epoch-checkpoint`.
+/// Fuzzes the `leader-epoch-checkpoint` parser.
 pub fn fuzz_leader_epochs(data: &[u8]) {
     if let Ok(epochs) = LeaderEpochs::parse(data, nowhere()) {
         assert_eq!(LeaderEpochs::parse(&epochs.format(), nowhere()).ok(), Some(epochs));
     }
 }
 
-/// `meta.properties`.
+/// Fuzzes the `meta.properties` parser.
 pub fn fuzz_meta_properties(data: &[u8]) {
     if let Ok(properties) = MetaProperties::parse(data, nowhere()) {
         let _ = MetaProperties::parse(&properties.format(), nowhere());
     }
 }
 
-/// `partition.metadata`.
+/// Fuzzes the `partition.metadata` parser.
 pub fn fuzz_partition_metadata(data: &[u8]) {
     if let Ok(topic_id) = partition_metadata::parse(data, nowhere()) {
         let bytes = partition_metadata::format(topic_id);
@@ -96,7 +97,7 @@ pub fn fuzz_partition_metadata(data: &[u8]) {
     }
 }
 
-/// `.kafka_cleanshutdown`, names of directories, transaction markers.
+/// Fuzzes the parsers of `.kafka_cleanshutdown`, directory names and transaction markers.
 pub fn fuzz_small(data: &[u8]) {
     let _ = parse_clean_shutdown(data);
     let _ = ControlMarker::parse(data, 0);
@@ -105,9 +106,9 @@ pub fn fuzz_small(data: &[u8]) {
     }
 }
 
-/// A partition directory after a crash: the first byte selects how the rest is cut into `.log`, `.index`, `.timeindex`,
-/// `.txnindex`, `.snapshot` and `leader-epoch-checkpoint`. The log must open, what it claims to hold must be readable
-/// without a hole, and a second start must find the same.
+/// Fuzzes the recovery of a partition directory. The first byte selects how the rest is cut into `.log`, `.index`,
+/// `.timeindex`, `.txnindex`, `.snapshot` and `leader-epoch-checkpoint`. The log must open, what it claims to hold must
+/// be readable without a gap, and a second startup must find the same.
 pub fn fuzz_partition_directory(data: &[u8]) {
     static COUNTER: AtomicU64 = AtomicU64::new(0);
     let Some((shape, rest)) = data.split_first() else { return };

@@ -6,8 +6,8 @@
 //! `transaction_index.rs`, `snapshot.rs`, `leader_epoch.rs`, `partition_metadata.rs`, `checkpoint.rs`.
 //!
 //! Invariants: no file is written outside of [`disk`]; nothing is allocated by a length that a file claims; memory
-//! grows only with counts (segments, producer ids), and `memory_bytes` functions say how much; what is corrupt and
-//! can be found again in the log is rebuilt with a warning and counted in [`StorageCounters`]; what cannot is an
+//! grows only with counts (segments, producer ids), and `memory_bytes` functions say how much; corrupt data that can
+//! be derived from the log is rebuilt with a warning and counted in [`StorageCounters`]; other corruption is an
 //! explicit error.
 
 mod charge;

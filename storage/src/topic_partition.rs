@@ -99,7 +99,7 @@ pub enum DirName {
     Delete,
     /// A partition that no topic claimed.
     Stray,
-    /// A replica that was on its way to this directory.
+    /// A future replica: one that was being moved to this log directory.
     Future,
     /// Not a partition.
     Other,

@@ -1,8 +1,8 @@
 //! Kafka's text checkpoints: line 1 is the version (0), line 2 the number of entries, then one entry a line.
 //!
 //! The offset checkpoints of a log directory ("topic partition offset") are here; the leader epochs of a partition
-//! ("epoch offset") use the same frame. They are replaced as a whole through a `.tmp` file, so a reader never sees a
-//! part of one. A malformed file is an error: the caller rebuilds its content.
+//! ("epoch offset") use the same format. They are replaced as a whole through a `.tmp` file, so a reader never sees
+//! a part of one. A malformed file is an error: the caller rebuilds its content.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -12,13 +12,13 @@ use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 use crate::topic_partition::TopicPartition;
 
-/// Everything below has been flushed, per partition.
+/// The file of recovery points: each partition is flushed up to its offset.
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-/// The high watermarks.
+/// The file of high watermarks.
 pub const REPLICATION_OFFSET_CHECKPOINT: &str = "replication-offset-checkpoint";
-/// Log start offsets that are above the base offset of the first segment.
+/// The file of log start offsets that are above the base offset of the first segment.
 pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
-/// How far compaction has come.
+/// The file of the first dirty offset of each compacted partition.
 pub const CLEANER_OFFSET_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 /// The largest checkpoint that is read, bytes: more than a hundred thousand partitions with the longest names.
@@ -27,10 +27,10 @@ const CHECKPOINT_LIMIT_BYTES: u64 = 32 << 20;
 /// Offsets by partition.
 pub type OffsetMap = BTreeMap<TopicPartition, i64>;
 
-/// Reads the frame of a checkpoint and hands each entry's line to `entry`. Input is untrusted.
+/// Parses a checkpoint's header and passes each entry's line to `entry`. Input is untrusted.
 ///
 /// # Errors
-/// What is wrong, as text: no UTF-8, another version, a count that does not match, a line that `entry` refuses.
+/// A description of the problem: invalid UTF-8, an unknown version, a wrong count, or a line that `entry` rejects.
 pub(crate) fn parse_lines(bytes: &[u8], mut entry: impl FnMut(&str) -> Option<()>) -> Result<(), String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not text".to_owned())?;
     let mut lines = text.lines();
@@ -61,7 +61,7 @@ fn shorten(line: &str) -> &str {
 /// Reads an offset checkpoint. Input is untrusted.
 ///
 /// # Errors
-/// [`StorageError::CorruptFile`] with `path` as the place.
+/// [`StorageError::CorruptFile`] that names `path`.
 pub fn parse_offsets(bytes: &[u8], path: &Path) -> Result<OffsetMap, StorageError> {
     let mut offsets = OffsetMap::new();
     parse_lines(bytes, |line| {
@@ -97,7 +97,7 @@ fn stream_offsets<'a>(
     offsets.try_for_each(|(name, offset)| writeln!(out, "{} {} {offset}", name.topic(), name.partition()))
 }
 
-/// Reads the offset checkpoint at `path`. A file that is not there, or is empty, holds nothing.
+/// Reads the offset checkpoint at `path`. A missing or empty file has no entries.
 ///
 /// # Errors
 /// [`StorageError::CorruptFile`], or [`StorageError::Io`] when it cannot be read.

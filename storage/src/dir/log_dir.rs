@@ -1,8 +1,8 @@
 //! One log directory: its lock, `meta.properties`, the clean-shutdown marker and the log start checkpoint.
 //!
-//! Invariant: [`LogDir::lock`] takes the lock before any other byte in the directory is read or written. The lock is
-//! the one a JVM broker takes (a POSIX record lock on `.lock`), so the two exclude each other. Such locks belong to a
-//! process, therefore a table inside of the process keeps two users apart.
+//! Invariant: [`LogDir::lock`] takes the lock before any other byte in the directory is read or written. The lock is the one a
+//! JVM broker takes (a POSIX record lock on `.lock`), so the two exclude each other. Such locks belong to a process, so an
+//! in-process table prevents one process from locking a directory twice.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
@@ -26,9 +26,9 @@ use crate::topic_partition::TopicPartition;
 
 /// The file whose lock shows that a directory is in use.
 pub const LOCK_FILE: &str = ".lock";
-/// Who the directory belongs to.
+/// The file that names the cluster and the node that own the directory.
 pub const META_PROPERTIES: &str = "meta.properties";
-/// Written last on a clean shutdown, removed before the first write of a startup.
+/// The marker file that a clean shutdown writes last. Startup removes it before its first write.
 pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 
 const SMALL_FILE_LIMIT_BYTES: u64 = 1 << 20;
@@ -45,7 +45,7 @@ pub struct MetaProperties {
     pub node_id: i32,
     /// `directory.id`; absent in directories of old releases.
     pub directory_id: Option<Uuid>,
-    /// Everything else that was in the file, kept when it is written again.
+    /// All other properties, preserved when the file is rewritten.
     pub other: BTreeMap<String, String>,
 }
 
@@ -93,7 +93,7 @@ impl MetaProperties {
         Ok(Self { cluster_id, node_id, directory_id, other: values })
     }
 
-    /// The content of the file, version 1.
+    /// Serializes the properties as a version 1 file.
     pub fn format(&self) -> Vec<u8> {
         // Kafka's second line is the date. The first release had none, which is how its directories are recognized.
         let mut text = String::from("#\n#weir\n");
@@ -128,7 +128,7 @@ fn escape(text: &str, is_key: bool) -> String {
     out
 }
 
-/// The subset of the Java properties format that such files use: comments, `key=value`, `key:value`, backslashes.
+/// Parses the subset of the Java properties format that these files use: comments, `key=value`, `key:value`, backslashes.
 fn parse_properties(text: &str) -> BTreeMap<String, String> {
     let mut values = BTreeMap::new();
     for line in text.lines() {
@@ -177,7 +177,7 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
     std::fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
-/// Makes the directory if it is missing and takes its lock.
+/// Creates the directory if it is missing, and locks it.
 fn acquire(disk: &Disk, path: &Path) -> Result<Lock, StorageError> {
     let made = disk.create_dir_all(path).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
@@ -188,7 +188,7 @@ fn acquire(disk: &Disk, path: &Path) -> Result<Lock, StorageError> {
     made.context("create", path)?;
     let lock_path = path.join(LOCK_FILE);
     let identity = identity(path).context("stat", path)?;
-    // The table comes first: opening and closing the file would drop the lock that this process may hold.
+    // Check the table first: opening and closing the file would drop the lock that this process may hold.
     if !LOCKED.lock().insert(identity) {
         return Err(StorageError::DirLocked { path: path.to_path_buf() });
     }
@@ -225,7 +225,7 @@ pub struct LogDir {
     is_lock_lent: AtomicBool,
     hung: AtomicBool,
     cordoned: AtomicBool,
-    /// Once offline, it does not come back: the controller has moved its leaders for good.
+    /// If set, an offline directory never comes back online, because the controller has moved its partitions' leadership.
     pub(crate) stays_offline: AtomicBool,
     pub(crate) failed_opens: AtomicU64,
     offline_reason: RwLock<String>,
@@ -241,7 +241,7 @@ pub struct LogDir {
 #[derive(Debug, Default)]
 struct LogStarts {
     offsets: OffsetMap,
-    /// Grows with each change; `LogDir::starts_file` holds the version that is on disk.
+    /// Incremented by each change. `LogDir::starts_file` holds the version that is on disk.
     version: u64,
 }
 
@@ -258,12 +258,12 @@ impl LogDir {
 
     /// Locks several directories; nothing in any of them is touched before all locks are held.
     ///
-    /// Where none of them is formatted this is a first start: all are made, and all must be usable. Where one is, another
-    /// that is not there, or cannot be used, may be a disk that is not mounted: it is offline and nothing is made in its
-    /// place. See [`Self::bring_in`].
+    /// If none of them is formatted, this is the first startup: all are created, and all must be usable. Otherwise a missing
+    /// or unusable directory may be an unmounted disk, so it is marked offline and nothing is created in its place. See
+    /// [`Self::bring_in`].
     ///
     /// # Errors
-    /// As [`Self::lock`]; [`StorageError::Io`] only when a first start meets it, or every directory does;
+    /// As [`Self::lock`]; [`StorageError::Io`] only at the first startup, or if every directory fails;
     /// [`StorageError::DirNamedTwice`].
     pub fn lock_all(disk: &Disk, paths: &[PathBuf]) -> Result<Vec<Self>, StorageError> {
         let is_first = !paths.iter().any(|path| path.join(META_PROPERTIES).exists());
@@ -313,7 +313,7 @@ impl LogDir {
         }
     }
 
-    /// Makes and locks a directory that was left out at startup, now that it is known to be a new one.
+    /// Creates and locks a directory that was missing at startup, once it is known to be new.
     ///
     /// # Errors
     /// As [`Self::lock`].
@@ -326,19 +326,19 @@ impl LogDir {
         Ok(())
     }
 
-    /// The first reads under the lock.
+    /// Reads the clean-shutdown marker and the log start checkpoint, once the lock is held.
     fn begin(&mut self) -> Result<(), StorageError> {
         self.read_clean_shutdown_marker()?;
         self.starts.get_mut().offsets = self.read_checkpoint(LOG_START_OFFSET_CHECKPOINT);
         Ok(())
     }
 
-    /// With `make` the directory is made where it is missing.
+    /// With `make`, creates the directory if it is missing and locks it. Without, marks it offline.
     fn take_lock(disk: &Disk, path: &Path, make: bool) -> Result<Self, StorageError> {
         let dir = Self::without_lock(disk, path);
         match make {
             true => *dir.lock.lock() = Some(acquire(disk, path)?),
-            // Whether that is a fault is not known yet.
+            // It is not yet known whether the directory has failed or is new.
             false => dir.set_offline("the directory does not exist".to_owned()),
         }
         Ok(dir)
@@ -368,12 +368,12 @@ impl LogDir {
         }
     }
 
-    /// Its `directory.id`, once `meta.properties` was read or written.
+    /// The `directory.id`, once `meta.properties` has been read or written.
     pub fn id(&self) -> Option<Uuid> {
         self.id.get().copied()
     }
 
-    /// Size of the file system that holds the directory, and what of it is free for this process, bytes.
+    /// The size of the directory's file system and the space available to this process, in bytes.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -389,7 +389,7 @@ impl LogDir {
         self.reserve.enter(Need::Essential)
     }
 
-    /// Whether less space was free than the reserve holds, at the last
+    /// Whether the free space was smaller than the reserve at the last
     /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves).
     pub fn is_nearly_full(&self) -> bool {
         self.reserve.is_nearly_full()
@@ -399,32 +399,32 @@ impl LogDir {
         self.reserve.maintain(logs, self.is_lock_lent.load(Ordering::Relaxed));
     }
 
-    /// Where the directory is.
+    /// The path of the log directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The way to the file system.
+    /// The file system interface used for this directory.
     pub fn disk(&self) -> &Disk {
         &self.disk
     }
 
-    /// True when the last user stopped cleanly: no log needs a check.
+    /// Whether the previous shutdown was clean, so that no log needs recovery.
     pub fn had_clean_shutdown(&self) -> bool {
         self.had_clean_shutdown
     }
 
-    /// The broker epoch that the last clean shutdown left, for the registration with a controller.
+    /// The broker epoch recorded by the last clean shutdown. The broker sends it when it registers with the controller.
     pub fn previous_broker_epoch(&self) -> Option<i64> {
         self.previous_broker_epoch
     }
 
-    /// False after [`Self::mark_offline`].
+    /// Whether the directory is usable. False after [`Self::mark_offline`].
     pub fn is_online(&self) -> bool {
         !self.offline.load(Ordering::Acquire)
     }
 
-    /// Whether its disk has stopped responding. Work on all logs skips it meanwhile.
+    /// Whether the directory's disk has stopped responding. Periodic work on all logs skips a hung directory.
     pub fn is_hung(&self) -> bool {
         self.hung.load(Ordering::Relaxed)
     }
@@ -444,7 +444,7 @@ impl LogDir {
         self.cordoned.store(is_cordoned, Ordering::Relaxed);
     }
 
-    /// Call it before work that would wait for the disk.
+    /// Fails if the directory is hung. Call it before work that would wait for the disk.
     ///
     /// # Errors
     /// [`StorageError::Io`] while the directory is hung.
@@ -456,7 +456,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// How often an I/O error has kept a log in it from being opened or created.
+    /// How often an I/O error has prevented opening or creating a log in this directory.
     pub fn failed_opens(&self) -> u64 {
         self.failed_opens.load(Ordering::Relaxed)
     }
@@ -466,7 +466,7 @@ impl LogDir {
         (!self.is_online()).then(|| self.offline_reason.read().clone())
     }
 
-    /// Notes that the directory cannot be used. No clean-shutdown marker will be written to it.
+    /// Marks the directory as unusable. No clean-shutdown marker will be written to it.
     pub fn mark_offline(&self, reason: impl Into<String>) {
         let reason = reason.into();
         tracing::error!(dir = %self.path.display(), reason, "log directory is offline");
@@ -478,8 +478,8 @@ impl LogDir {
         self.offline.store(true, Ordering::Release);
     }
 
-    /// Goes offline when the directory has vanished (unmounted, removed, replaced): what is written to files that are
-    /// still open would be lost. Comes back when the very same directory is there again.
+    /// Marks the directory offline if it has vanished (unmounted, removed, replaced), because writes to its open files would
+    /// be lost. Brings it back online if the same directory reappears, unless `stays_offline` is set.
     pub(crate) fn look_for_it(&self) {
         if self.is_hung() {
             return;
@@ -531,8 +531,8 @@ impl LogDir {
         }
     }
 
-    /// Reads the offset checkpoint `name`. A corrupt one counts as empty, with a warning: what it held is found
-    /// again in the logs.
+    /// Reads the offset checkpoint `name`. A corrupt checkpoint is logged and treated as empty, since its content can be
+    /// rebuilt from the logs.
     pub fn read_checkpoint(&self, name: &str) -> OffsetMap {
         let path = self.path.join(name);
         checkpoint::read_offsets(&self.disk, &path).unwrap_or_else(|error| {
@@ -555,7 +555,8 @@ impl LogDir {
         checkpoint::write_offsets(&self.disk, &path, offsets)
     }
 
-    /// Lowers a partition's entry in the offset checkpoint `name` to `offset`, durably. The log's own value comes first.
+    /// Lowers a partition's entry in the offset checkpoint `name` to `offset`, durably. The caller first lowers the log's
+    /// in-memory value.
     pub(crate) fn lower_checkpoint(
         &self,
         name: &str,
@@ -564,7 +565,7 @@ impl LogDir {
     ) -> Result<(), StorageError> {
         let _turn = self.checkpointing.lock();
         let mut offsets = match checkpoint::read_offsets(&self.disk, &self.path.join(name)) {
-            // A startup ignores it.
+            // Startup ignores a corrupt checkpoint, so there is nothing to lower.
             Err(StorageError::CorruptFile { .. }) => return Ok(()),
             other => other?,
         };
@@ -573,8 +574,7 @@ impl LogDir {
         self.write_checkpoint(name, offsets.iter().map(|(name, offset)| (name, *offset)))
     }
 
-    /// Keeps the lock of the directory from being given back while something is written: after that it may be another
-    /// server's.
+    /// Prevents the directory from being unlocked during a write. Once unlocked, it may belong to another server.
     fn hold_lock(&self, path: &Path) -> Result<MutexGuard<'_, Option<Lock>>, StorageError> {
         let lock = self.lock.lock();
         match lock.is_some() {
@@ -592,8 +592,8 @@ impl LogDir {
         self.starts.lock().offsets.get(name).copied().unwrap_or(0)
     }
 
-    /// Notes (in memory) that a log starts at `start`, or with `None` that the base offset of its first segment says
-    /// so. Returns the version to wait for with [`Self::persist_log_starts`].
+    /// Records in memory that a log starts at `start`. `None` means that it starts at its first segment's base offset. Returns
+    /// the version to pass to [`Self::persist_log_starts`].
     pub(crate) fn set_log_start(&self, name: &TopicPartition, start: Option<i64>) -> u64 {
         let mut starts = self.starts.lock();
         let changed = match start {
@@ -606,8 +606,7 @@ impl LogDir {
         starts.version
     }
 
-    /// Writes the log start checkpoint unless `version` is on disk already. Callers that wait at the same time are
-    /// served by one write.
+    /// Writes the log start checkpoint unless `version` is on disk already. Concurrent callers share one write.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -649,8 +648,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Removes the marker of the last clean shutdown: to be done before a log is touched, so that a crash from here on is seen
-    /// as one, and not earlier, so that a refused startup leaves the previous shutdown a clean one.
+    /// Removes the clean-shutdown marker. Call it before a log is modified, so that a later crash is detected. Do not call it
+    /// earlier: a refused startup must leave the marker in place.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -664,7 +663,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes the marker of a clean shutdown. The last write of a clean shutdown: everything else must be durable.
+    /// Writes the clean-shutdown marker. This is the last write of a shutdown, so everything else must already be durable.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -685,7 +684,7 @@ impl LogDir {
         fcntl_lock(file, FlockOperation::Unlock).map_err(io::Error::from).context("unlock", &self.path)
     }
 
-    /// Gives the lock back. Dropping does the same.
+    /// Releases the lock. Dropping the `LogDir` does the same.
     pub fn unlock(&self) {
         if let Some((file, identity)) = self.lock.lock().take() {
             // Closing releases the lock; only then may another part of this process take it.
@@ -778,7 +777,7 @@ mod tests {
         let version = dir.set_log_start(&name, Some(7));
         dir.persist_log_starts(version).unwrap();
         dir.unlock();
-        // Another server's from here on.
+        // From here on, the directory belongs to another server.
         let other = LogDir::lock(&Disk::new(), root.path()).unwrap();
         let version = dir.set_log_start(&name, Some(3));
         assert!(dir.persist_log_starts(version).is_err());
@@ -798,7 +797,7 @@ mod tests {
         assert!(second.had_clean_shutdown());
         assert_eq!(second.previous_broker_epoch(), Some(42));
         drop(second);
-        // A start that went no further.
+        // A startup that only locks the directory leaves the marker in place.
         let third = LogDir::lock(&Disk::new(), dir.path()).unwrap();
         assert!(third.had_clean_shutdown());
         third.take_clean_shutdown_marker().unwrap();

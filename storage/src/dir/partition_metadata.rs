@@ -46,7 +46,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Uuid, StorageError> {
     Ok(parsed)
 }
 
-/// The content of the file.
+/// Serializes the file for `topic_id`.
 pub fn format(topic_id: Uuid) -> Vec<u8> {
     format!("version: 0\ntopic_id: {topic_id}").into_bytes()
 }
@@ -64,8 +64,8 @@ pub(crate) fn read(disk: &Disk, dir: &Path) -> Result<Option<Uuid>, StorageError
     }
 }
 
-/// Makes the file in `dir` name `topic_id`: reads it, and rewrites it with a warning when it is missing (of an
-/// existing log), empty or corrupt. Returns whether it was written, which [`sync`] must follow.
+/// Ensures that the file in `dir` names `topic_id`. Rewrites it with a warning if it is empty, corrupt, or missing
+/// from an existing log. Returns whether the file was written; if so, the caller must call [`sync`].
 ///
 /// # Errors
 /// [`StorageError::TopicIdMismatch`] when it names another topic id, [`StorageError::Io`].
@@ -93,7 +93,7 @@ pub(crate) fn ensure(disk: &Disk, dir: &Path, topic_id: Uuid, is_new: bool) -> R
     disk.replace(&path, &format(topic_id), false).context("write", &path).map(|()| true)
 }
 
-/// Syncs the file in `dir`, and its name.
+/// Syncs the file in `dir` and its directory entry.
 pub(crate) fn sync(disk: &Disk, dir: &Path) -> Result<(), StorageError> {
     let path = dir.join(PARTITION_METADATA);
     disk.open_read(&path).and_then(|file| disk.sync_data(&file, &path)).context("sync", &path)?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::reserve::with_space;
 use super::{no_wait, page_cache};
 
-/// Slices that one system call takes: 1 MiB of 16 KiB chunks, and little enough for the stack.
+/// The most slices per system call: 1 MiB of 16 KiB chunks, in an array small enough for the stack.
 const SLICES_PER_WRITE: usize = 64;
 
 /// Bytes per `copy_file_range` call.
@@ -21,7 +21,7 @@ const COPY_STEP_BYTES: u64 = 8 << 20;
 /// Stack window for copies that the kernel cannot do.
 const COPY_WINDOW_BYTES: usize = 32 * 1024;
 
-/// A kind of access.
+/// A kind of file system operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Op {
     /// Open an existing file for reading.
@@ -34,7 +34,7 @@ pub enum Op {
     Write,
     /// Allocate blocks after the end of a file.
     Allocate,
-    /// Cut or grow a file.
+    /// Truncate or extend a file.
     SetLength,
     /// `fdatasync` or `fsync` of a file.
     Sync,
@@ -57,12 +57,12 @@ impl Op {
     }
 }
 
-/// One access that is about to be made.
+/// A file system operation that is about to run.
 #[derive(Debug)]
 pub struct Attempt<'a> {
-    /// What.
+    /// The kind of operation.
     pub op: Op,
-    /// On which file or directory.
+    /// The file or directory accessed.
     pub path: &'a Path,
     /// Bytes to read or write, or the new length.
     pub length: u64,
@@ -71,7 +71,7 @@ pub struct Attempt<'a> {
 /// What a [`FaultHook`] decides about an [`Attempt`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Let it through.
+    /// Perform the operation normally.
     Proceed,
     /// Fail with this `errno`.
     Fail(i32),
@@ -87,7 +87,7 @@ pub trait FaultHook: Send + Sync {
     fn before(&self, attempt: &Attempt<'_>) -> Verdict;
 }
 
-/// The way to the file system.
+/// The interface to the file system, with optional fault injection.
 #[derive(Clone, Default)]
 pub struct Disk {
     hook: Option<Arc<dyn FaultHook>>,
@@ -146,7 +146,7 @@ impl Disk {
         })
     }
 
-    /// Fills `buffer` from `position` as far as the file goes; returns the bytes read.
+    /// Fills `buffer` from `position`, stopping at the end of the file. Returns the bytes read.
     pub(crate) fn read_at(
         &self,
         file: &File,
@@ -226,7 +226,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes header and body with as few system calls as the slices allow, going on after short writes.
+    /// Writes header and body with as few system calls as the slices allow, continuing after short writes.
     pub(crate) fn write_slices_at(
         &self,
         file: &File,
@@ -277,7 +277,7 @@ impl Disk {
         file.set_len(length)
     }
 
-    /// Allocates blocks for `length` bytes from `position` on; the file is not longer for it.
+    /// Allocates blocks for `length` bytes from `position`, without changing the file's length.
     pub(crate) fn allocate(&self, file: &File, path: &Path, position: u64, length: u64) -> io::Result<()> {
         self.check(Op::Allocate, path, length)?;
         Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, position, length)?)
@@ -293,7 +293,7 @@ impl Disk {
         File::open(path)?.sync_all()
     }
 
-    /// Writes out everything of the file system that holds `path`.
+    /// Syncs the whole file system that holds `path`.
     pub(crate) fn sync_file_system(&self, path: &Path) -> io::Result<()> {
         self.check(Op::SyncDir, path, 0)?;
         rustix::fs::syncfs(File::open(path)?)?;
@@ -305,19 +305,19 @@ impl Disk {
         with_space(|| fs::rename(from, to))
     }
 
-    /// Removes a file; a file that is not there is no error.
+    /// Removes a file. A missing file is not an error.
     pub fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
         ignore_missing(fs::remove_file(path))
     }
 
-    /// Removes a directory with all that is in it; one that is not there is no error.
+    /// Removes a directory recursively. A missing directory is not an error.
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.check(Op::Remove, path, 0)?;
         ignore_missing(fs::remove_dir_all(path))
     }
 
-    /// Makes one directory; those above it must be there.
+    /// Creates one directory. Its parent must exist.
     pub(crate) fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.check(Op::CreateDir, path, 0)?;
         with_space(|| fs::create_dir(path))
@@ -329,8 +329,8 @@ impl Disk {
         fs::create_dir_all(path)
     }
 
-    /// Names and kinds of the entries of a directory, in no order. Names that are not UTF-8 are left out: no file
-    /// of Kafka's has one.
+    /// Lists a directory as unordered pairs of name and whether the entry is a directory. Skips names that are not UTF-8, which
+    /// no Kafka file has.
     pub fn list(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         let mut entries = Vec::new();
         self.visit_entries(path, |name, is_dir| entries.push((name, is_dir)))?;
@@ -354,7 +354,6 @@ impl Disk {
         Ok(())
     }
 
-    /// The length of a file.
     pub(crate) fn length(&self, path: &Path) -> io::Result<u64> {
         Ok(fs::metadata(path)?.len())
     }
@@ -366,7 +365,7 @@ impl Disk {
         Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
 
-    /// The whole of a small file, `None` when it is not there. A file above `limit` bytes is an error of kind
+    /// Reads a whole small file, or returns `None` if it is missing. A file above `limit` bytes is an error of kind
     /// [`io::ErrorKind::FileTooLarge`], before anything is allocated for it.
     pub fn read_small(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
         let file = match self.open_read(path) {
@@ -385,8 +384,8 @@ impl Disk {
         Ok(Some(bytes))
     }
 
-    /// Replaces `path` by `bytes` through a `.tmp` file beside it, so that a reader sees the old or the new content
-    /// and never a part. With `durable` the content and the name are synced before it returns.
+    /// Replaces `path` by `bytes` through a `.tmp` file beside it, so that a reader sees the old or the new content and never a
+    /// part. With `durable` the content and the directory entry are synced before it returns.
     pub fn replace(&self, path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
         self.replace_with(path, ".tmp", durable, |out| out.write_all(bytes))
     }
@@ -457,7 +456,7 @@ impl Disk {
         Ok(file)
     }
 
-    /// Copies `range` of `source` to `position` bytes further on in `target`, in the kernel if possible.
+    /// Copies `range` of `source` to the same range of `target` shifted by `position` bytes, in the kernel if possible.
     pub(crate) fn copy(
         &self,
         source: (&File, &Path),

@@ -44,7 +44,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// A disk without faults so far.
+    /// Creates a hook that injects no faults until configured.
     pub fn new() -> Self {
         Self::default()
     }
@@ -55,13 +55,13 @@ impl Faults {
         self.state.lock().rules.push((ops.to_vec(), suffix.to_owned(), errno, bytes_through));
     }
 
-    /// From now on a write takes at most so many bytes at once.
+    /// Limits each later write to `most_bytes`, causing short writes.
     pub fn short_writes(&self, most_bytes: usize) {
         self.state.lock().short_writes = Some(most_bytes);
     }
 
-    /// The `n`-th change of the disk from now on (0: the next) is the last: a write gets `bytes_through` bytes out,
-    /// anything else does not happen, and all that follows fails.
+    /// Simulates a crash at the `n`-th disk mutation from now (0 is the next). If it is a write, `bytes_through` bytes
+    /// are written; any other mutation has no effect. All later operations fail.
     pub fn crash_at(&self, n: u64, bytes_through: usize) {
         let mut state = self.state.lock();
         let at = state.mutations + n;
@@ -73,14 +73,14 @@ impl Faults {
         self.state.lock().crashed
     }
 
-    /// The disk works again.
+    /// Removes all injected faults, including a crash.
     pub fn lift(&self) {
         let mut state = self.state.lock();
         state.rules.clear();
         (state.short_writes, state.crash_at, state.crashed) = (None, None, false);
     }
 
-    /// Changes of the disk so far.
+    /// The number of operations so far that modified the disk.
     pub fn mutations(&self) -> u64 {
         self.state.lock().mutations
     }
@@ -90,7 +90,7 @@ impl Faults {
         self.state.lock().counts.get(&op).copied().unwrap_or(0)
     }
 
-    /// Files with bytes that were written and not synced: the length that is on the disk, and the length now.
+    /// The files with unsynced bytes, each with its synced length and its current length.
     pub fn unsynced(&self) -> Vec<(PathBuf, u64, u64)> {
         let state = self.state.lock();
         let mut files: Vec<_> = state

@@ -1,5 +1,5 @@
-//! Open files, bounded: a log keeps a [`HandleSlot`] per file, and [`FileHandles`] closes the ones that were not
-//! used lately when more than its limit are open.
+//! A bounded cache of open files. A log keeps a [`HandleSlot`] per file, and [`FileHandles`] closes files that
+//! were not used recently when more than its limit are open.
 //!
 //! A [`FileHandle`] that is still held (by a running `sendfile`) stays open until it is dropped, so the bound
 //! is the limit plus the handles in use. The sweep is a clock: a slot that was used since the hand
@@ -49,7 +49,7 @@ impl FileHandle {
         &self.file
     }
 
-    /// Where the file is (or was: a deleted segment stays readable through its handle).
+    /// The file's path. A deleted segment stays readable through its handle, so the path may no longer exist.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -67,20 +67,20 @@ impl Drop for FileHandle {
     }
 }
 
-/// The place of one file of a log: open or not.
+/// The cache slot of one log file, which holds a handle while the file is open.
 #[derive(Debug, Default)]
 pub(crate) struct HandleSlot {
     current: Mutex<Option<Arc<FileHandle>>>,
     used: AtomicBool,
     queued: AtomicBool,
-    /// The file is not opened any more; changes under the lock of `current`.
+    /// The file must never be reopened. Changed under the lock of `current`.
     retired: AtomicBool,
     /// The sweep closed a writable handle. The kernel forgets a write-back error once it evicts the inode.
     has_evicted_writes: AtomicBool,
 }
 
 impl HandleSlot {
-    /// Closes the file (as soon as the last user lets it go).
+    /// Closes the file as soon as its last user drops the handle.
     pub(crate) fn close(&self) {
         *self.current.lock() = None;
     }
@@ -89,12 +89,12 @@ impl HandleSlot {
         self.has_evicted_writes.swap(false, Ordering::AcqRel)
     }
 
-    /// True once the file is closed for good.
+    /// Whether the file is closed permanently.
     pub(crate) fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Relaxed)
     }
 
-    /// Closes the file for good: its path may be that of another log's file from now on.
+    /// Closes the file permanently, because another log may reuse its path.
     pub(crate) fn retire(&self) {
         let mut current = self.current.lock();
         self.retired.store(true, Ordering::Relaxed);
@@ -122,7 +122,7 @@ pub struct FileHandles {
 }
 
 impl FileHandles {
-    /// At most `limit` files stay open while unused. The limit is at least 8.
+    /// Creates a cache that keeps at most `limit` unused files open. The limit is at least 8.
     pub fn new(disk: Disk, limit: usize) -> Self {
         Self {
             disk,
@@ -133,7 +133,7 @@ impl FileHandles {
         }
     }
 
-    /// The way to the file system that these handles use.
+    /// The file system interface that opens these files.
     pub fn disk(&self) -> &Disk {
         &self.disk
     }
@@ -158,8 +158,8 @@ impl FileHandles {
         self.open_count() * (std::mem::size_of::<FileHandle>() + 128) + self.hand.lock().capacity() * 8
     }
 
-    /// The handle of `slot`, opened if needed. A reader takes a handle that was opened for writing; a writer
-    /// replaces one that was opened for reading. [`io::ErrorKind::NotFound`] for a retired one.
+    /// Returns the handle of `slot`, opening the file if needed. A reader can use a writable handle; a writer
+    /// replaces a read-only one. Fails with [`io::ErrorKind::NotFound`] for a retired slot.
     pub(crate) fn get(
         &self,
         slot: &Arc<HandleSlot>,

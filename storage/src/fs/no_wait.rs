@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-/// A lock that is held for longer is taken to be held across a disk call.
+/// A lock that is held for longer than this is assumed to be held across a disk call.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,9 @@ thread_local! {
     static STATE: Cell<State> = const { Cell::new(State::Off) };
 }
 
-/// The result of `lookup`, unless it needs the disk.
+/// Runs `lookup` and returns its result, or `None` if it would have to wait for the disk.
 pub(crate) fn attempt<T>(lookup: impl FnOnce() -> T) -> Option<T> {
-    /// Also after a panic.
+    /// Restores the thread's previous mode, even after a panic.
     struct Restore(State);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -50,7 +50,7 @@ pub(crate) fn miss() -> io::Error {
     io::ErrorKind::WouldBlock.into()
 }
 
-/// Call it before work that certainly needs the disk.
+/// Fails in no-wait mode. Call it before work that certainly needs the disk.
 pub(crate) fn may_block() -> io::Result<()> {
     if is_on() { Err(miss()) } else { Ok(()) }
 }

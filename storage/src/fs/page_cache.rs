@@ -17,15 +17,15 @@ use rustix::io::{Errno, ReadWriteFlags};
 use super::file_handles::FileHandle;
 use super::no_wait;
 
-/// A default fetch of one partition, and the lookup of the next.
+/// Enough read-ahead for one default fetch of a partition, plus the next fetch's lookup.
 const READ_AHEAD_BYTES: u64 = (1 << 20) + ADVICE_STEP_BYTES;
 /// The kernel limits one advice to the device's read-ahead or request size, which is usually at least this.
 const ADVICE_STEP_BYTES: u64 = 128 << 10;
-/// What a backlog reader leaves cached before its position, for a cut batch and for a reader just after it.
+/// The bytes left cached before a backlog reader's position, for a partly sent batch and for a reader slightly behind.
 const KEPT_BYTES: u64 = 1 << 20;
-/// How far back it evicts. Pages that are still in a socket buffer stay until a later miss.
+/// How far before the reader's position pages are evicted. Pages that are still in a socket buffer stay until a later miss.
 const EVICTED_BYTES: u64 = 16 << 20;
-/// How far a mark may reach: twice the largest read-ahead of a device that `load` accepts.
+/// How far ahead a read-ahead mark may trigger reads: twice the largest read-ahead of a device that `load` accepts.
 const REACH_BYTES: u64 = 2 << 20;
 
 /// The read-ahead of a block device, or of the disk of a partition.
@@ -39,7 +39,7 @@ fn read_ahead_bytes(device: u64) -> Option<u64> {
 /// Whether all pages of a range are cached or being read. `None` before Linux 6.5, or if the call is not permitted.
 #[expect(unsafe_code, reason = "rustix has no cachestat")]
 fn has_pages(file: &File, position: u64, length: u64) -> Option<bool> {
-    /// The same on x86-64 and aarch64.
+    /// This system call number is the same on x86-64 and aarch64.
     const SYS_CACHESTAT: libc::c_long = 451;
     let (range, mut counts) = ([position, length], [0_u64; 5]);
     // SAFETY: the arrays have the layouts of `cachestat_range` and `cachestat`, and outlive the call.
@@ -53,10 +53,10 @@ fn read_now(file: &File, buffer: &mut [u8], position: u64) -> Result<usize, Errn
     rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)
 }
 
-/// One read that takes only cached bytes. `None` if the first is not known to be cached.
+/// Reads only cached bytes. Returns `None` if the first byte is not known to be cached.
 pub(crate) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<usize> {
     let is_at_end = || file.metadata().is_ok_and(|it| position >= it.len()).then_some(0);
-    // Asked first, because a read that misses submits requests, and so waits while the device's queue is full.
+    // Check the cache first, because a read that misses submits requests, and so waits while the device's queue is full.
     let has_page = has_pages(file, position, 1);
     if has_page == Some(false) {
         return is_at_end();
@@ -114,17 +114,17 @@ impl FileHandle {
         rustix::fs::sendfile(null, self.file(), Some(&mut position), length as usize) == Ok(length as usize)
     }
 
-    /// Starts reading about 1 MiB from `position`, in requests that the device can serve side by side. It may block.
+    /// Starts reading about 1 MiB from `position`, in requests that the device can serve in parallel. It may block.
     pub fn read_ahead(&self, position: u64) {
         for skip in (0..READ_AHEAD_BYTES).step_by(ADVICE_STEP_BYTES as usize) {
             let length = NonZeroU64::new(READ_AHEAD_BYTES - skip);
-            // Advice is optional.
+            // The advice is only an optimization, so errors are ignored.
             let _ = fadvise(self.file(), position + skip, length, Advice::WillNeed);
         }
     }
 
-    /// Evicts what a reader has passed that missed the cache at `position`, so that its backlog does not displace the
-    /// ends of the logs. It may block.
+    /// Evicts the pages already read by a reader that missed the cache at `position`, so that its backlog does not displace the
+    /// tails of the logs. It may block.
     pub fn evict_before(&self, position: u64) {
         let (start, end) = (position.saturating_sub(EVICTED_BYTES), position.saturating_sub(KEPT_BYTES));
         // On a file system that does not say what is cached, every read counts as a miss.

@@ -20,7 +20,7 @@ const SMALLEST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The most that one log preallocates at a time.
 const MOST_BYTES: u64 = 16 << 20;
 
-/// What stays free of a file system, whatever the logs ask for.
+/// Preallocation always leaves this much of a file system free.
 const KEPT_FREE_BYTES: u64 = 4 << 30;
 
 /// A file with this many bytes of excess blocks has been preallocated. File systems count a few
@@ -36,12 +36,12 @@ pub struct RoomQuota {
 }
 
 impl RoomQuota {
-    /// At most `limit_bytes` over all logs that share this quota.
+    /// Creates a quota of `limit_bytes` for all logs that share it.
     pub fn new(limit_bytes: u64) -> Arc<Self> {
         Arc::new(Self { limit_bytes, kept_free_bytes: KEPT_FREE_BYTES, used_bytes: AtomicU64::new(0) })
     }
 
-    /// Bytes that logs have, or had and have written to since.
+    /// The bytes charged to the quota, including preallocated space that has since been written.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Relaxed)
     }
@@ -56,9 +56,9 @@ impl RoomQuota {
 #[derive(Debug)]
 pub(crate) struct Preallocation {
     quota: Arc<RoomQuota>,
-    /// Of the quota.
+    /// The bytes charged to the quota.
     taken_bytes: u64,
-    /// Where it ends in the file; what is ahead of it is asked for only when the log gets there.
+    /// The file position at which the preallocation ends. More is requested only when the log reaches it.
     end: u64,
 }
 
@@ -67,7 +67,8 @@ impl Preallocation {
         Self { quota: Arc::clone(quota), taken_bytes: 0, end: 0 }
     }
 
-    /// Called before the bytes from `position` to `end` are written to a segment that may grow to `most`.
+    /// Preallocates if needed. Call it before the bytes from `position` to `end` are written to a segment that may grow to
+    /// `most`.
     pub(crate) fn make(
         &mut self,
         disk: &Disk,
@@ -79,7 +80,7 @@ impl Preallocation {
             return;
         }
         self.forget();
-        // Also where nothing comes of it: it is not tried again at each append.
+        // Advance the end even if nothing is allocated, so that not every append retries.
         self.end = end.saturating_add(position.min(MOST_BYTES)).min(most.max(end));
         let bytes = self.end - position;
         if is_rather_full(file, self.quota.kept_free_bytes) || !self.quota.take(bytes) {
@@ -99,7 +100,7 @@ impl Preallocation {
         self.taken_bytes > 0
     }
 
-    /// The blocks after the file's end are gone, or are to be forgotten.
+    /// Returns the charge to the quota, once the blocks after the file's end are freed or abandoned.
     pub(crate) fn forget(&mut self) {
         self.quota.used_bytes.fetch_sub(self.taken_bytes, Ordering::Relaxed);
         (self.taken_bytes, self.end) = (0, 0);

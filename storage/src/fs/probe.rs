@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
 
-/// Aligned for `O_DIRECT`.
+/// A buffer aligned for `O_DIRECT`.
 #[repr(align(4096))]
 struct Block([u8; 4096]);
 
@@ -12,7 +12,7 @@ struct Block([u8; 4096]);
 ///
 /// It writes one block of an unlinked file past the page cache, and forces no journal commit. An error is a response too.
 pub fn probe_device(dir: &Path) {
-    // NFS has no `O_TMPFILE`, but asks its server for this.
+    // NFS has no `O_TMPFILE`, but `statvfs` makes it contact its server.
     let _ = rustix::fs::statvfs(dir);
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
     if let Ok(file) = rustix::fs::open(dir, flags, Mode::WUSR) {

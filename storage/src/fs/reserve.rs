@@ -21,13 +21,13 @@ use crate::fs::disk::Disk;
 
 const FILE_NAME: &str = "weir-reserve";
 const BLOCK_BYTES: u64 = 4096;
-/// For the metadata log and the checkpoints.
+/// The fixed part of the reserve, for the metadata log and the checkpoints.
 const BASE_BYTES: u64 = 4 << 20;
-/// What closing a log can take: a block for each index and one for the producer snapshot.
+/// The space that closing a log can need: a block for each index and one for the producer snapshot.
 pub(crate) const CLOSE_BYTES: u64 = 3 * BLOCK_BYTES;
 /// The file takes at most this fraction of its file system.
 const FILE_SYSTEM_DIVISOR: u64 = 16;
-/// The first release for a call. Each further one is twice as large.
+/// The bytes released when a call first lacks space. Each further release is twice as large.
 const FIRST_STEP_BYTES: u64 = 4 * BLOCK_BYTES;
 
 thread_local! {
@@ -37,9 +37,9 @@ thread_local! {
 /// How much of the reserve a thread may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// All of it, for work that frees space or that a startup needs.
+    /// The whole reserve, for work that frees space or that a startup needs.
     Essential,
-    /// Three quarters of it, for work that may keep what it takes.
+    /// Three quarters of the reserve, for work that may not free the space it uses.
     Helpful,
 }
 
@@ -97,7 +97,7 @@ pub(super) fn with_space<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Resu
 }
 
 fn release(bytes: u64) -> bool {
-    // The reserve's own calls must not come back here.
+    // Clear the thread's reserve meanwhile, so that the reserve's own file operations do not recurse.
     let Some((reserve, need)) = CURRENT.take() else { return false };
     let is_released = reserve.release(&mut reserve.state.lock(), bytes, need);
     CURRENT.set(Some((reserve, need)));
@@ -119,15 +119,15 @@ pub(crate) struct Reserve {
 #[derive(Debug, Default)]
 struct State {
     target_bytes: u64,
-    /// What stays free beside the file.
+    /// The space to leave free outside the reserve file.
     headroom_bytes: u64,
-    /// The file is known to have its blocks.
+    /// The file is known to have its blocks allocated, so it is not sparse.
     is_checked: bool,
     is_reported: bool,
 }
 
 impl Reserve {
-    /// No file is made before [`Self::maintain`], but one that is there can be used.
+    /// No file is created before [`Self::maintain`], but an existing file can be used.
     pub(crate) fn new(disk: &Disk, dir: &Path) -> Arc<Self> {
         Arc::new(Self {
             disk: disk.clone(),
@@ -144,7 +144,7 @@ impl Reserve {
         ReserveGuard::enter(Some((Arc::clone(self), need)))
     }
 
-    /// Refuses a write that would take space which the reserve lacks.
+    /// Refuses a write while the reserve is below its target, unless this thread may use the reserve.
     pub(crate) fn admit(&self) -> io::Result<()> {
         match self.is_short.load(Ordering::Relaxed) && !is_in_use() {
             true => Err(rustix::io::Errno::NOSPC.into()),
@@ -156,7 +156,7 @@ impl Reserve {
         self.is_nearly_full.load(Ordering::Relaxed) || self.is_short.load(Ordering::Relaxed)
     }
 
-    /// The free bytes beside the file, once [`Self::maintain`] has been called.
+    /// The free bytes outside the reserve file, once [`Self::maintain`] has been called.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         if self.is_maintained.load(Ordering::Relaxed) { self.space().map(|(_, free)| free) } else { None }
     }
@@ -209,7 +209,7 @@ impl Reserve {
         }
     }
 
-    /// Shortens the file by `bytes`, and by what the headroom lacks. Returns whether it is shorter.
+    /// Shortens the file by `bytes` plus any missing headroom. Returns whether the file shrank.
     fn release(&self, state: &mut State, bytes: u64, need: Need) -> bool {
         let (path, length) = (self.path(), self.length());
         if state.target_bytes == 0 {
@@ -230,7 +230,7 @@ impl Reserve {
         if let Err(error) = &outcome {
             tracing::debug!(path = %self.path().display(), %error, "cannot fill the reserve");
         }
-        // Appends meet any other failure themselves.
+        // Only lack of space blocks appends. They detect any other failure themselves.
         self.is_short.store(outcome.is_err_and(|error| is_out_of_space(&error)), Ordering::Relaxed);
     }
 
@@ -242,7 +242,7 @@ impl Reserve {
         }
         let file = self.disk.open_write(&path)?;
         let metadata = file.metadata()?;
-        // A copy of the directory may have made it sparse.
+        // Copying the directory may have made the file sparse.
         let is_sparse = !state.is_checked && metadata.blocks() * 512 < metadata.len();
         let mut length = if is_sparse { 0 } else { metadata.len().min(target_bytes) };
         if length < metadata.len() {

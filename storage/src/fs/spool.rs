@@ -15,7 +15,7 @@ use crate::fs::file_handles::FileHandle;
 pub struct Spool {
     disk: Disk,
     file: File,
-    /// For error messages and fault injection; no file has this name.
+    /// The name used in error messages and by fault injection. No file has this name.
     path: PathBuf,
     length: u64,
 }

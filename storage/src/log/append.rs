@@ -29,13 +29,13 @@ use crate::segment::transaction_index;
 pub struct AppendOptions {
     /// The epoch of the leader, stamped into the batch.
     pub leader_epoch: i32,
-    /// Who appends.
+    /// The source of the batch, which decides which producer checks apply.
     pub origin: AppendOrigin,
     /// The wall clock, ms.
     pub now_ms: i64,
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendInfo {
     /// The offset of the first record.
@@ -46,23 +46,23 @@ pub struct AppendInfo {
     pub log_append_time_ms: i64,
     /// The log start offset.
     pub log_start_offset: LogStartOffset,
-    /// The batch was appended before; the offsets are those of then, nothing was written.
+    /// The batch is a duplicate. Nothing was written, and the offsets are those of the original append.
     pub duplicate: bool,
     /// `flush.messages` is reached: [`Log::flush_to`] must be called before the append is acknowledged.
     pub needs_flush: bool,
 }
 
-/// A log that lacked space is tried again at once when this much more is free.
+/// A log that failed for lack of space retries immediately once this much more space is free.
 const FREED_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Appends a batch as its leader: checks the producer, assigns the offsets from the log end on, stamps the leader
-    /// epoch. The rest of `header` and all of `body` go to the file as they are, so they must have been validated;
-    /// for LogAppendTime the caller has stamped the header.
+    /// Appends a batch as the partition leader: checks the producer, assigns the offsets from the log end on, stamps the
+    /// leader epoch. The rest of `header` and all of `body` go to the file as they are, so they must have been validated; for
+    /// LogAppendTime the caller has stamped the header.
     ///
     /// # Errors
     /// Sequence and epoch errors of idempotent producers; [`StorageError::TooManyProducerIds`];
-    /// [`StorageError::BatchTooLarge`]; [`StorageError::ReadOnly`] and [`StorageError::Io`] when the disk refuses;
+    /// [`StorageError::BatchTooLarge`]; [`StorageError::ReadOnly`] and [`StorageError::Io`] after a disk failure;
     /// [`StorageError::Closed`]. The log is unchanged then.
     pub fn append_as_leader(
         &self,
@@ -111,8 +111,8 @@ impl Log {
         self.append_locked(&mut writer, &header, body, size_bytes, marker.as_ref(), options.now_ms, &config)
     }
 
-    /// Appends a batch whose offsets and epoch are final: for replication and for the metadata log. The producer is
-    /// not checked, but remembered.
+    /// Appends a batch whose offsets and epoch are final: for replication and for the metadata log. The producer state is
+    /// updated without checks.
     ///
     /// # Errors
     /// [`StorageError::UnexpectedOffset`] unless the batch begins at the log end (or after it, when the log may have
@@ -283,13 +283,13 @@ impl Log {
         if header.partition_leader_epoch > writer.current_epoch
             && let Err(error) = self.assign_epoch(writer, header.partition_leader_epoch, first_offset)
         {
-            // The batch is in the log and carries its epoch; the checkpoint is written again at the next chance.
+            // The batch is in the log and carries its epoch; the checkpoint is written again at the next opportunity.
             tracing::warn!(partition = %self.topic_partition, %error, "cannot write the leader epoch checkpoint");
         }
         self.publish_append(writer, next_offset);
         self.last_append_ms.store(now_ms, Ordering::Relaxed);
         if let Err(error) = indexed {
-            // The batch stands; its index entry is still in memory and is written by the next successful append.
+            // The batch stays in the log. Its index entry is still in memory and is written by the next successful append.
             let error = self.io_error("index", place.base_offset, error);
             self.note_failure(writer, "index", error, now_ms);
         }
@@ -298,7 +298,7 @@ impl Log {
         }
     }
 
-    /// Whether as many records as `flush.messages` are not synced yet.
+    /// Whether at least `flush.messages` records are not synced yet.
     pub(super) fn is_flush_needed(&self, config: &LogConfig) -> bool {
         let unflushed = self.log_end.load(Ordering::Relaxed) - self.recovery_point.load(Ordering::Relaxed);
         unflushed > 0 && unflushed >= config.flush_messages
@@ -333,15 +333,15 @@ impl Log {
         let most = u64::from(config.segment_bytes);
         writer.preallocation.make(disk, (handle.file(), handle.path()), (position, end), most);
         body.write(disk, &handle, prefix, position).map_err(|error| {
-            // Nothing torn may stay: a later, shorter batch would not cover it.
+            // Remove any partial write: a later, shorter batch would not overwrite all of it.
             writer.torn = disk.set_length(handle.file(), handle.path(), position).is_err();
             writer.preallocation.forget();
             self.io_error("append to", segment.base_offset, error)
         })
     }
 
-    /// Truncates the active segment to its size, dropping a failed write and preallocated blocks. That the latter
-    /// cannot be truncated is no error.
+    /// Truncates the active segment to its size, dropping a failed write and preallocated blocks. Failing to release
+    /// preallocated blocks is not an error.
     pub(crate) fn cut_behind_end(&self, writer: &mut Writer) -> Result<(), StorageError> {
         if !writer.torn && !writer.preallocation.is_made() {
             return Ok(());
@@ -350,7 +350,7 @@ impl Log {
         let cut = active.handle(self.place(active.base_offset), Access::Write).and_then(|handle| {
             let (disk, size) = (self.shared.handles.disk(), active.size_bytes());
             if !writer.torn && handle.file().metadata()?.len() < size {
-                // Not the file that it was: it must not grow by zeros.
+                // The file is shorter than expected. Setting its length would pad it with zeros.
                 return Ok(());
             }
             disk.set_length(handle.file(), handle.path(), size)
@@ -367,7 +367,8 @@ impl Log {
         }
     }
 
-    /// A segment can leave the disk for remote storage only after a record in `__remote_log_metadata`.
+    /// Lets appends to `__remote_log_metadata` use the reserve: a local segment can be deleted only after its copy is
+    /// recorded there.
     pub(super) fn reserve_for_appends(&self) -> Option<ReserveGuard> {
         (self.topic_partition.topic() == "__remote_log_metadata")
             .then(|| self.log_dir.reserve.enter(Need::Helpful))
@@ -402,7 +403,7 @@ impl Log {
         if read_only.rewrite_unflushed {
             self.rewrite_unflushed(writer)?;
         }
-        // What an earlier failure left unwritten comes first; if that fails again, so does the append.
+        // First write the index entries that an earlier failure left in memory. If that fails again, so does the append.
         let place = self.place(writer.active.base_offset);
         let flushed = writer.active.offset_index.0.flush_tail(place);
         flushed
@@ -410,8 +411,8 @@ impl Log {
             .map_err(|error| self.io_error("index", place.base_offset, error))
     }
 
-    /// Tries a write on a read-only log without waiting for an append: cuts torn bytes off, writes what is held back.
-    /// Returns true when the log takes writes.
+    /// Tests whether a read-only log can be written again, without waiting for an append. Truncates any partial write and
+    /// writes pending data. Returns whether the log is writable.
     pub fn probe(&self, now_ms: i64) -> bool {
         let mut writer = self.writer.lock();
         if writer.closed || writer.read_only.is_none() {
@@ -426,7 +427,7 @@ impl Log {
                 .handle(place, Access::Write)
                 .and_then(|handle| {
                     self.log_dir.reserve.admit()?;
-                    // A byte after the last batch, taken back at once: it needs space and a writable disk.
+                    // Write one byte after the last batch and truncate it again. That needs free space and a writable disk.
                     disk.write_all_at(handle.file(), handle.path(), &[0], position)?;
                     disk.set_length(handle.file(), handle.path(), position)
                 })
@@ -447,7 +448,7 @@ impl Log {
         }
     }
 
-    /// Ends the time in which the log is read-only.
+    /// Makes a read-only log writable again.
     pub(crate) fn take_writes_again(&self, writer: &mut Writer) {
         writer.read_only = None;
         self.is_read_only.store(false, Ordering::Release);
@@ -455,7 +456,7 @@ impl Log {
         tracing::info!(partition = %self.topic_partition, "the log is writable again");
     }
 
-    /// Makes the log read-only after a failure of the disk; hands the error through.
+    /// Makes the log read-only after a disk failure, and returns `error`.
     pub(crate) fn note_failure(
         &self,
         writer: &mut Writer,

@@ -66,8 +66,8 @@ impl Loader<'_> {
         Ok(!self.is_contiguous())
     }
 
-    /// Whether recovery goes on after a gap between `segments[index]` and the next. Without a recovery point nothing shows
-    /// that this broker wrote them, and a compacted segment may have lost just its last records.
+    /// Whether recovery continues after a gap between `segments[index]` and the next. Without a recovery point nothing
+    /// shows that this broker wrote them, and a compacted segment may have lost just its last records.
     pub(super) fn allows_gap_after(
         &self,
         segments: &[Arc<Segment>],

@@ -17,11 +17,12 @@ use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Sc
 use crate::segment::transaction_index::TXN_INDEX_SUFFIX;
 use crate::segment::{Find, LOG_SUFFIX, Segment};
 
-/// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery
-/// need not go back to the beginning of the segment for them.
+/// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery need
+/// not replay the whole segment to rebuild the producer state.
 const SNAPSHOT_DISTANCE_BYTES: u64 = 16 << 20;
 
-/// Syncs the names in `dir` if they are not. One that fails is still to be done: what its files hold is lost without.
+/// Syncs the entries of `dir` if `are_unsynced` is set. After a failure the flag stays set, because a file whose directory
+/// entry is lost loses its data too.
 fn sync_names(disk: &Disk, dir: &Path, are_unsynced: &AtomicBool) -> Result<(), StorageError> {
     if !are_unsynced.swap(false, Ordering::Relaxed) {
         return Ok(());
@@ -42,13 +43,12 @@ impl Log {
         self.flush_to(self.log_end_offset().get(), now_ms)
     }
 
-    /// Makes everything below `offset` durable. Callers that wait at the same time are served by one sync (group
-    /// commit), and appends go on during it. Costs nothing when it is durable already.
+    /// Makes everything below `offset` durable. Concurrent callers share one sync (group commit), and appends continue
+    /// during it. Returns immediately if the offset is already durable.
     ///
     /// # Errors
-    /// [`StorageError::Closed`] when the log was closed or deleted with something left to flush; [`StorageError::Io`]
-    /// when the disk refuses: the log is read-only then, and what was not synced is written
-    /// again before it takes another append.
+    /// [`StorageError::Closed`] when the log was closed or deleted with something left to flush; [`StorageError::Io`] after
+    /// a disk failure: the log becomes read-only, and unsynced data is rewritten before the next append.
     pub fn flush_to(&self, offset: i64, now_ms: i64) -> Result<RecoveryPoint, StorageError> {
         let is_done = || {
             self.recovery_point.load(Ordering::Acquire) >= offset && !self.flush_due.load(Ordering::Acquire)
@@ -64,15 +64,15 @@ impl Log {
         self.sync(now_ms, true)
     }
 
-    /// Writes out all that is held back and syncs what is above the recovery point. With `wait` false the syncs are
-    /// left to the caller, who syncs the whole file system and then calls [`Self::mark_flushed`].
+    /// Writes all buffered data and syncs everything above the recovery point. With `wait` false the syncs are left to the
+    /// caller, who syncs the whole file system and then calls [`Self::mark_flushed`].
     fn sync(&self, now_ms: i64, wait: bool) -> Result<RecoveryPoint, StorageError> {
         let (target, segments) = {
             let mut writer = self.writer.lock();
             self.ensure_in_service(&writer)?;
             self.ensure_not_truncating(&writer)?;
             if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
-                // No more often than an append does: all who wait for a sync come here when one has failed.
+                // Retry no more often than appends do: after a failed sync, every waiting flush gets here.
                 self.ensure_writable(&mut writer, now_ms)?;
                 self.take_writes_again(&mut writer);
             }
@@ -109,11 +109,11 @@ impl Log {
             }
             Err(error) => {
                 let mut writer = self.writer.lock();
-                // A directory that was renamed under the sync because its topic was deleted is no fault of the disk.
+                // The sync also fails if a topic deletion renamed the directory meanwhile. That is not a disk failure.
                 self.ensure_in_service(&writer)?;
                 let error = self.note_failure(&mut writer, "flush", error, now_ms);
                 if let Some(read_only) = &mut writer.read_only {
-                    // After a failed sync the kernel may take the pages for clean although they are not on the disk.
+                    // After a failed sync the kernel may mark the pages clean although they are not on the disk.
                     read_only.rewrite_unflushed = true;
                 }
                 Err(error)
@@ -132,7 +132,7 @@ impl Log {
         let disk = self.shared.handles.disk();
         for (index, segment) in segments.iter().enumerate() {
             match self.sync_segment(segment, index + 1 == segments.len()) {
-                // Retention took it meanwhile.
+                // Retention deleted the segment meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && segment.has_ended() => {}
                 other => other.map_err(|error| self.io_error("sync", segment.base_offset, error))?,
             }
@@ -142,7 +142,8 @@ impl Log {
         sync_names(disk, self.log_dir.path(), &self.parent_unsynced)
     }
 
-    /// Syncs `partition.metadata` unless it is. Records without it could be taken for those of a later topic of this name.
+    /// Syncs `partition.metadata` if needed. Without it, the records could be mistaken for those of a later topic with the
+    /// same name.
     pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
         if self.topic_id_unsynced.load(Ordering::Acquire) {
             partition_metadata::sync(self.shared.handles.disk(), &self.dir)?;
@@ -162,7 +163,8 @@ impl Log {
             verified.map_err(io::Error::other)?;
         }
         if !is_active {
-            // The active segment's indexes are rebuilt from the recovery point on; these here are final.
+            // The active segment's indexes are rebuilt from the recovery point on; a sealed segment's indexes are final, so
+            // they must be synced.
             segment.offset_index.0.sync(place)?;
             segment.time_index.0.sync(place)?;
             let path = place.path(TXN_INDEX_SUFFIX);
@@ -186,7 +188,7 @@ impl Log {
         }
         let unflushed = self.log_end_offset().get() > self.recovery_point().get();
         let waited = now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Relaxed));
-        // A clock that was set back says nothing about how long it was.
+        // If the clock was set back, the elapsed time is unknown, so the flush is due.
         unflushed && !(0..self.config.read().flush_ms).contains(&waited)
     }
 
@@ -247,7 +249,7 @@ impl Log {
             }
         }
         self.sync_files(segments)?;
-        // Before the recovery point moves past batches of an epoch that the file does not name.
+        // Write the epochs before the recovery point moves past batches of an epoch that the file lacks.
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         self.mark_flushed(self.log_end.load(Ordering::Acquire), self.last_flush_ms.load(Ordering::Relaxed));
         if let Some(read_only) = &mut writer.read_only {
@@ -306,8 +308,8 @@ impl Log {
         }
     }
 
-    /// Stops the log: seals the active segment, writes the snapshot of the producers and the epochs, syncs (unless
-    /// the caller syncs the whole file system: `wait` false). Appends are refused from here on.
+    /// Closes the log: seals the active segment, writes the snapshot of the producers and the epochs, syncs (unless the
+    /// caller syncs the whole file system: `wait` false). Appends are refused from here on.
     ///
     /// # Errors
     /// [`StorageError::Io`]: then the log directory must not get its clean-shutdown marker.
@@ -328,7 +330,8 @@ impl Log {
             if writer.touched {
                 active.seal(place).map_err(|error| self.io_error("seal", active.base_offset, error))?;
             }
-            // Also where all records were deleted: without it startup reads what is still there of them for their producers.
+            // Take a snapshot even if all records were deleted. Otherwise startup would replay the remaining segments to
+            // rebuild the producer state.
             let first_base = self.segments.read().first().map_or(0, |segment| segment.base_offset);
             if self.log_end_offset().get() > first_base || writer.producers.len() > 0 {
                 self.take_snapshot(&mut writer)?;
@@ -364,13 +367,14 @@ impl Log {
 
     fn end_service(&self) {
         self.writer.lock().closed = true;
-        // A segment whose files are being removed is waited for.
+        // Wait for any removal of segment files that is in progress.
         let _removing = self.removing.lock();
         self.out_of_service.store(true, Ordering::Release);
     }
 
-    /// Refuses writes from here on and closes the files for good without writing anything: the directory goes away, and
-    /// a topic of the same name may recreate it. From then on, no holder of this log accesses a file by its path.
+    /// Refuses writes from here on and closes the files permanently without writing anything: the directory is being
+    /// removed, and a topic of the same name may recreate it. From then on, no holder of this log accesses a file by its
+    /// path.
     pub(crate) fn abandon(&self) {
         self.end_service();
         for segment in self.all_segments() {

@@ -1,7 +1,7 @@
 //! Which leader epoch began at which offset: `leader-epoch-checkpoint` and its copy in memory.
 //!
-//! Epochs and start offsets both grow. The file is a convenience: every batch carries its epoch, so a file that is
-//! missing or corrupt is rebuilt from the log (see `recovery.rs`).
+//! Epochs and start offsets both grow. The file is a convenience: every batch carries its epoch, so a file that is missing or
+//! corrupt is rebuilt from the log (see `recovery/epochs.rs`).
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -21,7 +21,7 @@ const LIMIT_BYTES: u64 = 8 << 20;
 pub struct EpochEntry {
     /// The epoch, from 0.
     pub epoch: i32,
-    /// Its first offset.
+    /// The first offset written in the epoch.
     pub start_offset: i64,
 }
 
@@ -33,10 +33,10 @@ pub struct LeaderEpochs {
     /// The last entry is not in the file. That alone is worth a write only once the epoch has a batch: after a crash
     /// every partition gets an epoch, and a shutdown should not replace as many files.
     is_last_unwritten: bool,
-    /// A file that can be read is there, if an older one.
+    /// A readable file exists, although it may be out of date.
     has_file: bool,
-    /// The last entry of the file, where the file is ahead by just that one: every start forgets an epoch without a batch
-    /// and begins it again, which should not cost a write.
+    /// The file's last entry, if that is the only entry missing from memory. Every startup drops an epoch without a batch and
+    /// begins it again, which should not cost a write.
     taken_back: Option<EpochEntry>,
 }
 
@@ -56,8 +56,8 @@ impl LeaderEpochs {
         self.entries.first().copied()
     }
 
-    /// Notes that `epoch` was seen at `start_offset`. Entries that contradict it (a later epoch, or a later or equal
-    /// start) go. Returns true when something changed. Negative values are ignored: such a batch has no epoch.
+    /// Notes that `epoch` was seen at `start_offset`. Entries that contradict it (a later epoch, or a later or equal start) are
+    /// removed. Returns true when something changed. Negative values are ignored: such a batch has no epoch.
     pub fn assign(&mut self, epoch: i32, start_offset: i64) -> bool {
         if epoch < 0 || start_offset < 0 {
             return false;
@@ -101,7 +101,7 @@ impl LeaderEpochs {
         }
     }
 
-    /// Forgets epochs that ended before `start_offset`; the one that was in force there begins there now.
+    /// Removes the epochs that ended before `start_offset`. The epoch that contains `start_offset` then begins there.
     pub fn truncate_from_start(&mut self, start_offset: i64) {
         let older = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         if older == 0 {
@@ -118,7 +118,7 @@ impl LeaderEpochs {
         self.dirty |= older > 1;
     }
 
-    /// Forgets all.
+    /// Removes all epochs.
     pub fn clear(&mut self) {
         self.dirty |= !self.entries.is_empty();
         self.is_last_unwritten = false;
@@ -126,7 +126,7 @@ impl LeaderEpochs {
         self.entries.clear();
     }
 
-    /// The epoch that was in force at `offset`.
+    /// The epoch that contains `offset`.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.epoch)
@@ -152,7 +152,7 @@ impl LeaderEpochs {
         Some((found, next.start_offset))
     }
 
-    /// Bytes on the heap.
+    /// The heap memory used by the entries, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.entries.capacity() * std::mem::size_of::<EpochEntry>()
     }
@@ -160,7 +160,7 @@ impl LeaderEpochs {
     /// Reads the content of a file. Input is untrusted.
     ///
     /// # Errors
-    /// [`StorageError::CorruptFile`] when it is corrupt or the entries do not grow.
+    /// [`StorageError::CorruptFile`] when it is corrupt or the entries do not increase.
     pub fn parse(bytes: &[u8], path: &Path) -> Result<Self, StorageError> {
         let mut entries: Vec<EpochEntry> = Vec::new();
         parse_lines(bytes, |line| {
@@ -180,7 +180,7 @@ impl LeaderEpochs {
         Ok(Self { entries, has_file: true, ..Self::default() })
     }
 
-    /// The content of the file.
+    /// Serializes the epochs in the checkpoint's format.
     pub fn format(&self) -> Vec<u8> {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
@@ -203,8 +203,8 @@ impl LeaderEpochs {
         }
     }
 
-    /// Writes the file if it is out of date: of a log that ends at `log_end`. Not synced: what a power failure loses is rebuilt
-    /// from the batches.
+    /// Writes the file if it is out of date for a log that ends at `log_end`. It is not synced, because entries lost in a power
+    /// failure are rebuilt from the batches.
     pub(crate) fn write_if_behind(
         &mut self,
         disk: &Disk,
@@ -225,9 +225,9 @@ impl LeaderEpochs {
         self.dirty || (self.is_last_unwritten && (has_batch || !self.has_file))
     }
 
-    /// Writes the file if there is none that can be read. An older one will do until the next flush: the check after a
-    /// crash finds the epochs of all batches that were not flushed, and an epoch without a batch is forgotten by every
-    /// start. So a startup with thousands of partitions does not rewrite as many files.
+    /// Writes the file if no readable one exists. An outdated file suffices until the next flush: recovery finds the epochs of
+    /// all unflushed batches, and every startup drops an epoch without a batch. So a startup with thousands of partitions does
+    /// not rewrite thousands of files.
     pub(crate) fn write_if_missing(&mut self, disk: &Disk, dir: &Path) -> Result<(), StorageError> {
         if self.has_file { Ok(()) } else { self.write_if_behind(disk, dir, 0) }
     }
@@ -347,7 +347,7 @@ mod tests {
         };
         assert_eq!(begun(&[(0, 0)], &[(0, 0)], 0), (false, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(2, 50)], 50), (false, true));
-        // Whatever differs from the file is written, and whole.
+        // Any difference from the file causes the whole file to be written.
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(3, 50)], 50), (true, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[(2, 50), (3, 60)], 50), (true, true));
         assert_eq!(begun(&[(0, 0), (2, 50)], &[], 50), (true, true));

@@ -27,11 +27,11 @@ const PREALLOCATION_IDLE_MS: i64 = 60_000;
 pub struct Retained {
     /// Segments deleted.
     pub deleted_segments: usize,
-    /// Their size.
+    /// The total size of the deleted segments.
     pub deleted_bytes: u64,
 }
 
-/// A log start that was moved and is not durable yet.
+/// A log start offset that was advanced but is not durable yet.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct MovedLogStart {
@@ -50,18 +50,18 @@ impl Log {
     /// returns. An offset below the log start changes nothing.
     ///
     /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] above the high watermark or below -1; [`StorageError::Io`] when the
-    /// checkpoint cannot be written: the records may be gone or not after a crash, so the caller asks again.
+    /// [`StorageError::OffsetOutOfRange`] above the high watermark or below -1; [`StorageError::Io`] when the checkpoint
+    /// cannot be written: the records may reappear after a crash, so the caller must retry.
     pub fn delete_records(&self, offset: i64) -> Result<LogStartOffset, StorageError> {
         let moved = self.move_log_start(offset)?;
         self.persist_log_start(moved)
     }
 
     /// The first half of [`Self::delete_records`]: the records are gone, and [`Self::persist_log_start`] makes that durable.
-    /// For the logs of one directory, moved one after the other, the first of those calls writes it for all.
+    /// If this is first called for several logs of one directory, one checkpoint write covers them all.
     ///
     /// # Errors
-    /// As [`Self::delete_records`], but for the checkpoint.
+    /// As [`Self::delete_records`], except that no checkpoint is written.
     pub fn move_log_start(&self, offset: i64) -> Result<MovedLogStart, StorageError> {
         let mut writer = self.writer.lock();
         self.ensure_in_service(&writer)?;
@@ -97,8 +97,8 @@ impl Log {
         }
     }
 
-    /// Notes the log start for the checkpoint, unless the first segment implies it. Nothing is noted of a log that is out
-    /// of service: another one may have its name by now.
+    /// Records the log start offset for the checkpoint, unless the first segment implies it. Does nothing for a closed log,
+    /// because another log may have its name by now.
     pub(super) fn note_log_start(&self, writer: &Writer) -> u64 {
         if writer.closed {
             return 0;
@@ -145,7 +145,8 @@ impl Log {
         }
     }
 
-    /// Takes the segments that are due out of the list, the active one only with `may_roll`. Returns whether that one was due.
+    /// Removes the segments that are due for deletion from the list, the active one only with `may_roll`. Returns whether the
+    /// active segment was due.
     fn take_due_segments(
         &self,
         config: &Arc<LogConfig>,
@@ -208,7 +209,7 @@ impl Log {
     }
 
     fn take_oldest(&self, writer: &mut Writer, due: usize) {
-        // The log start comes first: a reader must never miss what it still counts as there.
+        // Advance the log start first, so that a reader never finds a segment missing within the log's range.
         let first_base = self.segments.read().get(due).map_or(0, |segment| segment.base_offset);
         if self.deletable_end().is_none() {
             self.advance_log_start(writer, first_base);
@@ -216,7 +217,7 @@ impl Log {
         self.tier.local_floor.store(first_base, Ordering::Release);
         let taken = self.take_out(|segments| segments.drain(..due).collect());
         self.doomed.lock().extend(taken);
-        // Until the files are gone: a startup that finds them must not let the log begin with them again.
+        // Checkpoint the log start until the files are gone, so that a startup that finds them does not restore their records.
         self.log_dir.set_log_start(&self.topic_partition, Some(self.log_start_offset().get()));
     }
 
@@ -226,7 +227,7 @@ impl Log {
         let outcome = loop {
             let _removing = self.removing.lock();
             if self.is_out_of_service() {
-                // What is left goes with the directory, or at the next start.
+                // The remaining files are removed with the directory, or at the next startup.
                 break Ok(());
             }
             let Some(segment) = self.doomed.lock().pop_front() else { break Ok(()) };
@@ -261,7 +262,7 @@ impl Log {
         Ok(())
     }
 
-    /// Reads what is not known yet of the ages of old segments, or finds it again in them: not under the writer's lock.
+    /// Loads the unknown ages of old segments, rebuilding their time indexes if needed. Must not run under the writer's lock.
     fn learn_ages(&self, config: &LogConfig, now_ms: i64) {
         let _no_truncation = self.truncations.read();
         let _no_swap = self.pin_files();
@@ -276,8 +277,8 @@ impl Log {
             && now_ms.saturating_sub(self.age_reference_ms(segment)) > config.retention_ms
     }
 
-    /// What the age of a segment is measured from: its largest timestamp, or when its file was last written. A segment
-    /// whose time index cannot be read is not old.
+    /// The time from which a segment's age is measured: its largest timestamp, or else its file's modification time. A segment
+    /// whose time index cannot be read does not expire.
     fn age_reference_ms(&self, segment: &Segment) -> i64 {
         // The active segment's timestamp is known, so that its index, which the writer's lock guards, is not rebuilt.
         match self.max_timestamp_of(segment) {
@@ -296,7 +297,7 @@ impl Log {
     /// Removes the files of a segment that is no longer in the list; the `.log` file goes first, so that what a crash
     /// leaves is orphaned indexes. Readers that hold the file finish undisturbed.
     pub(crate) fn delete_segment_files(&self, segment: &Segment) -> Result<(), StorageError> {
-        // No lookup opens a file or rebuilds an index of it.
+        // From here on, no lookup opens the segment's files or rebuilds its indexes.
         segment.end();
         let place = self.place(segment.base_offset);
         let disk = self.shared.handles.disk();
@@ -308,14 +309,14 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets producers that have been silent for `producer.id.expiration.ms`. Returns how many.
+    /// Removes producers that have been idle for `producer.id.expiration.ms`, and returns their number.
     pub fn expire_producers(&self, now_ms: i64) -> usize {
         let mut writer = self.writer.lock();
         let expiration_ms = self.shared.producer_id_expiration_ms.load(Ordering::Relaxed);
         writer.producers.remove_expired(now_ms, expiration_ms)
     }
 
-    /// Gives memory back that only a busy log needs, if nothing was appended for `idle_ms`.
+    /// Frees memory that only a busy log needs, if nothing was appended for `idle_ms`.
     pub fn shrink_if_idle(&self, now_ms: i64, idle_ms: i64) {
         if now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed)) >= idle_ms {
             self.recent.lock().shrink();

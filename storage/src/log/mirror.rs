@@ -25,21 +25,21 @@ const SETTLED_SECONDS: i64 = 2;
 /// Inode, length and change time.
 type Stamp = (u64, u64, i64, i64);
 
-/// Hears the bytes of each step, and may wait. False ends the pass with an error.
+/// Called with the bytes copied in each step, and may sleep. Returning false ends the pass with an error.
 pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// A file of the log at one moment.
 #[derive(Debug, Default)]
 struct Version {
-    /// `None` if an equal stamp would not prove equal content.
+    /// The file's stamp, or `None` if an equal stamp would not prove equal content.
     stamp: Option<Stamp>,
-    /// For the records of a segment: that segment, and the log's count of truncations.
+    /// For a `.log` file, its segment and the log's truncation count.
     segment: Option<(Weak<Segment>, u64)>,
     length: u64,
 }
 
 impl Version {
-    /// How many of its bytes are the beginning of `segment`.
+    /// How many bytes of this version are still a prefix of `segment`.
     fn prefix_of(&self, (segment, truncations): &(Weak<Segment>, u64)) -> u64 {
         let is_same =
             self.segment.as_ref().is_some_and(|(own, count)| own.ptr_eq(segment) && count == truncations);
@@ -57,7 +57,7 @@ pub(crate) struct Mirror {
 }
 
 impl Mirror {
-    /// `dir` exists and is empty.
+    /// Starts a copy into `dir`, which must exist and be empty.
     pub(crate) fn new(log: Arc<Log>, dir: PathBuf) -> Self {
         Self { log, dir, files: BTreeMap::new() }
     }
@@ -95,7 +95,7 @@ impl Mirror {
         for name in names {
             let before = self.files.remove(&name).unwrap_or_default();
             let version = match self.copy_file(&name, &before, pace) {
-                // Deleted or truncated meanwhile.
+                // The file was deleted or truncated meanwhile.
                 Err(error)
                     if !is_closed
                         && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) =>
@@ -149,7 +149,7 @@ impl Mirror {
                 disk.sync_data(&target, &to)?;
             }
         }
-        // Retention goes by it for records without timestamps.
+        // Retention uses the modification time for records without timestamps.
         target.set_modified(found.modified()?)?;
         disk.sync_data(&target, &to)?;
         Ok(version)
@@ -157,7 +157,7 @@ impl Mirror {
 }
 
 impl Log {
-    /// Ends a log that is about to be opened again, whose producers must not count twice.
+    /// Closes a log that is about to be reopened, and drops its producers so that they are not counted twice.
     pub(crate) fn abandon_for_successor(&self) {
         self.abandon();
         let mut writer = self.writer.lock();

@@ -59,9 +59,8 @@ use crate::segment::quota::{SegmentAccount, SegmentQuota};
 use crate::segment::{IndexBuilder, Segment};
 use crate::topic_partition::TopicPartition;
 
-/// Lets one at a time through. Those who wait are all woken when a turn ends, and look again whether they still need
-/// one of their own: a fair lock would wake the next one alone, and an unfair one would let newcomers pass those whose
-/// work is done.
+/// A lock for group commit. When a turn ends, all waiters wake and check whether they still need a turn. A fair lock would wake
+/// only the next waiter, and an unfair one would let newcomers overtake waiters whose work is already done.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     taken: Mutex<bool>,
@@ -69,7 +68,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// Waits for a turn; `None` when `is_done` is true before there is one.
+    /// Waits for a turn. Returns `None` if `is_done` becomes true first.
     pub(crate) fn take(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
         let mut taken = self.taken.lock();
         loop {
@@ -85,7 +84,7 @@ impl Turns {
     }
 }
 
-/// A turn; ends with its drop.
+/// A guard that ends the turn when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Turn<'a>(&'a Turns);
 
@@ -96,30 +95,30 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// The most disk space ahead of the ends of all logs.
+/// The most disk space preallocated by all logs together.
 const PREALLOCATION_BYTES: u64 = 1 << 30;
 
 /// What the logs of a process share.
 #[derive(Debug)]
 pub struct LogShared {
-    /// The open files.
+    /// The cache of open files.
     pub handles: FileHandles,
-    /// The producer ids that are remembered.
+    /// The producer state of all logs, and its limit.
     pub producer_ids: Arc<ProducerIdQuota>,
-    /// The segments that there are.
+    /// The segment count of all logs, and its limit.
     pub segments: Arc<SegmentQuota>,
-    /// Disk space ahead of the ends of logs.
+    /// The quota of preallocated disk space.
     pub room: Arc<RoomQuota>,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: AtomicI64,
     /// How long a read-only log waits before it tries a write again, ms.
     pub probe_interval_ms: i64,
-    /// What happened so far.
+    /// The event counters of all logs.
     pub counters: StorageCounters,
 }
 
 impl LogShared {
-    /// The usual settings: any number of segments, producer ids expire after a day, a read-only log is tried again each second.
+    /// Uses the defaults: segments are unlimited, producer ids expire after a day, and a read-only log retries every second.
     pub fn new(handles: FileHandles, producer_ids: Arc<ProducerIdQuota>) -> Self {
         Self {
             handles,
@@ -136,15 +135,15 @@ impl LogShared {
 /// How to open a log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// Whose log.
+    /// The partition that the log stores.
     pub topic_partition: TopicPartition,
     /// The topic's id, for `partition.metadata`. `None` for logs that have none (the metadata log).
     pub topic_id: Option<Uuid>,
-    /// The partition's directory; made if it is not there.
+    /// The partition's directory, created if it is missing.
     pub dir: PathBuf,
-    /// The settings.
+    /// The topic's log configuration.
     pub config: Arc<LogConfig>,
-    /// True when the last user stopped cleanly, so that nothing needs a check.
+    /// Whether the previous shutdown was clean, so that no recovery is needed.
     pub clean: bool,
     /// From `recovery-point-offset-checkpoint`; 0 when unknown. -1 also keeps the segments after a gap.
     pub recovery_point: i64,
@@ -152,14 +151,14 @@ pub struct LogOptions {
     pub log_start_offset: i64,
     /// True when the log was compacted at some time, so that offsets may have gaps.
     pub compacted: bool,
-    /// True when every append was synced before the next one (the metadata log): only the last batch can be torn. A
-    /// start then refuses to cut off whole batches that follow a corrupt one.
+    /// True when every append was synced before the next one (the metadata log): only the last batch can be torn. Startup then
+    /// refuses to truncate whole batches that follow a corrupt one.
     pub synced_appends: bool,
     /// The wall clock, ms.
     pub now_ms: i64,
 }
 
-/// Why a log takes no writes.
+/// The reason and retry state of a read-only log.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOnly {
     /// The free bytes of the disk at the last failure, if that was for lack of space.
@@ -170,7 +169,7 @@ pub(crate) struct ReadOnly {
     rewrite_unflushed: bool,
 }
 
-/// What only writers touch.
+/// The state guarded by the writer's lock.
 #[derive(Debug)]
 pub(crate) struct Writer {
     active: Arc<Segment>,
@@ -186,14 +185,14 @@ pub(crate) struct Writer {
     read_only: Option<ReadOnly>,
     /// Bytes after the active segment's size may be on disk: the rest of a write that failed.
     torn: bool,
-    /// Blocks after the active segment's size.
+    /// The blocks preallocated after the end of the active segment.
     preallocation: Preallocation,
     closed: bool,
     /// Something was written since the log was opened.
     touched: bool,
-    /// What the sync in progress makes durable; a truncation lowers it.
+    /// The offset up to which the sync in progress makes the log durable. A truncation lowers it.
     syncing_to: i64,
-    /// A truncation that failed halfway. The log takes no writes until it is finished.
+    /// A truncation that failed halfway. The log rejects writes until it is finished.
     truncation: Option<truncate::Truncation>,
 }
 
@@ -206,7 +205,7 @@ pub struct Damage {
     pub position: u64,
     /// The first offset that cannot be read.
     pub first_offset: i64,
-    /// The first offset after it that can be read again, as far as is known.
+    /// The first offset after the corrupt range that is known to be readable.
     pub end_offset: i64,
     /// What is wrong.
     pub reason: String,
@@ -216,7 +215,7 @@ pub struct Damage {
 pub(crate) const MAX_CORRUPT_RANGES: usize = 64;
 
 impl Damage {
-    /// Counts the corrupt range, and adds it to those of a log unless it is among them.
+    /// Counts the corrupt range, and adds it to `damages` unless it is already there.
     pub(crate) fn note(self, damages: &mut Vec<Damage>, name: &TopicPartition, counters: &StorageCounters) {
         count(&counters.corrupt_batches, 1);
         let known = damages.iter_mut().find(|other| {
@@ -250,9 +249,9 @@ pub struct Log {
     topic_id: Option<Uuid>,
     dir: PathBuf,
     config: RwLock<Arc<LogConfig>>,
-    /// Oldest first; never empty; the last one is the active one.
+    /// The segments, oldest first. The list is never empty, and the last segment is the active one.
     segments: RwLock<Vec<Arc<Segment>>>,
-    /// How often segments were taken out of the list; changes under its lock.
+    /// Counts removals from `segments`. Changed under that list's lock.
     removals: AtomicU64,
     /// Counts truncations. Lookups hold it shared and a truncation exclusively; it is taken before every other lock.
     truncations: RecursiveRwLock<u64>,
@@ -260,9 +259,9 @@ pub struct Log {
     epochs: Mutex<LeaderEpochs>,
     recent: Mutex<RecentBatches>,
     damages: Mutex<Vec<Damage>>,
-    /// Offsets of holes that were named in the log of the server.
+    /// The offsets of gaps that have already been logged as errors.
     named_gaps: Mutex<Vec<i64>>,
-    /// Syncs take turns, and flushes that wait for one are served by it together.
+    /// Serializes syncs. All flushes that wait for one sync share it.
     flush_turns: Turns,
     log_start: AtomicI64,
     tier: tiered::TierState,
@@ -285,26 +284,26 @@ pub struct Log {
     last_flush_ms: AtomicI64,
     last_append_ms: AtomicI64,
     has_corruption: AtomicBool,
-    /// A segment was rolled or made: a flush is due, which the housekeeping does.
+    /// A segment was rolled or created, so periodic maintenance must flush the log.
     flush_due: AtomicBool,
-    /// Names in the directory are not synced.
+    /// The entries of the partition's directory are not synced.
     dir_unsynced: AtomicBool,
-    /// The directory's own name is not synced.
+    /// The partition directory's entry in the log directory is not synced.
     parent_unsynced: AtomicBool,
     /// `partition.metadata` is not synced.
     topic_id_unsynced: AtomicBool,
-    /// It belongs to a cluster member.
+    /// The log belongs to a cluster member rather than a standalone server.
     is_replicated: bool,
     /// Held while files of segments are removed without the writer's lock.
     removing: Mutex<()>,
     /// Segments that retention took out of the list, and whose files are still there.
     doomed: Mutex<VecDeque<Arc<Segment>>>,
-    /// Closed or abandoned; set under the lock of `removing`.
+    /// The log is closed or abandoned. Set under the `removing` lock.
     out_of_service: AtomicBool,
     is_read_only: AtomicBool,
     /// Offsets may have gaps.
     compacted: AtomicBool,
-    /// Base offset of the last segment searched in vain for signs of compaction.
+    /// The base offset of the last segment that was searched and showed no sign of compaction.
     uncompacted_segment: AtomicI64,
     cleaning: cleaner::Cleaning,
     segment_account: Arc<SegmentAccount>,
@@ -321,7 +320,7 @@ impl std::fmt::Debug for Log {
 }
 
 impl Log {
-    /// Whose log this is.
+    /// The partition that this log stores.
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }
@@ -336,17 +335,17 @@ impl Log {
         &self.dir
     }
 
-    /// The log directory that holds it.
+    /// The log directory that contains this log.
     pub fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
     }
 
-    /// The settings in force.
+    /// The current log configuration.
     pub fn config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.config.read())
     }
 
-    /// Replaces the settings; they hold from the next call on.
+    /// Replaces the log configuration. It applies from the next operation on.
     pub fn set_config(&self, config: Arc<LogConfig>) {
         if config.compact {
             self.compacted.store(true, Ordering::Relaxed);
@@ -377,7 +376,7 @@ impl Log {
         LastStableOffset(first_unstable.max(self.log_start_offset().get()).min(high_watermark))
     }
 
-    /// Everything below it is on the disk.
+    /// The offset below which everything is synced to disk.
     pub fn recovery_point(&self) -> RecoveryPoint {
         RecoveryPoint(self.recovery_point.load(Ordering::Acquire))
     }
@@ -410,7 +409,7 @@ impl Log {
         self.segments.read().iter().map(|segment| (segment.base_offset, segment.size_bytes())).collect()
     }
 
-    /// The base offset of the segment that takes appends.
+    /// The base offset of the active segment.
     pub fn active_base_offset(&self) -> i64 {
         self.segments.read().last().map_or(0, |segment| segment.base_offset)
     }
@@ -425,7 +424,7 @@ impl Log {
         self.epochs.lock().clone()
     }
 
-    /// The leader epoch that was in force at `offset`.
+    /// The leader epoch that contains `offset`.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         self.epochs.lock().epoch_for_offset(offset)
     }
@@ -439,7 +438,7 @@ impl Log {
     /// Notes that a leader epoch begins at the log end, before its first batch.
     ///
     /// # Errors
-    /// [`StorageError::Io`] when the checkpoint cannot be written; the epoch is known all the same.
+    /// [`StorageError::Io`] when the checkpoint cannot be written; the epoch is still recorded in memory.
     pub fn begin_leader_epoch(&self, epoch: i32) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
         self.assign_epoch(&mut writer, epoch, self.log_end_offset().get())
@@ -486,12 +485,13 @@ impl Log {
         self.active_producers_at_most(usize::MAX)
     }
 
-    /// [`Self::active_producers`], no more than `most` of them: there may be more since they were counted.
+    /// [`Self::active_producers`], limited to `most` entries, because producers may have been added since the caller counted
+    /// them.
     pub fn active_producers_at_most(&self, most: usize) -> Vec<ActiveProducer> {
         self.writer.lock().producers.active_producers(most)
     }
 
-    /// What the log remembers of one producer.
+    /// The state of one producer, as DescribeProducers shows it.
     pub fn active_producer(&self, producer_id: i64) -> Option<ActiveProducer> {
         self.writer.lock().producers.active_producer(producer_id)
     }
@@ -513,7 +513,7 @@ impl Log {
         self.has_corruption.store(true, Ordering::Release);
     }
 
-    /// Bytes of memory that this log takes, estimated: for the broker's account of what grows with a count.
+    /// The estimated memory of this log in bytes, for the broker's memory accounting.
     pub fn memory_bytes(&self) -> usize {
         let segments: usize = {
             let segments = self.segments.read();
@@ -559,9 +559,9 @@ impl Log {
         (Arc::clone(&segments[index]), next)
     }
 
-    /// Runs a lookup, which reads the log's bounds first and the list of segments then. One that fails while segments
-    /// are taken away has looked at both before and after, or for a file that is gone: it is run again. One that fails
-    /// because the log is out of service reports that.
+    /// Runs a lookup that reads the log's bounds and then the list of segments. If it fails while segments are being removed,
+    /// it may have seen inconsistent state or a deleted file, so it is retried. If it fails because the log is closed, the
+    /// error says so.
     pub(crate) fn beside_removals<T, E: From<StorageError>>(
         &self,
         mut lookup: impl FnMut() -> Result<T, E>,
@@ -588,11 +588,11 @@ impl Log {
         self.out_of_service.load(Ordering::Acquire)
     }
 
-    /// The log end after the append under way, if there is one: its batch can be read before the log end moves, and
-    /// who has read it must not get an out-of-range error for it.
+    /// The log end offset after any append in progress. That batch is readable before the log end moves, and a reader that has
+    /// read it must not get an out-of-range error.
     pub(crate) fn settled_log_end(&self) -> LogEndOffset {
         let written_end = self.written_end.load(Ordering::Acquire);
-        // The append may be waiting for the disk with an index entry.
+        // The append may be blocked on writing an index entry.
         let timeout = if self.log_dir.is_hung() { Duration::ZERO } else { Duration::from_millis(100) };
         if written_end > self.log_end_offset().get() && self.writer.try_lock_for(timeout).is_none() {
             return LogEndOffset(written_end);
@@ -600,7 +600,7 @@ impl Log {
         self.log_end_offset()
     }
 
-    /// Takes segments out of the list; their files are removed after.
+    /// Removes segments from the list. The caller deletes their files afterwards.
     pub(crate) fn take_out(
         &self,
         take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>,

@@ -2,7 +2,7 @@
 //!
 //! The range goes to `sendfile` (or through a window). A read costs no system call when the offset is among the last appended
 //! batches, and otherwise a few small reads of an index and of headers, through a window of 4 KiB. Index entries are verified;
-//! a wrong index is rebuilt, and counted. Holes and known corruption are errors, never skipped.
+//! a wrong index is rebuilt, and counted. Offset gaps and known corruption are errors, never skipped.
 
 use std::io;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use crate::segment::scan::{LOOKUP_WINDOW_BYTES, Scanner, StoredBatch};
 use crate::segment::transaction_index::{self, AbortedTxn};
 use crate::segment::{Find, FindError, LOG_SUFFIX, Segment};
 
-/// More aborted transactions than these make a read shorter.
+/// A read that overlaps more aborted transactions than this is shortened.
 const MAX_ABORTED: usize = 1000;
-/// Where batches have this size, to send a part of one in vain costs more than to ask the index where it begins.
+/// From this batch size on, sending a partial batch costs more than finding the batch's start in the index.
 const LARGE_BATCH_BYTES: u64 = 32 * 1024;
 
 /// How far a read may see.
@@ -39,9 +39,9 @@ pub enum Isolation {
 pub struct FileRange {
     /// The open file.
     pub file: Arc<FileHandle>,
-    /// Where the range begins.
+    /// The byte position in the file at which the range begins.
     pub position: u64,
-    /// Its length, bytes.
+    /// The length of the range in bytes.
     pub length: u32,
 }
 
@@ -69,16 +69,16 @@ impl FileRange {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug, Clone)]
 pub struct LogRead {
-    /// The records; `None` when there are none yet, or when the first batch is larger than `max_bytes` and it was not
-    /// asked for at least one.
+    /// The records; `None` when there are none yet, or when the first batch is larger than `max_bytes` and `min_one_batch` is
+    /// false.
     pub range: Option<FileRange>,
     /// Bytes within `max_bytes` that are left out after the range, since they end in the middle of a large batch: a
     /// reader would drop that part and ask for it again.
     pub withheld_bytes: u32,
-    /// Base offset of the first batch, the offset asked for when there is none.
+    /// The base offset of the first batch, or the requested offset if there is no batch.
     pub base_offset: i64,
     /// The log start offset.
     pub log_start_offset: LogStartOffset,
@@ -88,8 +88,7 @@ pub struct LogRead {
     pub last_stable_offset: LastStableOffset,
     /// The log end offset.
     pub log_end_offset: LogEndOffset,
-    /// For a reader of committed records: the aborted transactions that reach into the records, and perhaps some
-    /// after them.
+    /// For a `read_committed` reader: the aborted transactions that overlap the records, and possibly some later ones.
     pub aborted: Vec<AbortedTxn>,
 }
 
@@ -135,8 +134,8 @@ impl Log {
         self.beside_removals(|| self.read_once(offset, max_bytes, min_one_batch, isolation))
     }
 
-    /// [`Self::read`] for a follower, up to the log end. Where a segment or its end is missing, it reports that and goes
-    /// on with the next segment, as Kafka does: no replica could otherwise be added while the gap is retained.
+    /// [`Self::read`] for a follower, up to the log end. Where a segment or its end is missing, it reports that and continues
+    /// with the next segment, as Kafka does: no replica could otherwise be added while the gap is retained.
     ///
     /// # Errors
     /// As [`Self::read`]. A gap inside a segment stays an error, because it may be a corrupt base offset.
@@ -163,7 +162,7 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<LogRead, StorageError> {
-        // The bounds come before the sizes: what is below them is completely written.
+        // Read the bounds before the segment sizes, so that everything below the bounds is completely written.
         let mut log_end_offset = self.log_end_offset();
         if offset > log_end_offset.get() {
             log_end_offset = self.settled_log_end();
@@ -225,7 +224,7 @@ impl Log {
             let to = self.offset_behind(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
             read.aborted = self.aborted_transactions_at_most(found.base_offset, to, MAX_ABORTED)?;
             if read.aborted.len() >= MAX_ABORTED {
-                // As little as can be read; what then reaches into it is bounded by the number of producers.
+                // Read only the first batch. At most one aborted transaction per producer can overlap it.
                 length = length.min(u32::try_from(found.size_bytes).unwrap_or(u32::MAX));
                 let to =
                     self.offset_behind(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
@@ -257,8 +256,8 @@ impl Log {
         }
     }
 
-    /// How many of `length` bytes from `first` on are after the last beginning of a batch that the index knows.
-    /// The entry needs no check: after its first batch a range may end anywhere.
+    /// How many of the `length` bytes from `first` lie after the last indexed batch start. The index entry needs no check,
+    /// because a range may end anywhere after its first batch.
     fn cut_batch_bytes(&self, segment: &Segment, first: Located, length: u32) -> Option<u32> {
         let end = first.position + u64::from(length);
         let entry = segment.offset_index.last_at(self.place(segment.base_offset), end).ok().flatten()?;
@@ -345,12 +344,12 @@ impl Log {
 
     pub(crate) fn gap(&self, segment: &Segment, offset: i64, next: i64) -> StorageError {
         if offset < self.local_start_offset() {
-            // Deleted since the log's bounds were read.
+            // The segment was deleted after the log's bounds were read.
             return self.out_of_range(offset);
         }
         count(&self.shared.counters.gaps_found, 1);
         let path = self.place(segment.base_offset).path(LOG_SUFFIX);
-        // Once: a reader asks again and again.
+        // Log each gap only once, because readers retry.
         let mut named = self.named_gaps.lock();
         if !named.contains(&offset) && named.len() < MAX_CORRUPT_RANGES {
             named.push(offset);
@@ -383,7 +382,7 @@ impl Log {
         mut lookup: impl FnMut() -> Result<T, FindError>,
     ) -> Result<T, StorageError> {
         if no_wait::is_on() {
-            // The repeat, which may block, repairs or reports it.
+            // The caller retries in blocking mode, which repairs the index or reports the error.
             return lookup().map_err(|_| self.io_error("read", segment.base_offset, no_wait::miss()));
         }
         let place = self.place(segment.base_offset);
@@ -411,7 +410,7 @@ impl Log {
             let mut writer = self.writer.lock();
             let size = segment.size_bytes();
             let rebuilt = segment.rebuild_indexes(place, size, interval, seen);
-            // Unless it was rolled meanwhile.
+            // Skip this if the segment was rolled meanwhile.
             if writer.active.base_offset == segment.base_offset {
                 writer.index.bytes_since_entry = self.bytes_since_last_entry(segment);
             }
@@ -438,7 +437,8 @@ impl Log {
                 StorageError::CorruptFile { path, reason }
             }
             FindError::Bad { position, offset: missing, reason } => {
-                // Only what is known to be missing: the offset that was looked for may be sound, or be after it.
+                // Record only the offset that is known to be missing. The requested offset may be intact, or may come after
+                // it.
                 self.record_corruption(Damage {
                     segment_base_offset: segment.base_offset,
                     position,
@@ -457,7 +457,7 @@ impl Log {
         }
     }
 
-    /// An error when `offset` is in a batch that is known to be corrupt.
+    /// Fails if `offset` is in a batch that is known to be corrupt.
     fn check_corruption(&self, segment: &Segment, offset: i64) -> Result<(), StorageError> {
         if !self.has_corruption.load(Ordering::Acquire) {
             return Ok(());
@@ -492,7 +492,7 @@ impl Log {
             .fold(end, u64::min)
     }
 
-    /// Where the batch with `offset` begins: what a read that may not see it ends with.
+    /// The position of the batch that contains `offset`. A read that must not see that offset ends there.
     fn position_of(&self, segment: &Segment, offset: i64, size: u64) -> Result<u64, StorageError> {
         match self.find_in(segment, offset, size)? {
             Find::Found(batch) => Ok(batch.position),
@@ -525,7 +525,7 @@ impl Log {
         self.aborted_transactions_at_most(from, to, usize::MAX)
     }
 
-    /// [`Self::aborted_transactions`], no more than `most` of them.
+    /// [`Self::aborted_transactions`], limited to `most` entries.
     fn aborted_transactions_at_most(
         &self,
         from: i64,

@@ -30,7 +30,7 @@ impl RecentBatches {
         self.count = (self.count + 1).min(BATCHES as u8);
     }
 
-    /// The batch that holds `offset`, newest first.
+    /// The batch that contains `offset`, searched from newest to oldest.
     pub(crate) fn find(&self, offset: i64) -> Option<RecentBatch> {
         let batches = self.batches.as_ref()?;
         (1..=usize::from(self.count))
@@ -40,12 +40,12 @@ impl RecentBatches {
             .copied()
     }
 
-    /// Forgets all: the positions no longer mean the active segment.
+    /// Forgets all batches, once their positions no longer refer to the active segment.
     pub(crate) fn clear(&mut self) {
         (self.next, self.count) = (0, 0);
     }
 
-    /// Gives the memory back.
+    /// Forgets all batches and frees their memory.
     pub(crate) fn shrink(&mut self) {
         *self = Self::default();
     }

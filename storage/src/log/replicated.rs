@@ -20,7 +20,7 @@ use crate::log::body::Body;
 use crate::log::{Log, Writer};
 use crate::segment::scan::parse_old;
 
-/// What a follower's append did.
+/// The result of a follower's append.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replicated {
@@ -63,7 +63,7 @@ fn has_right_crc(header: &BatchHeader, batch: &[u8]) -> bool {
     }
 }
 
-/// Checks what the CRC does not. `next_offset` follows the batch before.
+/// Checks the header fields that the CRC does not protect. `next_offset` is the offset after the previous batch.
 fn check_header(header: &BatchHeader, next_offset: i64, leader_epoch: i32) -> Result<(), String> {
     let (offset, delta, epoch) =
         (header.base_offset, header.last_offset_delta, header.partition_leader_epoch);
@@ -81,8 +81,8 @@ impl Log {
     /// gaps. It stops before an invalid batch, which is an error only when it comes first.
     ///
     /// # Errors
-    /// [`StorageError::InvalidBatch`]; [`StorageError::UnexpectedOffset`] for a batch below the log end; those of the
-    /// disk as [`Self::append_as_leader`], after which some of the batches may be in the log.
+    /// [`StorageError::InvalidBatch`]; [`StorageError::UnexpectedOffset`] for a batch below the log end; disk errors as
+    /// in [`Self::append_as_leader`], after which some of the batches may be in the log.
     pub fn append_replicated(
         &self,
         bytes: &[u8],
@@ -209,12 +209,13 @@ impl Log {
         Ok(run_bytes)
     }
 
-    /// The leader's log may have been compacted under settings that this broker never saw.
+    /// Treats the log as compacted if the batch leaves an offset gap. The leader's log may have been compacted under
+    /// settings that this broker never saw.
     fn note_gap(&self, header: &BatchHeader) {
         if header.base_offset > self.log_end_offset().get() && !self.compacted.swap(true, Ordering::Relaxed) {
             let (partition, offset) = (&self.topic_partition, header.base_offset);
             tracing::info!(%partition, offset, "the leader's offsets have a gap; treating the log as compacted");
-            // Its entry in the checkpoint informs the next startup.
+            // An entry in the cleaner checkpoint tells the next startup that gaps are legitimate.
             self.restore_cleaner_checkpoint(self.cleaner_checkpoint().unwrap_or(0));
         }
     }

@@ -75,7 +75,7 @@ impl Log {
             && !self.should_roll(writer, config, more_bytes, header.max_timestamp, now_ms)
     }
 
-    /// [`RollReason::Retention`] once the active segment holds records that should be deleted.
+    /// Returns [`RollReason::Retention`] once the active segment holds records that should be deleted.
     fn roll_reason(&self, writer: &mut Writer, config: &LogConfig, now_ms: i64) -> RollReason {
         let too_large =
             u64::try_from(config.retention_bytes).is_ok_and(|limit| writer.active.size_bytes() >= limit);
@@ -163,7 +163,7 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(writer.jitter_ms) {
             return true;
         }
-        // An index is asked only when the segment is large enough for it to be full.
+        // Check the indexes only if the segment is large enough to have filled one.
         if !may_fill_index(size, config) {
             return false;
         }
@@ -214,10 +214,11 @@ impl Log {
         self.take_snapshot(writer)?;
         let place = self.place(base_offset);
         let segment = Segment::create(place, counted).map_err(|error| {
-            // The log may go on in the old one: an empty segment amid its records would hide them after a restart.
+            // Remove the new files. The log may continue in the old segment, and after a restart an empty segment
+            // inside its offset range would hide records.
             if base_offset != old.base_offset {
                 for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
-                    // What stays is set aside by the start.
+                    // If the removal fails, the next startup sets the file aside.
                     let _ = self.shared.handles.disk().remove_file(&place.path(suffix));
                 }
             }
@@ -262,7 +263,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the snapshot of the producers as of the end of their state, unless there is one.
+    /// Writes a producer snapshot at the producer state's end offset, unless one exists.
     pub(crate) fn take_snapshot(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let offset = writer.producers.map_end_offset();
         if writer.snapshots.last().is_some_and(|last| *last >= offset) {
@@ -280,8 +281,8 @@ fn may_fill_index(segment_bytes: u64, config: &LogConfig) -> bool {
     (segment_bytes / interval + 1) * 12 >= u64::from(config.segment_index_bytes)
 }
 
-/// How much earlier than `segment.ms` a segment rolls: spread evenly over the partitions and segments, and the same
-/// each time that it is asked, so that no random number is needed.
+/// How much earlier than `segment.ms` a segment rolls: spread evenly over the partitions and segments, and
+/// deterministic, so that no random number is needed.
 pub(crate) fn jitter(
     config: &LogConfig,
     base_offset: i64,

@@ -5,7 +5,8 @@
 //! Indexes are rebuilt; corrupt batches are remembered by their log, so that a read of them is an explicit error. The
 //! caller sets the pace by the bytes that it allows per step.
 //!
-//! A log is read as far as it went when the scrub came to it: one that grows faster than that pace would keep it forever.
+//! A log is read only up to the end that it had when the scrub reached it. Otherwise a log that grows faster than the scrub
+//! reads would never be finished.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
@@ -22,17 +23,18 @@ use crate::segment::transaction_index;
 use crate::segment::{LONGEST_WALK_BYTES, Segment};
 use crate::topic_partition::TopicPartition;
 
-/// What a look at a segment counts for beside its bytes: it may open files and move a disk's head, however little is there.
+/// The fixed cost charged for each segment visited, besides its bytes: even a small segment may need file opens and disk
+/// seeks.
 pub(crate) const VISIT_BYTES: u64 = 64 * 1024;
 
-/// What one step did.
+/// The result of one scrub step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScrubReport {
     /// Bytes read.
     pub bytes: u64,
-    /// Corrupt batches met in this step, known ones included.
+    /// Corrupt batches found in this step, known ones included.
     pub damaged: usize,
-    /// Holes between segments met in this step.
+    /// Offset gaps between segments found in this step.
     pub gaps: usize,
     /// Indexes that were rebuilt.
     pub rebuilt: usize,
@@ -40,7 +42,7 @@ pub struct ScrubReport {
     pub pass_finished: bool,
 }
 
-/// Where the scrub is.
+/// The scrub's position, and its state for the current segment.
 #[derive(Debug, Default)]
 struct Cursor {
     /// The log that is being read; the next one is found by order, so logs may come and go.
@@ -48,27 +50,27 @@ struct Cursor {
     /// Base offset and size of the segment that was active when the scrub came to the log.
     end: (i64, u64),
     base_offset: i64,
-    /// The cleaner may replace it by another one with the same base offset. Only its address is used.
+    /// The segment being read. The cleaner may replace it by another with the same base offset. Only its address is used.
     segment: AssertUnwindSafe<Weak<Segment>>,
     position: u64,
     expected: i64,
     next_slot: u32,
     last_entry: u64,
-    /// The offset that the last entry named.
+    /// The offset in the last index entry read.
     entry_offset: Option<i64>,
-    /// An entry named this offset and a batch before the one that ends with it.
+    /// The offset of an index entry that points to an earlier batch than the one that ends with this offset.
     pending_offset: Option<i64>,
     largest_timestamp: i64,
     index_is_bad: bool,
     saw_marker: bool,
-    /// Of the log, when `end` was taken.
+    /// The log's truncation count when `end` was recorded.
     truncations: u64,
     /// A part of the segment was skipped, so the correct content of its indexes is unknown.
     stepped_over: bool,
 }
 
 impl Cursor {
-    /// Before the first segment of a log, or of all.
+    /// A cursor before the first segment of `log`, or before the first log for `None`.
     fn before(log: Option<&Arc<Log>>) -> Self {
         let Some(log) = log else { return Cursor::default() };
         let truncations = *log.truncations.read();
@@ -138,7 +140,7 @@ impl Scrubber {
         Ok(report)
     }
 
-    /// Returns true when the log is done.
+    /// Scrubs a part of one log. Returns true when the log is finished.
     fn scrub_log(
         &mut self,
         log: &Log,
@@ -315,7 +317,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// The transaction index must match the markers that were read.
+    /// Checks that the transaction index matches the markers that were read.
     fn check_transactions(
         &self,
         log: &Log,
@@ -388,7 +390,7 @@ fn check_entry(
 }
 
 impl Log {
-    /// Rebuilds the indexes of a sealed segment. Returns false when corruption in the log keeps it from being done.
+    /// Rebuilds the indexes of a sealed segment. Returns false if corruption in the log prevents that.
     pub(crate) fn rebuild_sealed_index(&self, segment: &Segment) -> Result<bool, StorageError> {
         let place = self.place(segment.base_offset);
         let interval = self.config.read().index_interval_bytes;

@@ -34,7 +34,7 @@ pub enum Tiering {
     Off,
     /// Remote segments stay readable and nothing more is copied. Retention moves the log start, as for a local log.
     ReadOnly,
-    /// Closed segments are copied, and local retention deletes only what has been.
+    /// Closed segments are copied, and local retention deletes only copied segments.
     Copying {
         /// `local.retention.ms`, -1 for no limit.
         local_retention_ms: i64,
@@ -46,11 +46,11 @@ pub enum Tiering {
 /// What a log knows about its remote part.
 #[derive(Debug)]
 pub(crate) struct TierState {
-    /// Changes under the writer's lock.
+    /// The tiering mode. Changed under the writer's lock.
     mode: Mutex<Tiering>,
-    /// No local segment begins below it.
+    /// No local segment begins below this offset.
     pub(super) local_floor: AtomicI64,
-    /// Everything below it is durable in remote storage.
+    /// Everything below this offset is durable in remote storage.
     pub(super) copied_end: AtomicI64,
 }
 
@@ -70,7 +70,7 @@ impl TierState {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SealedSegment {
-    /// Its first offset.
+    /// The segment's base offset.
     pub base_offset: i64,
     /// The base offset of the next segment.
     pub next_offset: i64,
@@ -78,21 +78,21 @@ pub struct SealedSegment {
     pub size_bytes: u64,
     /// Its largest timestamp or, without timestamps, the time of its last write.
     pub max_timestamp_ms: i64,
-    /// The records.
+    /// The `.log` file.
     pub log: File,
-    /// `.index`.
+    /// The `.index` file.
     pub offset_index: File,
-    /// `.timeindex`.
+    /// The `.timeindex` file.
     pub time_index: File,
-    /// `.txnindex`, if a transaction was aborted in it.
+    /// The `.txnindex` file, if a transaction was aborted in this segment.
     pub transaction_index: Option<File>,
-    /// The producers as of `next_offset`.
+    /// The producer snapshot at `next_offset`.
     pub producer_snapshot: File,
     /// The leader epochs from the log start to the end of the segment.
     pub leader_epochs: LeaderEpochs,
 }
 
-/// What a follower takes from the remote segment after which it starts.
+/// The state that a follower restores from the remote segment after which its local log starts.
 #[derive(Debug)]
 pub struct RemoteStart {
     offsets: Range<i64>,
@@ -129,7 +129,7 @@ impl Log {
         self.tier.local_floor.load(Ordering::Acquire).max(self.log_start_offset().get())
     }
 
-    /// Lets local retention delete segments below `offset`. Their copies and the metadata of those must be durable.
+    /// Lets local retention delete segments below `offset`. Their copies and the copies' metadata must be durable.
     pub fn set_copied_end(&self, offset: i64) {
         self.tier.copied_end.store(offset, Ordering::Release);
     }
@@ -198,7 +198,7 @@ impl Log {
             next_offset,
             size_bytes: segment.size_bytes(),
             max_timestamp_ms,
-            // Before the others: a deletion removes it last.
+            // Open this optional index before the other files, because a deletion removes it last.
             transaction_index: optional(place.path(TXN_INDEX_SUFFIX))?,
             producer_snapshot: self.durable_snapshot(next_offset, now_ms)?,
             log: open(LOG_SUFFIX)?,
@@ -305,7 +305,7 @@ impl Log {
             }
         });
         copied.context("write", &path)?;
-        // So that the next attempt removes it.
+        // Record the snapshot before verifying it, so that the next attempt removes it after a failure.
         writer.snapshots.push(end);
         snapshot::read(disk, &self.dir, end, |_| {})?;
         let mut epochs = LeaderEpochs::default();

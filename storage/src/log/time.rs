@@ -21,14 +21,14 @@ use crate::segment::{LOG_SUFFIX, Segment};
 /// One whole batch in a segment file.
 #[derive(Debug, Clone)]
 pub struct BatchRange {
-    /// Its header.
+    /// The batch's header.
     pub header: BatchHeader,
-    /// Header and body.
+    /// The file range of the whole batch, including its header.
     pub range: FileRange,
 }
 
 impl BatchRange {
-    /// The whole of the batch's body in memory: as many bytes as the file holds for it. The caller has memory for
+    /// Reads the batch's body into memory, as far as the file contains it. The caller must have reserved
     /// [`BatchHeader::body_size_bytes`].
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Log {
     /// it until it returns one. `None` when no record is that late.
     ///
     /// # Errors
-    /// Those of `search`, and as [`Log::read`].
+    /// The errors of `search` and of [`Log::read`].
     pub fn offset_for_timestamp<E: From<StorageError>>(
         &self,
         timestamp: i64,
@@ -105,7 +105,7 @@ impl Log {
     /// and about the one in which the log starts. `None` when the log is empty or has no timestamps.
     ///
     /// # Errors
-    /// Those of `search`, and as [`Log::read`].
+    /// The errors of `search` and of [`Log::read`].
     pub fn offset_of_max_timestamp<E: From<StorageError>>(
         &self,
         mut search: impl FnMut(&BatchRange) -> Result<Option<TimestampedOffset>, E>,
@@ -123,7 +123,7 @@ impl Log {
         for segment in self.all_segments() {
             let (mut timestamp, mut offset) = self.max_timestamp_of(&segment)?;
             if timestamp >= 0 && segment.base_offset < log_start {
-                // What the index knows may be deleted: only the headers describe the rest.
+                // The time index may refer to deleted records, so scan the remaining batch headers.
                 (timestamp, offset) = self.max_timestamp_from(&segment, log_start, &mut at_start)?;
             }
             if timestamp >= 0 && best.is_none_or(|(largest, _)| timestamp > largest) {
@@ -229,8 +229,8 @@ impl Log {
         Ok((largest.timestamp, largest.offset))
     }
 
-    /// Where to begin to look for `timestamp` in a segment: after everything that is certainly older. The entry of
-    /// the time index is checked against the batch that it names.
+    /// The position from which to search a segment for `timestamp`; everything before it is older. The time index entry is
+    /// verified against the batch that it names.
     fn time_lookup_start(
         &self,
         segment: &Segment,
@@ -254,7 +254,7 @@ impl Log {
     }
 }
 
-/// [`Log::offset_for_timestamp`] and [`Log::offset_of_max_timestamp`] with plain memory: for tools and tests.
+/// [`Log::offset_for_timestamp`] and [`Log::offset_of_max_timestamp`] with unbudgeted memory, for tools and tests.
 pub mod in_memory {
     use super::*;
     use std::io::IoSlice;

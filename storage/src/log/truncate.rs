@@ -25,14 +25,14 @@ use crate::segment::{Find, FindError, IndexBuilder, Segment};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Truncation {
     To(i64),
-    /// Everything goes, and the log begins at this offset.
+    /// Removes all records and restarts the log at this offset.
     Full(i64),
 }
 
 impl Log {
-    /// Removes everything from the batch that holds `offset` on. Returns the new log end offset, which is `offset` or,
-    /// when that is inside of a batch, the beginning of the batch. At or above the log end, it only forgets a leader
-    /// epoch that has no batch.
+    /// Removes everything from the batch that holds `offset` on. Returns the new log end offset, which is `offset` or, when
+    /// that is inside of a batch, the beginning of the batch. At or above the log end, it only removes a leader epoch that
+    /// has no batch.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] below the log start; [`StorageError::Io`].
@@ -78,7 +78,7 @@ impl Log {
         }
     }
 
-    /// Does what is `wanted`, or with `None` what is unfinished.
+    /// Performs the `wanted` truncation, or with `None` completes an unfinished one.
     fn truncate(&self, wanted: Option<Truncation>, now_ms: i64) -> Result<(), StorageError> {
         if wanted.is_none() && self.writer.lock().truncation.is_none() {
             return Ok(());
@@ -93,7 +93,7 @@ impl Log {
             Truncation::To(offset) => offset,
             Truncation::Full(_) => -1,
         });
-        // Before the writer's lock, which the repair of an index takes.
+        // Look this up before taking the writer's lock, which an index repair needs.
         let (truncation, position) = match wanted {
             Truncation::To(offset) => self.find_cut(offset)?,
             full => (full, 0),
@@ -104,7 +104,7 @@ impl Log {
         let (Truncation::To(end_offset) | Truncation::Full(end_offset)) = truncation;
         let done = self.lower_checkpoints(&mut writer, end_offset, unfinished.is_none().then_some(cleaned));
         let done = done.and_then(|()| match truncation {
-            // Retention may have taken the segment since it was looked up.
+            // Retention may have deleted the segment since it was looked up.
             Truncation::To(_) if end_offset >= self.segment_for(end_offset).0.base_offset => {
                 self.cut(&mut writer, end_offset, position, now_ms)?;
                 drop(no_lookups);
@@ -134,7 +134,8 @@ impl Log {
         )
     }
 
-    /// `cleaned` is the cleaner's former checkpoint; `None` when an earlier attempt has lowered the offsets in memory.
+    /// Lowers the checkpoints to `end_offset`. `cleaned` is the cleaner's former checkpoint; `None` when an earlier attempt
+    /// has lowered the offsets in memory.
     fn lower_checkpoints(
         &self,
         writer: &mut Writer,
@@ -156,7 +157,7 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the log at `end_offset`, which is at `position` of its segment.
+    /// Truncates the log to `end_offset`, which is at `position` of its segment.
     fn cut(
         &self,
         writer: &mut Writer,
@@ -169,7 +170,7 @@ impl Log {
         }
         self.recent.lock().clear();
         let segment = self.segment_for(end_offset).0;
-        // Newest first, so that a crash leaves a prefix of the log.
+        // Delete the newest segment first, so that a crash leaves a prefix of the log.
         for later in self.all_segments().iter().rev().take_while(|it| it.base_offset > segment.base_offset) {
             self.delete_segment_files(later)?;
             self.take_out(|segments| segments.pop().into_iter().collect());
@@ -205,7 +206,7 @@ impl Log {
                 writer.index.largest = end.largest
             }
             Err(FindError::Io(error)) => return Err(failed(error)),
-            // Corruption before the cut is for reads to report.
+            // Reads report any corruption before the truncation point.
             _ => {}
         }
         writer.index.bytes_since_entry = self.bytes_since_last_entry(&segment);

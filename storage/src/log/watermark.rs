@@ -36,7 +36,7 @@ impl Log {
     }
 
     /// Whether the last stable offset may still have to follow the high watermark, because the writer was busy when that moved.
-    /// It then moves without an append, so a reader that waits for it must ask again. Ask before [`Self::last_stable_offset`].
+    /// It then moves without an append, so a reader that waits for it must poll. Call this before [`Self::last_stable_offset`].
     #[doc(hidden)]
     pub fn is_last_stable_offset_late(&self) -> bool {
         self.refresh_first_unstable();

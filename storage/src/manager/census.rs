@@ -64,7 +64,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// The partitions of `dir`, each with the number of its segments and, if asked for, of the full ones.
+    /// The partitions of `dir`, each with its number of segments and, with `counts_full`, its number of full
+    /// segments.
     fn census(
         &self,
         dir: &LogDir,
@@ -83,7 +84,8 @@ impl LogManager {
         Ok(all)
     }
 
-    /// All segments on disk, and those that are charged.
+    /// Returns the number of segments on disk and the number charged to the budget. Fails if they exceed
+    /// `max.segments`.
     fn count_within_cap(&self) -> Result<(usize, usize), StorageError> {
         let quota = &self.shared.segments;
         let has_cap = quota.limit() != usize::MAX;

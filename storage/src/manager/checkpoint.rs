@@ -12,14 +12,14 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::topic_partition::TopicPartition;
 
-/// So many deleted partitions of which the checkpoints may still speak: then they are written.
+/// The checkpoints are rewritten once they may still name this many deleted partitions.
 const MAX_DELETED_BETWEEN_CHECKPOINTS: usize = 1024;
 
 impl LogManager {
     /// Writes the recovery points, high watermarks, cleaner offsets and log starts of all directories, where they changed.
     ///
     /// # Errors
-    /// The first failure; the other directories are done all the same.
+    /// The first failure. The other directories are still checkpointed.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
         let mut first_error = Ok(());
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
@@ -67,7 +67,7 @@ impl LogManager {
                 &mut last.cleaner_offsets,
             ),
         ];
-        // One after the other: with very many partitions each takes its memory.
+        // Build one checkpoint at a time, because each needs much memory with very many partitions.
         for (name, of_log, of_unopened, seen) in checkpoints {
             let _no_truncation = dir.checkpointing.lock();
             let mut offsets: OffsetMap = {
@@ -90,8 +90,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// A partition of the same name may have been deleted a moment ago. What the checkpoints say of it must be gone
-    /// before the new one holds a record: a start would cut the new log by the offsets of the old one.
+    /// Removes a recently deleted partition of the same name from the checkpoints. That must happen before the new log
+    /// holds a record, or a startup would apply the old log's offsets to the new one.
     pub(super) fn forget_predecessor(
         &self,
         dir: &Arc<LogDir>,
@@ -107,8 +107,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// While the checkpoints speak of a deleted partition, its directory must be there to say that it was deleted: the
-    /// next start would take it for one that was lost.
+    /// Removes deleted partitions from the checkpoints. While a checkpoint names one, its `-delete` directory must remain,
+    /// or the next startup would report the partition as lost.
     pub(super) fn forget_deleted(&self) {
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints).filter(|(it, _)| !it.is_hung()) {
             let _reserve = dir.use_reserve();
@@ -116,7 +116,7 @@ impl LogManager {
             if !last.deleted.is_empty()
                 && let Err(error) = self.checkpoint_dir(dir, &mut last)
             {
-                // A full disk needs the room of what is deleted more than the next start needs to know.
+                // Continue anyway: freeing space on a full disk matters more than an accurate report at the next startup.
                 tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
             }
         }
@@ -131,7 +131,7 @@ impl LogManager {
                 if last.deleted.len() >= MAX_DELETED_BETWEEN_CHECKPOINTS
                     && let Err(error) = self.checkpoint_dir(dir, &mut last)
                 {
-                    // The periodic one tries again.
+                    // The periodic checkpoint retries.
                     tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
                 }
             }
@@ -142,7 +142,7 @@ impl LogManager {
 fn digest_of(offsets: &OffsetMap) -> u64 {
     use std::hash::Hash;
     let mut hasher = std::hash::DefaultHasher::new();
-    // Something that no map has, so that an empty one is written the first time.
+    // Seed the hash, so that an empty map differs from the initial value and is written once.
     1u8.hash(&mut hasher);
     offsets.hash(&mut hasher);
     hasher.finish()

@@ -9,12 +9,12 @@ use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::topic_partition::TopicPartition;
 
-/// What the metadata says about a partition directory that was found at the start.
+/// What the metadata says about a partition directory that was found at startup.
 #[derive(Debug, Clone)]
 pub enum Claim {
     /// The partition exists: open its log.
     Open {
-        /// Its settings.
+        /// The topic's log configuration.
         config: Arc<LogConfig>,
         /// The topic's id.
         topic_id: Option<Uuid>,
@@ -23,23 +23,23 @@ pub enum Claim {
     Stray,
     /// Its topic was deleted: the directory is renamed to `-delete` and removed.
     Delete,
-    /// Somebody else opens it (the metadata log).
+    /// Another component opens the log, as for the metadata log.
     Ignore,
 }
 
-/// Knows which partitions exist.
+/// Tells startup which partitions exist, according to the cluster metadata.
 pub trait LogTopics: Sync {
     /// What to do with the directory of `name`.
     fn claim(&self, name: &TopicPartition) -> Claim;
 
-    /// True when the topic with this id is known to have been deleted: a directory of it that a crash kept from being
-    /// removed goes the way of [`Claim::Delete`] instead of being set aside.
+    /// Whether the topic with this id is known to be deleted. A directory that a crash left of such a topic is treated as
+    /// [`Claim::Delete`] instead of being set aside.
     fn was_deleted(&self, _topic_id: Uuid) -> bool {
         false
     }
 
-    /// `directory.id` of the log directory that has the partition, where one is known to have it: a directory of the
-    /// same name in another one is a copy, and is set aside.
+    /// The `directory.id` of the log directory that holds the partition, if known. A partition directory of the same name in
+    /// another log directory is a copy, and is set aside.
     fn home(&self, _name: &TopicPartition) -> Option<Uuid> {
         None
     }
@@ -49,8 +49,8 @@ pub trait LogTopics: Sync {
         false
     }
 
-    /// On a cluster member: whether a log without a readable `partition.metadata` is taken for this partition's. Otherwise
-    /// it is set aside, since it may belong to a deleted topic of the same name.
+    /// On a cluster member: whether a log without a readable `partition.metadata` is assumed to belong to this partition.
+    /// Otherwise it is set aside, since it may belong to a deleted topic of the same name.
     fn adopts_without_id(&self, _name: &TopicPartition) -> bool {
         true
     }
@@ -68,17 +68,17 @@ impl<F: Fn(&TopicPartition) -> Claim + Sync> LogTopics for F {
     }
 }
 
-/// What a start found.
+/// What startup found in the log directories.
 #[derive(Debug, Default)]
 pub struct StartSummary {
     /// Logs opened.
     pub opened: usize,
     /// Directories that no topic claimed, or that belong to another topic id.
     pub strays: Vec<PathBuf>,
-    /// Directories of deleted partitions whose removal goes on.
+    /// The number of deleted partitions' directories that are still to be removed.
     pub deleting: usize,
     /// Logs that could not be opened, and why. [`LogManager::get_or_create`](crate::LogManager::get_or_create) tries them again.
     pub failed: Vec<(TopicPartition, StorageError)>,
-    /// Partitions whose directory is gone from a log directory that is there, with the high watermark they had.
+    /// Partitions whose directory is missing from an online log directory, each with its last high watermark.
     pub gone: Vec<(TopicPartition, i64)>,
 }

@@ -12,15 +12,15 @@ use crate::error::{IoContext, StorageError};
 use crate::fs::reserve::{CLOSE_BYTES, Need};
 use crate::log::Log;
 
-/// With more logs to sync than this, a clean stop syncs the file system as a whole.
+/// With more logs to sync than this, a clean shutdown syncs the file system as a whole.
 const SYNC_ONE_BY_ONE: usize = 16;
 
 impl LogManager {
-    /// The clean stop: every log is sealed and synced, the checkpoints are written, and last, where nothing went wrong,
-    /// the marker that lets the next start skip all checks. The locks are given back.
+    /// Shuts down cleanly: seals and syncs every log, writes the checkpoints, and releases the locks. Each directory
+    /// without a failure gets the clean-shutdown marker as its last write, so that the next startup skips recovery.
     ///
     /// # Errors
-    /// The first failure. Its directory has no marker then, and the next start checks it as after a crash.
+    /// The first failure. That directory gets no marker, so the next startup recovers its logs.
     pub fn close(&self, broker_epoch: i64, now_ms: i64) -> Result<(), StorageError> {
         let mut first_error = Ok(());
         for (dir, last) in self.dirs.iter().zip(&self.last_checkpoints) {
@@ -72,7 +72,7 @@ impl LogManager {
         if !dir.is_online() {
             return Ok(());
         }
-        // Also when the logs were synced one by one: snapshots and epochs were written without a sync.
+        // This is needed even if the logs were synced one by one: snapshots and epochs were written without a sync.
         dir.disk().sync_file_system(dir.path()).context("sync", dir.path())?;
         let _reserve = dir.use_reserve();
         self.checkpoint_dir(dir, last)?;

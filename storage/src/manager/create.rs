@@ -14,8 +14,8 @@ use crate::log::{Log, LogOptions};
 use crate::topic_partition::TopicPartition;
 
 impl LogManager {
-    /// Makes the log of a partition, or returns the one that is there: in the directory with the id `home`, or with
-    /// `None` in the one that holds the fewest. One that the start could not open is opened where it is.
+    /// Returns the log of a partition, creating it if needed: in the log directory with the id `home`, or with `None` in
+    /// the one with the fewest logs. A log that startup did not open is opened where it is.
     ///
     /// # Errors
     /// [`StorageError::HomeOffline`] when `home` cannot be used;
@@ -53,7 +53,7 @@ impl LogManager {
             topic_id,
             dir: dir.path().join(name.dir_name()),
             config: Arc::clone(&config),
-            // A directory that is there already is no clean one: nobody closed it.
+            // If the directory already exists, it was not closed cleanly.
             clean: false,
             recovery_point: 0,
             log_start_offset: 0,
@@ -61,7 +61,8 @@ impl LogManager {
             synced_appends: false,
             now_ms,
         };
-        // Only here: a deleted partition of this name in another directory, which may have failed, is not in the way.
+        // Retry only in this log directory. A deleted partition of the same name in another one, which may have failed,
+        // is no obstacle.
         self.retry_renames(Instant::now(), Some(&new.dir))?;
         let is_in_checkpoints = unopened.is_some();
         let opened = match unopened {
@@ -87,7 +88,7 @@ impl LogManager {
             other => other?,
         };
         self.forget_predecessor(log.log_dir(), name)?;
-        // A checkpoint must find it in one of the two tables.
+        // A concurrent checkpoint must find the log in either `unopened` or `logs`.
         let _no_checkpoint = is_in_checkpoints.then(|| dir.checkpointing.lock());
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));

@@ -17,9 +17,8 @@ const DELETE_RETRY: Duration = Duration::from_secs(1);
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 impl LogManager {
-    /// Takes a partition out of service: its directory is renamed at once and removed by [`Self::run_deletes`] after
-    /// `file.delete.delay.ms`, which nobody shortens by setting the wall clock. A directory that cannot be renamed now is renamed by a later call of that. Survives a
-    /// crash: the removal goes on at the next start.
+    /// Deletes a partition. Its directory is renamed at once, and removed by [`Self::run_deletes`] after `file.delete.delay.ms` on the
+    /// monotonic clock. That function also retries a failed rename. After a crash, the next startup continues the removal.
     ///
     /// # Errors
     /// [`StorageError::UnknownLog`].
@@ -75,8 +74,8 @@ impl LogManager {
         Ok((dir, path, delay_ms))
     }
 
-    /// Removes the oldest directories where more than may be wait for their time: who deletes faster than they go
-    /// waits for the disk. Those that could not be renamed stay.
+    /// Removes the oldest pending directories while more than `max_pending_deletes` are waiting, so that deletions cannot outpace the disk.
+    /// Directories that could not be renamed stay.
     fn delete_beyond_limit(&self) {
         loop {
             let oldest = {
@@ -89,7 +88,7 @@ impl LogManager {
             };
             let Some(oldest) = oldest else { return };
             if let Err(error) = self.shared.handles.disk().remove_dir_all(&oldest.path) {
-                // The next start removes it.
+                // The next startup removes the directory.
                 tracing::warn!(path = %oldest.path.display(), %error, "cannot remove a deleted partition");
             }
         }
@@ -103,7 +102,7 @@ impl LogManager {
         };
         let wanted: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
-            // Hardly ever, and asked for each partition that is made.
+            // This runs for every partition created and rarely finds anything, so check before rebuilding the queue.
             if !deletes.iter().any(is_wanted) {
                 return Ok(());
             }
@@ -162,14 +161,14 @@ impl LogManager {
         Ok(target)
     }
 
-    /// Removes the directories of deleted partitions whose time has come, or whose disk is nearly full. Returns how many are left; one that cannot
-    /// be removed is tried again by the next call.
+    /// Removes the directories of deleted partitions whose delay has passed, or whose disk is nearly full. Returns how many are left; one
+    /// that cannot be removed is tried again by the next call.
     pub fn run_deletes(&self, now: Instant) -> usize {
         let hung: Vec<&Path> = self.dirs.iter().filter(|dir| dir.is_hung()).map(|dir| dir.path()).collect();
-        // The holder of that lock may be waiting for a hung directory.
+        // The holder of `changes` may be waiting for a hung directory.
         if hung.is_empty() {
             let _turn = self.changes.lock();
-            // Said when it was first tried; the next call tries again.
+            // The first failure was logged, and the next call retries.
             let _ = self.retry_renames(now, None);
         }
         let full: Vec<&Path> =
@@ -197,7 +196,7 @@ impl LogManager {
         self.deletes.lock().len()
     }
 
-    /// Directories of deleted partitions that are still on disk.
+    /// The number of deleted partitions' directories that are still on disk.
     pub fn pending_deletes(&self) -> usize {
         self.deletes.lock().len()
     }

@@ -21,11 +21,11 @@ use crate::log::LogOptions;
 use crate::topic_partition::{DirName, TopicPartition, parse_dir_name};
 
 impl LogManager {
-    /// To be called before the first write to a log: takes the markers of the last clean stop away. [`Self::load`] does it
-    /// otherwise. A directory that refuses it goes offline.
+    /// Removes the clean-shutdown markers. Call it before the first write to a log; otherwise [`Self::load`] does. A
+    /// directory whose marker cannot be removed goes offline.
     ///
     /// # Errors
-    /// [`StorageError::Io`] when all of them are offline then.
+    /// [`StorageError::Io`] if that leaves every directory offline.
     pub fn begin_writing(&self) -> Result<(), StorageError> {
         let mut failure = None;
         for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
@@ -40,12 +40,12 @@ impl LogManager {
         }
     }
 
-    /// Opens the logs of all partitions that `topics` claims, several at a time. `progress` is called after each log
-    /// with the numbers of done and of all.
+    /// Opens the logs of all partitions that `topics` claims, several at a time. `progress` is called after each log with
+    /// the number of logs done and the total.
     ///
     /// # Errors
-    /// [`StorageError::Io`] when a directory cannot be listed: what it holds is not known, and its partitions must not
-    /// begin anew elsewhere. A single log that cannot be opened is in the summary.
+    /// [`StorageError::Io`] when a directory cannot be listed: its content is unknown, and its partitions must not be
+    /// recreated elsewhere. A single log that cannot be opened is reported in the summary.
     pub fn load(
         &self,
         topics: &dyn LogTopics,
@@ -114,7 +114,8 @@ impl LogManager {
             }
         }
         self.resume_moves(futures, topics);
-        // What the checkpoints say of partitions that are gone must not meet a new one of the same name.
+        // Drop missing partitions from the checkpoints, so that a new partition of the same name does not inherit their
+        // offsets.
         for dir in self.dirs.iter().filter(|dir| dir.is_online()) {
             let _reserve = dir.use_reserve();
             if let Err(error) = self.checkpoint_one(dir) {
@@ -195,7 +196,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Takes a directory away that no topic claims: goes on with the deletion of its topic, or sets it aside.
+    /// Handles a directory that no topic claims: deletes it if its topic was deleted, and otherwise sets it aside.
     fn put_out_of_service(
         &self,
         dir: &LogDir,

@@ -9,11 +9,11 @@ use crate::log::Log;
 use crate::log::maintenance::Retained;
 use crate::log::scrub::{ScrubReport, Scrubber, VISIT_BYTES};
 
-/// A log that took no append for this long gives memory back that only a busy one needs.
+/// A log without an append for this long frees the memory that only a busy log needs.
 const IDLE_MS: i64 = 60_000;
 /// How long one tick syncs the topic ids of new replicas, so that their first append need not.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
-/// In one pass of retention, which a full disk repeats every second.
+/// The most failures logged per retention pass, which a full disk repeats every second.
 const MAX_LOGGED_FAILURES: usize = 5;
 
 impl LogManager {
@@ -22,7 +22,7 @@ impl LogManager {
         self.logs().into_iter().filter(|log| !log.log_dir().is_hung())
     }
 
-    /// Applies retention to all logs. An error of one does not keep the others from it.
+    /// Applies retention to all logs. A failure in one log does not stop the others.
     pub fn apply_retention(&self, now_ms: i64) -> Retained {
         let (mut total, mut failures) = (Retained::default(), 0);
         for log in self.responsive_logs() {
@@ -47,8 +47,8 @@ impl LogManager {
         total
     }
 
-    /// Creates each directory's reserve of disk space, sizes it for the directory's logs, and takes back what was used of it.
-    /// Without this call there is no reserve. It is cheap enough for each second.
+    /// Creates each directory's reserve of disk space, sizes it for the directory's logs, and refills it after use. Without
+    /// this call there is no reserve. It is cheap enough to call every second.
     pub fn maintain_reserves(&self) {
         for dir in self.dirs.iter().filter(|dir| dir.is_online() && !dir.is_hung()) {
             let logs = self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).count();
@@ -63,7 +63,7 @@ impl LogManager {
             if log.is_flush_due(now_ms) {
                 match log.flush(now_ms) {
                     Ok(_) => flushed += 1,
-                    // Deleted meanwhile.
+                    // The partition was deleted meanwhile.
                     Err(StorageError::Closed { .. }) => {}
                     Err(error) => tracing::warn!(partition = %log.topic_partition(), %error, "flush failed"),
                 }
@@ -72,8 +72,8 @@ impl LogManager {
         flushed
     }
 
-    /// Looks whether the directories are still there, forgets silent producers, tries read-only logs again, takes
-    /// memory back from idle logs. Cheap enough for each second.
+    /// Checks that the directories still exist, expires idle producers, retries read-only logs, and frees the memory of idle
+    /// logs. It is cheap enough to call every second.
     pub fn tick(&self, now_ms: i64) {
         for dir in &self.dirs {
             dir.look_for_it();
@@ -88,7 +88,7 @@ impl LogManager {
             log.retry_deferred_roll(now_ms);
             log.shrink_if_idle(now_ms, IDLE_MS);
             if log.is_read_only() {
-                // Its first failure was logged, and the probe fails while it is unfinished.
+                // The truncation's first failure was logged, and the probe fails until the truncation is finished.
                 let _ = log.finish_truncation(now_ms);
                 log.probe(now_ms);
             }
@@ -97,12 +97,12 @@ impl LogManager {
 }
 
 impl Scrubber {
-    /// Reads on for about `max_bytes` (at least one batch), of which each segment that it comes to takes 64 KiB.
+    /// Scrubs about `max_bytes` more, and at least one batch. Each segment visited counts as 64 KiB besides its data.
     ///
     /// # Errors
-    /// [`StorageError::Io`]: the log is passed over for this time.
+    /// [`StorageError::Io`]: the log is skipped in this pass.
     pub fn step(&mut self, manager: &LogManager, max_bytes: u64) -> Result<ScrubReport, StorageError> {
-        // One more than it can get through: it must not take their end for the end of all.
+        // Fetch one more log than the step can finish, so that the end of this list is not mistaken for the end of the pass.
         let most = usize::try_from(max_bytes.div_ceil(VISIT_BYTES) + 1).unwrap_or(usize::MAX);
         self.step_over(&manager.logs_from(self.current_log(), most), max_bytes)
     }

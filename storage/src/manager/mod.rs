@@ -1,6 +1,6 @@
 //! All logs of all log directories: the locks and the table of logs. Each submodule has one operation on them.
 //!
-//! Two steps to start, because the metadata log lies in one of the directories and says which partitions exist:
+//! Startup has two steps, because the metadata log lies in one of the directories and says which partitions exist:
 //! [`LogManager::lock`] takes every lock before a byte is read or written, [`LogManager::load`] opens the logs. The
 //! periodic calls take the time as an argument and run on the caller's threads; none of them depends on how long the
 //! process has been up.
@@ -44,21 +44,21 @@ use crate::topic_partition::TopicPartition;
 /// The limits of a manager.
 #[derive(Debug, Clone)]
 pub struct LogManagerConfig {
-    /// Files that stay open while nobody uses them.
+    /// The most unused files that stay open.
     pub max_open_files: usize,
-    /// Segments that all logs together have beside the ones that they append to.
+    /// The most segments in all logs together, excluding the active ones.
     pub max_segments: usize,
-    /// Directories of deleted partitions that wait for their time; beyond it the oldest go at once.
+    /// The most deleted partitions that wait for `file.delete.delay.ms`. Beyond this, the oldest are removed at once.
     pub max_pending_deletes: usize,
-    /// Producer ids that all logs together remember.
+    /// The most producer ids in all logs together.
     pub max_producer_ids: usize,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
     /// How long a log that is read-only after a disk failure waits before it tries again, ms.
     pub probe_interval_ms: i64,
-    /// Threads that open logs at the start and close them at the stop; each takes a window of 64 KiB.
+    /// The number of threads that open logs at startup and close them at shutdown. Each uses a 64 KiB buffer.
     pub recovery_threads: usize,
-    /// The directory, one of those to lock, that holds the metadata log and no partitions. `None`: all hold partitions.
+    /// The log directory that holds only the metadata log, or `None` if all directories hold partitions.
     pub metadata_dir: Option<PathBuf>,
 }
 
@@ -86,13 +86,13 @@ struct PendingDelete {
     named: Option<(Arc<LogDir>, TopicPartition)>,
 }
 
-/// What the last checkpoints of a directory held, so that equal ones are not written again.
+/// Hashes of a directory's last checkpoints, so that unchanged ones are not rewritten.
 #[derive(Debug, Default)]
 struct LastCheckpoints {
     recovery_points: u64,
     high_watermarks: u64,
     cleaner_offsets: u64,
-    /// Partitions that were deleted since, of which they may still speak.
+    /// Partitions deleted since then, which the checkpoints may still name.
     deleted: HashSet<TopicPartition>,
 }
 
@@ -102,9 +102,9 @@ struct Unopened {
     dir: Arc<LogDir>,
     options: LogOptions,
     is_tiered: bool,
-    /// From the checkpoint; 0 on a standalone server.
+    /// The checkpointed high watermark, or 0 on a standalone server.
     high_watermark: i64,
-    /// Opening it was not tried.
+    /// Startup deferred the log instead of trying to open it.
     is_deferred: bool,
 }
 
@@ -115,13 +115,13 @@ pub struct LogManager {
     dirs: Vec<Arc<LogDir>>,
     last_checkpoints: Vec<Mutex<LastCheckpoints>>,
     pub(crate) logs: RwLock<BTreeMap<TopicPartition, Arc<Log>>>,
-    /// Creations and deletions take turns.
+    /// Serializes the creation and deletion of logs.
     changes: Mutex<()>,
-    /// Oldest first.
+    /// The directories that wait for removal, oldest first.
     deletes: Mutex<VecDeque<PendingDelete>>,
     max_pending_deletes: usize,
     unopened: Mutex<BTreeMap<TopicPartition, Box<Unopened>>>,
-    /// Changes under `changes`.
+    /// The planned moves between log directories. Changed only under `changes`.
     moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>>,
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
@@ -130,10 +130,10 @@ pub struct LogManager {
 
 impl LogManager {
     /// Takes the locks of all directories. Nothing in them is read before all are held, and nothing but a lock's file is
-    /// written. What is made and what is offline: see [`LogDir::lock_all`].
+    /// written. See [`LogDir::lock_all`] for which directories are created or marked offline.
     ///
     /// # Errors
-    /// [`StorageError::DirLocked`] when somebody else uses one of them; [`StorageError::NoLogDir`] without any;
+    /// [`StorageError::DirLocked`] if a directory is in use; [`StorageError::NoLogDir`] if there is none;
     /// [`StorageError::Io`] as [`LogDir::lock_all`].
     pub fn lock(disk: &Disk, paths: &[PathBuf], config: &LogManagerConfig) -> Result<Self, StorageError> {
         Self::lock_with_quotas(
@@ -198,8 +198,9 @@ impl LogManager {
         })
     }
 
-    /// For a member of a cluster, before [`Self::load`]: a log opens with the high watermark of its checkpoint, or at
-    /// its start without one, and only [`Log::advance_high_watermark`] moves it. A directory that vanishes stays offline.
+    /// Call it before [`Self::load`] on a cluster member. A log then opens with the high watermark of its checkpoint, or
+    /// at its start without one, and only [`Log::advance_high_watermark`] moves it. A directory that vanishes stays
+    /// offline.
     pub fn enable_replication(&self) {
         self.dirs.iter().for_each(|dir| dir.stays_offline.store(true, Ordering::Relaxed));
         self.is_replicated.store(true, Ordering::Relaxed);
@@ -219,17 +220,17 @@ impl LogManager {
         self.dirs.iter().filter(|dir| self.metadata_dir.as_deref() != Some(dir.path()))
     }
 
-    /// Producer ids expire after this time from now on: `producer.id.expiration.ms`.
+    /// Sets `producer.id.expiration.ms` for all logs.
     pub fn set_producer_id_expiration_ms(&self, expiration_ms: i64) {
         self.shared.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
     }
 
-    /// What all logs share: for a log that is opened beside the manager (the metadata log).
+    /// The state that all logs share, for opening a log outside the manager (the metadata log).
     pub fn shared(&self) -> &Arc<LogShared> {
         &self.shared
     }
 
-    /// What happened to all logs so far.
+    /// The event counters of all logs.
     pub fn counters(&self) -> &StorageCounters {
         &self.shared.counters
     }
@@ -261,7 +262,7 @@ impl LogManager {
             .collect()
     }
 
-    /// Whether `condition` holds for a log. It must not block.
+    /// Whether `condition` holds for any log. `condition` must not block.
     pub fn any_log(&self, condition: impl Fn(&Log) -> bool) -> bool {
         self.logs.read().values().any(|log| condition(log))
     }
@@ -271,8 +272,7 @@ impl LogManager {
         self.logs.read().len()
     }
 
-    /// Bytes of memory that the logs and the tables take, estimated: for the broker's account of what grows with the
-    /// number of partitions.
+    /// The estimated memory of all logs and the manager's tables in bytes, for the broker's memory accounting.
     pub fn memory_bytes(&self) -> usize {
         let logs = self.logs.read();
         // The nodes of the tree may be half empty.

@@ -3,7 +3,7 @@
 //! The copy grows inside a `-delete` directory, which a startup of weir or Kafka removes. It gets the partition's name only
 //! when it is exact and synced, and the original loses that name afterwards. A crash thus leaves the original, the copy, or
 //! two equal logs, of which startup opens the one that the metadata names. Until the metadata names the target, a file in
-//! the source does, so that the log does not begin anew while the target is missing.
+//! the source does, so that the log is not recreated empty while the target is missing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use crate::log::tiered::Tiering;
 use crate::log::{Log, LogOptions};
 use crate::topic_partition::TopicPartition;
 
-/// The most records that are left for the pass during which the replica is closed.
+/// The most bytes of records left for the final pass, during which the replica is closed.
 const SWITCH_BYTES: u64 = 16 << 20;
-/// What a move leaves free in its target.
+/// The space that a move leaves free in its target directory.
 const RESERVE_BYTES: u64 = 16 << 20;
-/// The names of a segment's five files in a listing, and in the copy's table.
+/// The memory for the names of a segment's five files, in a directory listing and in the copy's table.
 const MEMORY_BYTES_PER_SEGMENT: u64 = 2048;
 
 /// The copy of a replica. Unless it replaces the original, it is deleted after its drop.
@@ -58,7 +58,7 @@ impl LogManager {
         Ok(moving)
     }
 
-    /// Refuses to create a log in the directory that it has left for one that cannot be used now.
+    /// Refuses to create a log in a directory if the replica was moved from there to a directory that is now unusable.
     pub(super) fn check_has_not_left(
         &self,
         dir: &LogDir,
@@ -80,7 +80,8 @@ impl LogManager {
 }
 
 impl PlannedMove {
-    /// To be called after the switch, once the metadata names the replica's directory.
+    /// Removes the source directory's record of the move. Call it after the switch, once the metadata names the new
+    /// directory.
     pub fn confirm(&self) {
         let source = self.log.log_dir();
         // A file that stays matters only if the metadata names this directory again and the log is missing.
@@ -97,7 +98,8 @@ impl MovingLog<'_> {
         })
     }
 
-    /// Copies until little is missing. `pace` hears the bytes of each step and may wait; false ends the copy.
+    /// Copies until little is missing. `pace` is called with the bytes of each step and may sleep; returning false ends the
+    /// copy.
     ///
     /// # Errors
     /// See [`MoveError`]. The log is untouched.
@@ -135,10 +137,10 @@ impl MovingLog<'_> {
         }
     }
 
-    /// Closes the log, completes the copy, and opens that in its place. Nothing may write to the log any more.
+    /// Closes the log, completes the copy, and opens the copy in its place. Nothing may write to the log any more.
     ///
     /// # Errors
-    /// See [`MoveError`]. In any case, [`LogManager::get_or_create`] returns the log to go on with.
+    /// See [`MoveError`]. In any case, [`LogManager::get_or_create`] returns the log to use afterwards.
     pub fn switch(mut self, now_ms: i64) -> Result<(), MoveError> {
         let (manager, planned) = (self.manager, Arc::clone(&self.planned));
         let (log, name) = (&planned.log, planned.log.topic_partition());
@@ -161,7 +163,7 @@ impl MovingLog<'_> {
             place_in(log.log_dir());
             planned.target.set_log_start(name, None);
         }
-        // Until here, the checkpoints of the source name it too.
+        // Until here, the source directory's checkpoints also name the log.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
         manager.forget_move(&planned);
@@ -174,7 +176,8 @@ impl MovingLog<'_> {
         Ok(switched?)
     }
 
-    /// After an error, the original has the partition's name.
+    /// Gives the copy the partition's directory name, and retires the original. After an error, the original keeps that
+    /// name.
     fn exchange(&self) -> Result<(), StorageError> {
         let (manager, PlannedMove { log, target, .. }) = (self.manager, &*self.planned);
         let (name, source, disk) = (log.topic_partition(), log.log_dir(), target.disk());
@@ -234,7 +237,7 @@ fn reopening(log: &Log, dir: &Arc<LogDir>, clean: bool, now_ms: i64) -> Box<Unop
     })
 }
 
-/// The file with the id of the directory for which a replica has left `source`.
+/// The path of the file in `source` that records the id of the directory to which a replica moved.
 fn departure(source: &LogDir, name: &TopicPartition, topic_id: Option<Uuid>) -> PathBuf {
     source.path().join(format!(".weir-moved-{}-{}", topic_id.unwrap_or_default(), name.partition()))
 }

@@ -1,6 +1,6 @@
 //! Which log directory a partition lies in.
 //!
-//! Invariant: a log that lies in a directory which cannot be used now does not begin anew in another one.
+//! Invariant: a log in a currently unusable directory is never recreated in another directory.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Whether the directory of `name` in `dir` can be that of the topic with this id: its `partition.metadata` names no
+    /// Whether the directory of `name` in `dir` can belong to the topic with this id: its `partition.metadata` names no
     /// other.
     ///
     /// # Errors
@@ -73,15 +73,17 @@ impl LogManager {
         }
     }
 
-    /// True when the directory of `name` in `dir` is a copy: it belongs into another directory, and is there.
+    /// Whether the directory of `name` in `dir` is a copy: the partition belongs in another log directory, and exists
+    /// there.
     pub(crate) fn is_copy(&self, dir: &LogDir, name: &TopicPartition, home: Option<Uuid>) -> bool {
         home.filter(|home| dir.id() != Some(*home))
             .and_then(|home| self.dir_with_id(home))
             .is_some_and(|home| home.path().join(name.dir_name()).is_dir())
     }
 
-    /// Notes the partitions whose directory was removed behind our back: the checkpoint knows records of theirs, and not
-    /// of a deleted predecessor, after which a crash came before the new one had a directory.
+    /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records.
+    /// It ignores the entry of a deleted predecessor, which remains if a crash came before the new partition's directory
+    /// was created.
     pub(crate) fn note_gone(
         &self,
         topics: &dyn LogTopics,
@@ -105,14 +107,14 @@ impl LogManager {
         }
     }
 
-    /// The directory for a new log: the one that it belongs into, the one that has a directory of its name already, left
-    /// by an attempt that failed, or the uncordoned one that holds the fewest.
+    /// Chooses the log directory for a new log: its assigned `home`, else one in which a failed attempt left its directory,
+    /// else the uncordoned one with the fewest logs.
     pub(crate) fn home_of(
         &self,
         name: &TopicPartition,
         home: Option<Uuid>,
     ) -> Result<Arc<LogDir>, StorageError> {
-        // One that vanished a moment ago, before the periodic look: what is made in its place would be lost.
+        // A log directory may have vanished since the last periodic check. A log created in its place would be lost.
         self.partition_dirs().for_each(|dir| dir.look_for_it());
         if let Some(directory) = home {
             let offline = || StorageError::HomeOffline { topic_partition: name.clone(), directory };

@@ -26,32 +26,32 @@ pub struct PlannedMove {
     pub(super) log: Arc<Log>,
     pub(super) target: Arc<LogDir>,
     pub(super) copied_bytes: AtomicU64,
-    /// Completes the name of its record.
+    /// The unique part of the name of the move's `-future` directory.
     unique: [u8; 16],
     is_over: AtomicBool,
     _lease: Option<Lease>,
 }
 
 impl PlannedMove {
-    /// With its entry in a tree whose nodes may be half empty.
+    /// The memory of one move, including its entry in a B-tree whose nodes may be half empty.
     const MEMORY_BYTES: u64 = size_of::<Self>() as u64 + 96;
 
-    /// The log in its present place.
+    /// The log in its current directory.
     pub fn log(&self) -> &Arc<Log> {
         &self.log
     }
 
-    /// Where it goes.
+    /// The log directory to which the replica moves.
     pub fn target(&self) -> &Arc<LogDir> {
         &self.target
     }
 
-    /// About how much of it is there.
+    /// Approximately how many bytes of the log have been copied.
     pub fn copied_bytes(&self) -> u64 {
         self.copied_bytes.load(Ordering::Relaxed).min(self.log.size_bytes())
     }
 
-    /// Whether it was completed or cancelled.
+    /// Whether the move was completed or cancelled.
     pub fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
@@ -62,11 +62,11 @@ impl PlannedMove {
     }
 }
 
-/// Why a replica stays where it is.
+/// Why a replica could not be moved.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MoveError {
-    /// As in Kafka, the `-future` directory must have the whole name.
+    /// The topic's name does not fit in the name of the `-future` directory. As in Kafka, it must not be shortened.
     #[error("the topic's name is too long")]
     NameTooLong,
     /// Another request, or the deletion of the replica, has ended the move.
@@ -92,7 +92,7 @@ pub(super) struct Future {
 
 impl LogManager {
     /// Records that `log` is to move to `target`, which the metadata must not name as its directory. It replaces an earlier
-    /// move; the log's own directory only cancels that. `lease` grows to cover the entry.
+    /// move; naming the log's current directory only cancels the earlier move. `lease` grows to cover the entry.
     ///
     /// # Errors
     /// See [`MoveError`].
@@ -140,17 +140,17 @@ impl LogManager {
         Ok(disk.sync_dir(target.path()).context("sync", target.path())?)
     }
 
-    /// The move of one replica.
+    /// The planned move of a partition, if there is one.
     pub fn planned_move(&self, name: &TopicPartition) -> Option<Arc<PlannedMove>> {
         self.moves.lock().get(name).cloned()
     }
 
-    /// The first move, by name, that `is_ready`. That must not block.
+    /// The first move, in order of partition name, for which `is_ready` holds. `is_ready` must not block.
     pub fn next_move(&self, is_ready: impl Fn(&PlannedMove) -> bool) -> Option<Arc<PlannedMove>> {
         self.moves.lock().values().find(|planned| is_ready(planned)).cloned()
     }
 
-    /// Gives a move up, unless it is over.
+    /// Cancels a move, unless it has already ended.
     pub fn cancel_move(&self, planned: &PlannedMove) {
         let _turn = self.changes.lock();
         if !planned.is_over() {
@@ -158,7 +158,7 @@ impl LogManager {
         }
     }
 
-    /// The caller holds `changes`.
+    /// Ends the partition's move, if it has one. The caller holds `changes`.
     pub(super) fn end_move_of(&self, name: &TopicPartition) {
         let Some(planned) = self.planned_move(name) else { return };
         if let Err(error) = self.remove_record(&planned) {
@@ -180,7 +180,7 @@ impl LogManager {
         Ok(self.discard(&planned.target, &planned.record()?, planned.log.topic_partition())?)
     }
 
-    /// Durably takes away a directory that is not the partition's log.
+    /// Durably deletes a directory that is not the partition's log.
     pub(super) fn discard(
         &self,
         dir: &LogDir,
@@ -193,7 +193,8 @@ impl LogManager {
         dir.disk().sync_dir(dir.path()).context("sync", dir.path())
     }
 
-    /// Before the logs are opened. A future log of Kafka that had already replaced its log gets that log's name.
+    /// Finds the `-future` directories, before the logs are opened. A future log of Kafka that had already replaced its log
+    /// gets that log's name.
     pub(super) fn find_futures(&self, topics: &dyn LogTopics) -> Result<Vec<Future>, StorageError> {
         let (online, mut futures) = (|| self.partition_dirs().filter(|dir| dir.is_online()), Vec::new());
         for dir in online() {
@@ -215,7 +216,7 @@ impl LogManager {
         Ok(futures)
     }
 
-    /// After the logs are opened. Each move starts from its beginning.
+    /// Resumes the moves, after the logs are opened. Each move starts from its beginning.
     pub(super) fn resume_moves(&self, futures: Vec<Future>, topics: &dyn LogTopics) {
         for future in futures {
             if let Err(error) = self.resume_move(&future, topics) {
@@ -233,7 +234,7 @@ impl LogManager {
         let topic_id = partition_metadata::read(dir.disk(), path)?;
         self.discard(dir, path, name)?;
         let resumed = log.filter(|log| log.topic_id() == topic_id && !future.is_home(topics));
-        // Its entry had fitted in the budget, and is a small part of what the open log is charged.
+        // The move needs no lease: its entry fitted in the budget before, and is a small part of the open log's charge.
         resumed.map_or(Ok(()), |log| self.record_move(&log, dir, None))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Calls `work` for each of `logs`, on this thread and others. It does without those that the system refuses.
+/// Calls `work` for each of `logs`, on this thread and others. If the system refuses a thread, the remaining threads do the
+/// work.
 pub(super) fn on_threads<T: Sync>(logs: &[T], configured: usize, work: impl Fn(&T) + Sync) {
     // Each log takes several small reads or writes in a row, so with very many of them more threads than cores keep a disk busy.
     let threads = configured.max((logs.len() / 4096).min(16)).min(logs.len());

@@ -17,12 +17,12 @@ pub(crate) struct ControlMarker {
     pub(crate) timestamp: i64,
 }
 
-/// The most bytes of a body that are looked at for a marker; a marker's record takes about 20.
+/// The most bytes of a body that are read to find a marker; a marker's record takes about 20.
 pub(crate) const MARKER_WINDOW_BYTES: usize = 256;
 
 impl ControlMarker {
     /// Finds the marker in the (uncompressed) body of a control batch with `base_timestamp`. `None` for control
-    /// batches of other kinds (the metadata log has them), for empty ones and for what is no record. Input is
+    /// batches of other kinds (the metadata log has them), for empty ones and for a malformed record. Input is
     /// untrusted.
     pub(crate) fn parse(body: &[u8], base_timestamp: i64) -> Option<Self> {
         let mut rest = body;

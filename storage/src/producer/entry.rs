@@ -4,44 +4,44 @@ use weir_protocol::records::increment_sequence;
 
 use crate::producer::snapshot::SnapshotEntry;
 
-/// How many of its last batches a producer may send again.
+/// The number of recent batches per producer that are kept to detect duplicates.
 pub(crate) const BATCHES_TO_RETAIN: usize = 5;
 
 /// One appended batch of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BatchMetadata {
-    /// Sequence of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: i32,
-    /// Offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: i64,
     /// Last offset minus first offset.
     pub offset_delta: i32,
-    /// Largest timestamp.
+    /// The largest timestamp in the batch.
     pub timestamp: i64,
 }
 
 impl BatchMetadata {
-    /// Sequence of its first record.
+    /// The sequence number of the batch's first record.
     pub fn first_sequence(&self) -> i32 {
         increment_sequence(self.last_sequence, -self.offset_delta)
     }
 
-    /// Offset of its first record.
+    /// The offset of the batch's first record.
     pub fn first_offset(&self) -> i64 {
         self.last_offset - i64::from(self.offset_delta)
     }
 }
 
-/// What is remembered of one producer id.
+/// The state of one producer id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
-    /// Its epoch, -1 when only a marker without one was seen.
+    /// The producer epoch, or -1 when only a marker without one was seen.
     pub(crate) producer_epoch: i16,
-    /// Epoch of the coordinator of its last marker, -1 for none.
+    /// The coordinator epoch of the producer's last marker, or -1 for none.
     pub(crate) coordinator_epoch: i32,
-    /// Timestamp of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub(crate) last_timestamp: i64,
-    /// First offset of its open transaction, -1 for none.
+    /// The first offset of the producer's open transaction, or -1 for none.
     pub(crate) current_txn_first_offset: i64,
     batches: [BatchMetadata; BATCHES_TO_RETAIN],
     batch_count: u8,
@@ -96,7 +96,7 @@ impl ProducerEntry {
         self.current_txn_first_offset >= 0
     }
 
-    /// Its last batches, oldest first, at most [`BATCHES_TO_RETAIN`].
+    /// The producer's last batches, oldest first, at most [`BATCHES_TO_RETAIN`].
     pub(crate) fn batches(&self) -> &[BatchMetadata] {
         self.batches.get(..usize::from(self.batch_count)).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Brings the producers of a log up to an offset: the last good snapshot, then the headers of the batches after it.
+//! Rebuilds a log's producer state up to an offset: loads the last valid snapshot, then replays the batch headers
+//! after it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES, ScanError, Sc
 use crate::segment::transaction_index::AbortedTxn;
 use crate::segment::{Find, LOG_SUFFIX, Segment};
 
-/// What a load needs to know of a log.
+/// The parts of a log that are needed to load its producer state.
 pub(crate) struct ProducerLoader<'a> {
     pub(crate) handles: &'a FileHandles,
     pub(crate) counters: &'a StorageCounters,
@@ -30,8 +31,8 @@ impl ProducerLoader<'_> {
     /// reports each aborted transaction with the base offset of the segment that holds its marker. Corrupt snapshots
     /// are removed with a warning.
     ///
-    /// Batches below the log start count as long as their segment is there: DeleteRecords takes records away, and a
-    /// producer whose last batch it took goes on with the next sequence all the same.
+    /// Batches below the log start are replayed as long as their segment exists: a producer whose last batch
+    /// DeleteRecords removed still continues with the next sequence.
     pub(crate) fn load(
         &self,
         state: &mut ProducerState,

@@ -57,7 +57,7 @@ impl ProducerIdQuota {
     /// Bytes charged per entry: 160 for the entry and its share of two B-trees at their lowest fill.
     pub const ENTRY_BYTES: u64 = 288;
 
-    /// At most `limit` entries; further producers are refused. Expired entries do not count.
+    /// Creates a quota of `limit` entries; further producers are refused. Expired entries do not count.
     pub fn new(limit: usize) -> Arc<Self> {
         Self::build(limit, None)
     }
@@ -195,7 +195,7 @@ impl ProducerIdQuota {
             }
             return inner.table.update(key, seen, change);
         }
-        // Insert first: a recovered entry may itself be the oldest.
+        // Insert before evicting: a recovered entry may itself be the oldest.
         let result = inner.table.update(key, seen, change);
         while (inner.table.len() > self.limit || !self.cover(&mut inner, 0))
             && inner.remove_victim(0, now_ms).is_some()

@@ -17,7 +17,7 @@ pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
 const VERSION: i16 = 1;
 /// Bytes before the entries: {i16 version, u32 crc, i32 count}.
 pub const SNAPSHOT_HEADER_BYTES: usize = 10;
-/// The CRC-32C covers everything from here on.
+/// The position from which the CRC-32C covers the file.
 pub const SNAPSHOT_CRC_START: usize = 6;
 /// Bytes of an entry.
 pub const SNAPSHOT_ENTRY_BYTES: usize = 46;
@@ -33,19 +33,19 @@ const WINDOW_ENTRIES: usize = 256;
 pub struct SnapshotEntry {
     /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// Sequence of its last record, -1 for none.
+    /// The sequence number of the producer's last record, or -1 for none.
     pub last_sequence: i32,
-    /// Offset of its last record, -1 for none.
+    /// The offset of the producer's last record, or -1 for none.
     pub last_offset: i64,
-    /// Last minus first offset of its last batch.
+    /// The last offset minus the first offset of the producer's last batch.
     pub offset_delta: i32,
-    /// Timestamp of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub timestamp: i64,
-    /// Epoch of its transaction coordinator, -1 for none.
+    /// The epoch of the producer's transaction coordinator, or -1 for none.
     pub coordinator_epoch: i32,
-    /// First offset of its open transaction, -1 for none.
+    /// The first offset of the producer's open transaction, or -1 for none.
     pub current_txn_first_offset: i64,
 }
 
@@ -116,7 +116,7 @@ fn encode(entry: &SnapshotEntry, bytes: &mut Vec<u8>) {
     bytes.extend(entry.current_txn_first_offset.to_be_bytes());
 }
 
-/// The bytes of a snapshot.
+/// Serializes `entries` as a snapshot file.
 pub fn format(entries: &[SnapshotEntry]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + entries.len() * ENTRY_BYTES);
     bytes.extend(VERSION.to_be_bytes());
@@ -149,7 +149,7 @@ pub(crate) fn read(
     };
     let mut start = [0; 1024];
     let count = disk.read_at(&file, &path, &mut start, 0).context("read", &path)?;
-    // Most snapshots are so small that this was all.
+    // Most snapshots are small enough that the first read got the whole file.
     if count < start.len() {
         parse(&start[..count], &path)?.iter().for_each(visit);
         return Ok(());
@@ -172,8 +172,8 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// Writes the snapshot as of `offset`. Not synced: its CRC reveals a torn one, and an earlier one or the log itself
-/// replaces it then.
+/// Writes the snapshot as of `offset`. It is not synced: the CRC detects a torn file, and recovery then uses an
+/// earlier snapshot or the log.
 pub(crate) fn write(
     disk: &Disk,
     dir: &Path,

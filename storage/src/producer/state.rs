@@ -1,7 +1,7 @@
 //! What a log remembers of idempotent and transactional producers: last sequences, open and aborted transactions.
 //!
 //! Checks come first ([`ProducerState::check`] changes nothing), then the batch is written, then
-//! [`ProducerState::apply`] takes it over. Recovery applies without checking: what is on disk has been accepted
+//! [`ProducerState::apply`] updates the state. Recovery applies without checking: what is on disk has been accepted
 //! before. Method and rules are those of KIP-98, KIP-360 and Kafka 4.x: a producer that is not known may begin with
 //! any sequence.
 
@@ -19,31 +19,31 @@ use crate::producer::table::{RETRY_MS, Seen};
 use crate::segment::transaction_index::AbortedTxn;
 use crate::topic_partition::TopicPartition;
 
-/// Who appends.
+/// The source of an append, which decides which producer checks apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOrigin {
     /// A producer: everything is checked.
     Client,
-    /// A coordinator of this broker: no sequences, epochs only.
+    /// A coordinator on this broker: epochs are checked, sequences are not.
     Coordinator,
     /// A leader elsewhere, or the log itself during recovery: nothing is checked.
     Replication,
 }
 
-/// One line of DescribeProducers.
+/// One producer in a DescribeProducers response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ActiveProducer {
     /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// Its last sequence, -1 for none.
+    /// The producer's last sequence number, or -1 for none.
     pub last_sequence: i32,
-    /// Timestamp of its last batch.
+    /// The timestamp of the producer's last batch.
     pub last_timestamp: i64,
-    /// Epoch of its coordinator, -1 for none.
+    /// The epoch of the producer's transaction coordinator, or -1 for none.
     pub coordinator_epoch: i32,
-    /// First offset of its open transaction, -1 for none.
+    /// The first offset of the producer's open transaction, or -1 for none.
     pub current_txn_start_offset: i64,
 }
 
@@ -60,7 +60,7 @@ impl ActiveProducer {
     }
 }
 
-/// The result of checking a batch that may be appended or is known already.
+/// The result of a successful check: the batch is either new or a duplicate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     Accept,
@@ -86,11 +86,11 @@ pub(crate) struct ProducerState {
     earliest_seen_ms: i64,
     /// When entries were last recovered.
     recovered_ms: i64,
-    /// First offset to producer id of open transactions.
+    /// Maps the first offset of each open transaction to its producer id.
     ongoing: BTreeMap<i64, i64>,
-    /// First to last offset of transactions that ended at or above the high watermark.
+    /// Maps the first offset to the last offset for each transaction that ended at or above the high watermark.
     unreplicated: BTreeMap<i64, i64>,
-    /// The state stands for everything below this offset.
+    /// The state reflects all batches below this offset.
     map_end_offset: i64,
 }
 
@@ -153,7 +153,8 @@ impl ProducerState {
         self.quota.update((self.log, producer_id), seen, now_ms, change)
     }
 
-    /// May the batch be appended? Duplicates are recognised among the last five batches of the producer.
+    /// Checks whether the batch may be appended. Duplicates are recognised among the last five batches of the
+    /// producer.
     pub(crate) fn check(
         &self,
         name: &TopicPartition,
@@ -219,10 +220,10 @@ impl ProducerState {
         let first = header.base_sequence;
         let last = entry.last_sequence();
         let fits = if header.producer_epoch != entry.producer_epoch {
-            // A new epoch starts over, unless there was none.
+            // A new epoch must start at sequence 0, unless the producer had no epoch.
             first == 0 || entry.producer_epoch == -1
         } else {
-            // Without an epoch nothing is known: retention took all the producer's batches.
+            // Without an epoch nothing is known: retention deleted all the producer's batches.
             entry.producer_epoch == -1
                 || i64::from(first) == i64::from(last) + 1
                 || (first == 0 && last == i32::MAX)
@@ -239,9 +240,9 @@ impl ProducerState {
         })
     }
 
-    /// Takes over a batch that is in the log: `header` with its final offsets, `marker` if it is a control batch with
-    /// a transaction marker; `seen_ms` is when it was appended. Returns the transaction that it ended, if any; the
-    /// caller then calls [`Self::complete`].
+    /// Updates the state for a batch that is in the log: `header` with its final offsets, `marker` if it is a control
+    /// batch with a transaction marker; `seen_ms` is when it was appended. Returns the transaction that it ended, if
+    /// any; the caller then calls [`Self::complete`].
     pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,
@@ -308,7 +309,8 @@ impl ProducerState {
         None
     }
 
-    /// The first offset that is not stable once `txn` has ended: of another open transaction, or the one after it.
+    /// The last stable offset once `txn` has ended: the first offset of another open transaction, or else the offset
+    /// after `txn`.
     fn last_stable_offset(&self, txn: &CompletedTxn) -> i64 {
         self.ongoing
             .iter()
@@ -360,8 +362,8 @@ impl ProducerState {
         ongoing.into_iter().chain(unreplicated).min().copied()
     }
 
-    /// Forgets producers without an open transaction that have been silent for `expiration_ms`.
-    /// Recovered entries stay long enough for a retry, because their timestamps are the client's.
+    /// Forgets producers without an open transaction that have been idle for `expiration_ms`. Recovered entries stay
+    /// long enough for a retry, because their timestamps are the client's.
     pub(crate) fn remove_expired(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let has_passed = |since_ms: i64, duration_ms: i64| now_ms.saturating_sub(since_ms) >= duration_ms;
         if !has_passed(self.earliest_seen_ms, expiration_ms) {
@@ -384,7 +386,7 @@ impl ProducerState {
         removed
     }
 
-    /// The lines of DescribeProducers, by producer id.
+    /// Up to `most` entries for DescribeProducers, ordered by producer id.
     pub(crate) fn active_producers(&self, most: usize) -> Vec<ActiveProducer> {
         let mut active = Vec::with_capacity(self.len().min(most));
         active.extend(self.snapshot_entries().take(most).map(ActiveProducer::of));

@@ -29,7 +29,8 @@ type Rank = (i64, u64);
 pub(super) struct Slot {
     pub(super) entry: ProducerEntry,
     pub(super) seen_ms: i64,
-    /// The number of its last update times four, plus the flags below. Packed to keep a slot at 160 bytes.
+    /// The sequence number of the slot's last update times four, plus the flags below. Packed to keep a slot at 160
+    /// bytes.
     stamp: u64,
 }
 

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::fs::file_handles::{Access, FileHandle, FileHandles, HandleSlot};
 use crate::fs::no_wait;
 
-/// Entries that gather before they are written.
+/// The number of entries buffered in memory before they are written.
 const TAIL_ENTRIES: usize = 16;
 /// Bytes that the last step of a lookup reads.
 const BLOCK_BYTES: usize = 4096;
@@ -60,17 +60,17 @@ struct State<const N: usize> {
     unsynced: bool,
     in_file: u32,
     tail: Vec<[u8; N]>,
-    /// The last entry, once it is known: an index that gets no new entry is asked for it with each batch.
+    /// The last entry, once known. It is cached because every append reads it while the index gets no new entry.
     last: Option<[u8; N]>,
 }
 
 impl<const N: usize> IndexFile<N> {
-    /// The index of a segment that exists; its file is looked at on first use.
+    /// The index of a segment that exists; its file is read on first use.
     pub(crate) fn existing(suffix: &'static str) -> Self {
         Self::with_state(suffix, false)
     }
 
-    /// The index of a segment that is being made: no entries, whatever a leftover file holds.
+    /// The empty index of a new segment. The content of any leftover file is ignored.
     pub(crate) fn empty(suffix: &'static str) -> Self {
         Self::with_state(suffix, true)
     }
@@ -196,7 +196,7 @@ impl<const N: usize> IndexFile<N> {
         let disk = place.handles.disk();
         let position = u64::from(state.in_file) * N as u64;
         if state.needs_trim {
-            // Cutting a file to the length that it has costs a write all the same.
+            // Truncating a file to its current length still costs a write.
             if handle.file().metadata()?.len() != position {
                 disk.set_length(handle.file(), handle.path(), position)?;
                 state.unsynced = true;
@@ -229,8 +229,8 @@ impl<const N: usize> IndexFile<N> {
         if state.tail.is_empty() && !state.needs_trim { Ok(()) } else { self.write_tail(place, state) }
     }
 
-    /// Keeps the first `entries` entries. When it fails, the entries are gone from memory all the same, and the file
-    /// is cut by the next write.
+    /// Keeps the first `entries` entries. On failure the other entries are still removed from memory, and the next
+    /// write truncates the file.
     pub(crate) fn truncate(&self, place: Place<'_>, entries: u32) -> io::Result<()> {
         let mut state = self.state.lock();
         if !state.loaded && entries > 0 {
@@ -294,7 +294,7 @@ impl<const N: usize> IndexFile<N> {
             let (entries, _) = bytes.get(..count).unwrap_or_default().as_chunks::<N>();
             let last = entries.partition_point(&at_most).checked_sub(1);
             let found = last.and_then(|index| Some((low + index as u32, *entries.get(index)?)));
-            // A little earlier, because the next fetch may begin with the batch before this entry.
+            // Point the hint slightly earlier, because the next fetch may begin with the batch before this entry.
             let hint = found.map_or(0, |(slot, _)| slot.saturating_sub(1) / HINT_ENTRIES);
             handle.search_hint.store(hint as u16, Ordering::Relaxed);
             Ok(found)
@@ -359,12 +359,12 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
-    /// Closes the file for good; what is only in memory stays there.
+    /// Closes the file permanently. Buffered entries stay in memory.
     pub(crate) fn retire(&self) {
         self.slot.retire();
     }
 
-    /// Closes the file and gives the tail's memory back if it is empty.
+    /// Closes the file and frees the tail's memory if it is empty.
     pub(crate) fn close(&self) {
         self.slot.close();
         let mut state = self.state.lock();

@@ -38,7 +38,7 @@ pub(crate) const SEGMENT_SUFFIXES: [&str; 4] = [
     transaction_index::TXN_INDEX_SUFFIX,
 ];
 
-/// A walk from an index entry that is longer than this did not meet the entries that should be there.
+/// A scan from an index entry that is longer than this means that index entries are missing.
 pub(crate) const LONGEST_WALK_BYTES: u64 = 1 << 20;
 
 /// The result of looking for an offset in a segment.
@@ -52,7 +52,7 @@ pub(crate) enum Find {
     PastEnd { next_offset: i64 },
 }
 
-/// Why an offset could not be looked for.
+/// Why an offset lookup failed.
 #[derive(Debug)]
 pub(crate) enum FindError {
     Io(io::Error),
@@ -71,14 +71,14 @@ impl From<io::Error> for FindError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::BadIndex("it is missing".to_owned()),
-            // Truncated externally, or being rebuilt now.
+            // The index was truncated externally, or is being rebuilt now.
             io::ErrorKind::UnexpectedEof => Self::BadIndex("it was truncated".to_owned()),
             _ => Self::Io(error),
         }
     }
 }
 
-/// How a segment ends.
+/// The state at the end of a segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SegmentEnd {
     /// The offset after the last record.
@@ -99,14 +99,14 @@ pub(crate) struct Segment {
     pub(crate) time_index: TimeIndex,
     /// The largest timestamp, once it is known.
     max_timestamp: Mutex<Option<TimestampOffset>>,
-    /// How often the indexes were rebuilt; the lock keeps two from doing it at once.
+    /// How often the indexes were rebuilt; the lock prevents concurrent rebuilds.
     rebuilt: Mutex<u32>,
     #[expect(dead_code, reason = "held for its drop")]
     counted: Counted,
 }
 
 impl Segment {
-    /// Makes the files of a segment that begins with `place.base_offset`. Leftover bytes of such files are truncated.
+    /// Creates the files of a segment that begins with `place.base_offset`. Leftover bytes of such files are truncated.
     pub(crate) fn create(place: Place<'_>, counted: Counted) -> io::Result<Self> {
         let segment = Self {
             base_offset: place.base_offset,
@@ -127,7 +127,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// A segment whose files are there, `size` bytes of it valid.
+    /// An existing segment whose first `size` bytes are valid.
     pub(crate) fn existing(base_offset: i64, size: u64, counted: Counted) -> Self {
         Self {
             base_offset,
@@ -150,7 +150,7 @@ impl Segment {
         self.size.store(size, Ordering::Release);
     }
 
-    /// The open `.log` file. A reader takes it as it is; it may be longer than [`Self::size_bytes`].
+    /// The open `.log` file. It may be longer than [`Self::size_bytes`].
     pub(crate) fn handle(&self, place: Place<'_>, access: Access) -> io::Result<Arc<FileHandle>> {
         place.handles.get(&self.slot, access, || place.path(LOG_SUFFIX))
     }
@@ -169,7 +169,7 @@ impl Segment {
 
     /// Looks for the first batch whose last offset is at least `target`, in the first `end` bytes.
     ///
-    /// With `contiguous` a jump in the offsets is a hole; without (a compacted log) it is normal.
+    /// With `contiguous`, an offset gap is reported as `Find::Hole`. Without it (a compacted log), gaps are normal.
     pub(crate) fn find(
         &self,
         place: Place<'_>,
@@ -235,7 +235,7 @@ impl Segment {
         }
     }
 
-    /// How the segment ends, found from the last index entry on.
+    /// Finds the segment's end by scanning from the last index entry.
     pub(crate) fn find_end(
         &self,
         place: Place<'_>,
@@ -313,8 +313,8 @@ impl Segment {
         }
         let mut window = vec![0; SCAN_WINDOW_BYTES];
         let handle = self.handle(place, Access::Read).map_err(FindError::Io)?;
-        // A look first: the entries after a corrupt batch cannot be found again, so the old ones must stay, unless
-        // none of them leads to a batch: then the segment is as good as cut at the corruption.
+        // Check the batches first. Entries after a corrupt batch cannot be rebuilt, so the old index must stay. If no
+        // entry after it leads to a batch, the segment effectively ends at the corruption.
         let end = match self.walk(place, &handle, &mut window, end, |_| Ok(())) {
             Ok(()) => end,
             Err(FindError::Bad { position, .. }) if self.batch_behind(place, position, end)?.is_none() => {
@@ -336,17 +336,17 @@ impl Segment {
         Ok(())
     }
 
-    /// Closes all files for good, and lets the indexes not be rebuilt any more: the files are removed, or the directory
-    /// is renamed, and another log may have one of its name before those who still hold this segment let it go.
+    /// Closes all files permanently and prevents index rebuilds. The files are about to be removed or the directory
+    /// renamed, and another log may reuse the paths while this segment is still referenced.
     pub(crate) fn end(&self) {
-        // First, so that a rebuild under way meets a missing file and ends soon.
+        // Retire the files first, so that a rebuild in progress finds a file missing and ends soon.
         self.slot.retire();
         self.offset_index.0.retire();
         self.time_index.0.retire();
         drop(self.rebuilt.lock());
     }
 
-    /// True once the files go.
+    /// Whether the segment's files are closed permanently.
     pub(crate) fn has_ended(&self) -> bool {
         self.slot.is_retired()
     }
@@ -449,7 +449,7 @@ impl Segment {
         Ok(last)
     }
 
-    /// The batch that an entry of the time index names must have its timestamp.
+    /// Checks that the batch named by a time index entry has that entry's timestamp.
     pub(crate) fn check_time_entry(
         &self,
         place: Place<'_>,
@@ -470,7 +470,7 @@ impl Segment {
         )))
     }
 
-    /// Writes what belongs to the end of a segment: the last entry of the time index, the rest of both indexes.
+    /// Finishes the indexes: appends the final time index entry and writes the buffered entries of both.
     pub(crate) fn seal(&self, place: Place<'_>) -> io::Result<()> {
         if let Some(largest) = self.known_max_timestamp() {
             self.time_index.maybe_append(place, largest)?;

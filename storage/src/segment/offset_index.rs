@@ -11,12 +11,12 @@ pub const INDEX_SUFFIX: &str = ".index";
 /// Bytes of an entry.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
 
-/// What an entry claims: the batch at `position` ends with `offset`.
+/// An offset index entry, which claims that the batch at `position` ends with `offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetPosition {
     /// The last offset of the batch.
     pub offset: i64,
-    /// Where the batch begins.
+    /// The batch's byte position in the segment.
     pub position: u32,
 }
 
@@ -42,9 +42,9 @@ impl OffsetPosition {
     }
 }
 
-/// Reads a whole `.index` file as far as it makes sense: entries whose offsets and positions grow. Input is
-/// untrusted. Returns the entries and whether anything was left over (a part of an entry, or entries out of order;
-/// zeros at the end, as a preallocated file has, are no entries and no fault).
+/// Reads a whole `.index` file as far as its offsets and positions increase. Input is untrusted. Returns the
+/// entries and whether anything was left over (a part of an entry, or entries out of order; zeros at the end, as a
+/// preallocated file has, are ignored).
 pub fn parse(bytes: &[u8], base_offset: i64) -> (Vec<OffsetPosition>, bool) {
     let (chunks, rest) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>();
     let mut entries: Vec<OffsetPosition> = Vec::new();

@@ -73,7 +73,7 @@ impl SegmentQuota {
     /// Bytes per segment, without its open files. The owner of a log pays for two; the others are charged to the budget.
     pub const SEGMENT_BYTES: u64 = 512;
 
-    /// At most `limit` segments besides the active ones, except for rolls that retention needs.
+    /// Creates a quota of `limit` segments besides the active ones, except for rolls that retention needs.
     pub fn new(limit: usize) -> Arc<Self> {
         Self::build(limit, None)
     }
@@ -101,7 +101,7 @@ impl SegmentQuota {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cap.
+    /// The most segments besides the active ones, or `usize::MAX` for no limit.
     pub fn limit(&self) -> usize {
         self.limit
     }
@@ -141,7 +141,7 @@ impl SegmentQuota {
         is_due
     }
 
-    /// Leases the `charged` of `segments` segments on disk until [`Self::end_reservation`].
+    /// Leases memory for `charged` of the `segments` segments on disk, until [`Self::end_reservation`].
     pub(crate) fn reserve(&self, segments: usize, charged: usize) -> Result<(), StorageError> {
         let mut inner = self.lock();
         if !inner.cover(charged) {
@@ -175,7 +175,7 @@ impl SegmentQuota {
 #[derive(Debug)]
 pub(crate) struct SegmentAccount {
     quota: Arc<SegmentQuota>,
-    /// Changes under the quota's lock.
+    /// The log's segment count. Changed under the quota's lock.
     segments: AtomicUsize,
     deferring: AtomicBool,
 }

@@ -1,7 +1,7 @@
 //! Walks the batches of a segment file through a fixed window, header by header or byte by byte with the CRC.
 //!
 //! The window is the caller's (4 KiB for a lookup, 64 KiB for a recovery): nothing is allocated by a length that the
-//! file claims. A batch that cannot be one (wrong magic, impossible length, beyond the end) ends the walk with
+//! file claims. An invalid batch (wrong magic, impossible length, beyond the end) ends the walk with
 //! [`ScanError::Bad`].
 
 use std::io;
@@ -18,7 +18,7 @@ use crate::fs::file_handles::FileHandle;
 pub(crate) const LOOKUP_WINDOW_BYTES: usize = 4096;
 /// A window that suits reading a whole segment.
 pub(crate) const SCAN_WINDOW_BYTES: usize = 64 * 1024;
-/// Read when the headers are further apart than the window is long.
+/// The read size used when batch headers are further apart than the window is long.
 const SPARSE_READ_BYTES: usize = 256;
 /// Sizes of the smallest batches ("message sets") of magic 0 and 1.
 const MIN_OLD_MESSAGE_BYTES: i32 = 14;
@@ -26,12 +26,12 @@ const MIN_OLD_MESSAGE_BYTES: i32 = 14;
 /// A batch as stored in a segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StoredBatch {
-    /// Where it begins.
+    /// The batch's byte position in the segment.
     pub(crate) position: u64,
-    /// Its whole size.
+    /// The batch's size, including its header.
     pub(crate) size_bytes: u64,
-    /// Its header. For messages of magic 0 and 1 (from before Kafka 0.11) only offset, timestamp, magic and CRC mean
-    /// something; base and last offset are equal.
+    /// The batch's header. For messages of magic 0 and 1 (from before Kafka 0.11) only offset, timestamp, magic and
+    /// CRC are meaningful; base and last offset are equal.
     pub(crate) header: BatchHeader,
 }
 
@@ -45,7 +45,7 @@ impl StoredBatch {
     }
 }
 
-/// Why a walk ended before its end.
+/// Why a scan ended early.
 #[derive(Debug)]
 pub(crate) enum ScanError {
     /// The file cannot be read.
@@ -73,7 +73,7 @@ pub(crate) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// From `position` to `end` (exclusive), through `window`, which must hold at least 256 bytes.
+    /// Scans from `position` to `end` (exclusive), through `window`, which must hold at least 256 bytes.
     pub(crate) fn new(
         disk: &'a Disk,
         handle: &'a FileHandle,
@@ -220,7 +220,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// A message of magic 0 or 1: {offset, size, crc, magic, attributes, [timestamp], ...}.
+/// Parses a message of magic 0 or 1: {offset, size, crc, magic, attributes, [timestamp], ...}.
 pub(crate) fn parse_old(bytes: &[u8]) -> Option<(BatchHeader, u64)> {
     let base_offset = i64::from_be_bytes(bytes.get(0..8)?.try_into().ok()?);
     let length = i32::from_be_bytes(bytes.get(8..12)?.try_into().ok()?);

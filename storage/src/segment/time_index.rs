@@ -17,7 +17,7 @@ pub const TIME_ENTRY_BYTES: usize = 12;
 pub struct TimestampOffset {
     /// Milliseconds since 1970, -1 for none.
     pub timestamp: i64,
-    /// The offset.
+    /// The last offset of the batch with this timestamp.
     pub offset: i64,
 }
 
@@ -42,8 +42,8 @@ impl TimestampOffset {
     }
 }
 
-/// Reads a whole `.timeindex` file as far as it makes sense, as [`crate::segment::offset_index::parse`] does. Input is
-/// untrusted.
+/// Reads a whole `.timeindex` file as far as its entries increase, as [`crate::segment::offset_index::parse`] does.
+/// Input is untrusted.
 pub fn parse(bytes: &[u8], base_offset: i64) -> (Vec<TimestampOffset>, bool) {
     let (chunks, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
     let mut entries: Vec<TimestampOffset> = Vec::new();

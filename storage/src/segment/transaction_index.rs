@@ -21,13 +21,13 @@ const VERSION: i16 = 0;
 /// One aborted transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTxn {
-    /// Whose.
+    /// The id of the transaction's producer.
     pub producer_id: i64,
-    /// Its first offset.
+    /// The first offset of the transaction.
     pub first_offset: i64,
-    /// The offset of its marker.
+    /// The offset of the abort marker.
     pub last_offset: i64,
-    /// The last stable offset after its marker.
+    /// The last stable offset after the abort marker.
     pub last_stable_offset: i64,
 }
 
@@ -62,7 +62,7 @@ impl AbortedTxn {
 /// Reads a whole index. Input is untrusted.
 ///
 /// # Errors
-/// [`StorageError::CorruptFile`]: a part of an entry, an unknown version, offsets that do not grow or are below
+/// [`StorageError::CorruptFile`]: a partial entry, an unknown version, offsets that do not increase or are below
 /// `base_offset`.
 pub fn parse(bytes: &[u8], base_offset: i64, path: &Path) -> Result<Vec<AbortedTxn>, StorageError> {
     let (chunks, rest) = bytes.as_chunks::<TXN_ENTRY_BYTES>();
@@ -125,7 +125,7 @@ pub(crate) fn scan(place: Place<'_>, mut each: impl FnMut(&AbortedTxn) -> bool) 
 /// All entries of a segment; empty when there is no file.
 ///
 /// # Errors
-/// As [`scan`], and [`StorageError::CorruptFile`] with more than a million.
+/// As [`scan`], and [`StorageError::CorruptFile`] with more than a million entries.
 pub(crate) fn read(place: Place<'_>) -> Result<Vec<AbortedTxn>, StorageError> {
     let mut entries = Vec::new();
     scan(place, |entry| {
@@ -147,7 +147,7 @@ pub(crate) fn append(place: Place<'_>, txn: &AbortedTxn) -> Result<(), StorageEr
     let length = file.metadata().context("stat", &path)?.len();
     let end = length - length % TXN_ENTRY_BYTES as u64;
     disk.write_all_at(&file, &path, &txn.encode(), end).context("write", &path).inspect_err(|_| {
-        // If this fails too, the next entry overwrites the part.
+        // If this fails too, the next entry overwrites the partial one.
         let _ = disk.set_length(&file, &path, end);
     })
 }

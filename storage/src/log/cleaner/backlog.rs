@@ -19,7 +19,7 @@ pub struct CleanerBacklog {
     pub clean_bytes: u64,
     /// Bytes of the cleanable segments with dirty records.
     pub dirty_bytes: u64,
-    /// By how much the oldest dirty record exceeds `max.compaction.lag.ms`.
+    /// How far the age of the oldest dirty record exceeds `max.compaction.lag.ms`.
     pub delay_ms: i64,
     /// Whether a pass should run.
     pub is_due: bool,
@@ -33,11 +33,11 @@ impl CleanerBacklog {
 }
 
 impl Log {
-    /// The cleanable section ends before the active segment, the last stable offset, the recovery point and the first
-    /// segment within `min.compaction.lag.ms`.
+    /// Finds the cleanable section, which ends before the active segment, the last stable offset, the recovery point
+    /// and the first segment within `min.compaction.lag.ms`.
     ///
     /// # Errors
-    /// A time index that can be neither read nor rebuilt.
+    /// Fails if a time index can be neither read nor rebuilt.
     pub fn cleaner_backlog(
         &self,
         config: &CleanerConfig,

@@ -20,7 +20,7 @@ use super::records::{
 use crate::dir::log_dir::LogDir;
 
 pub(super) const STAGING_BYTES: usize = 128 << 10;
-/// Enough for default gzip, lz4 and snappy. Four times as much fits zstd's default window.
+/// The initial decompressor memory, enough for default gzip, lz4 and snappy. Four times as much fits zstd's default window.
 const FIRST_DECOMPRESSOR_BYTES: u64 = 640 << 10;
 const MAX_DECOMPRESSOR_BYTES: u64 = 160 << 20;
 /// The selection grows by this many words of 64 records.
@@ -47,7 +47,7 @@ macro_rules! with_source {
     };
 }
 
-/// What stays of a batch.
+/// A summary of the records retained from a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Selected {
     pub(super) records: i32,
@@ -151,8 +151,8 @@ impl<'a> Filter<'a> {
         Ok(())
     }
 
-    /// Passes up to 64 records at a time to `retains`, which returns a bit for each, and keeps those for [`Self::rewrite`].
-    /// Starts again at the first record if decompression needs more memory.
+    /// Passes up to 64 records at a time to `retains`, which returns a bit for each, and saves those bits for
+    /// [`Self::rewrite`]. Starts again at the first record if decompression needs more memory.
     pub(super) fn select(
         &mut self,
         header: &BatchHeader,
@@ -181,8 +181,8 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Writes the body of the batch last selected from, which retains at least one record, and returns its header. Offsets
-    /// and sequences stay as they are. `delete_horizon_ms` becomes the base timestamp (KIP-534).
+    /// Writes the records retained by the last `select`, at least one, and returns the new batch header. Offsets and
+    /// sequences stay as they are. `delete_horizon_ms` becomes the base timestamp (KIP-534).
     pub(super) fn rewrite(
         &mut self,
         old: &BatchHeader,

@@ -19,7 +19,7 @@ pub(super) struct KeyMap {
 }
 
 pub(super) fn random_hasher() -> SipHasher13 {
-    // The standard library seeds this from the operating system.
+    // The standard library seeds `RandomState` from the operating system.
     let random = RandomState::new();
     SipHasher13::new_with_keys(random.hash_one(0), random.hash_one(1))
 }

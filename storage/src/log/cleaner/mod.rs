@@ -57,7 +57,7 @@ impl Default for CleanerConfig {
     }
 }
 
-/// What one pass did.
+/// Statistics of one cleaner pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CleanerStats {
@@ -65,7 +65,7 @@ pub struct CleanerStats {
     pub mapped_bytes: u64,
     /// Bytes of the segments that were filtered.
     pub read_bytes: u64,
-    /// What remains of them.
+    /// Bytes that remain of the filtered segments.
     pub retained_bytes: u64,
     /// Distinct keys in the map.
     pub keys: u64,
@@ -79,7 +79,7 @@ pub struct CleanerStats {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CleanerError {
-    /// The caller stopped it, or retention, truncation or deletion took its segments.
+    /// The caller stopped the pass, or retention, truncation or deletion removed its segments.
     #[error("the pass was interrupted")]
     Interrupted,
     /// The budget has too little memory, at least for now.
@@ -135,7 +135,8 @@ impl Log {
         self.cleaning.failed_ms.store(failed_ms.unwrap_or(-1), Ordering::Relaxed);
     }
 
-    /// An offset beyond the log end belongs to records that are gone, so the whole log is dirty.
+    /// Restores the first dirty offset. An offset beyond the log end belongs to records that are gone, so the whole
+    /// log is dirty.
     pub(crate) fn restore_cleaner_checkpoint(&self, offset: i64) {
         let offset = if offset > self.log_end_offset().get() { 0 } else { offset };
         self.cleaning.checkpoint.store(offset, Ordering::Release);
@@ -151,12 +152,13 @@ impl Log {
         self.cleaning.files.try_read_for(no_wait::LOCK_TIMEOUT)
     }
 
-    /// Call before a truncation to `offset`, and keep the guard during it: interrupts the pass in progress.
+    /// Interrupts the cleaner pass in progress. Call it before a truncation to `offset`, and hold the guard until that
+    /// ends.
     pub(crate) fn interrupt_cleaning(&self, offset: i64) -> MutexGuard<'_, ()> {
         let no_swap = self.removing.lock();
         if offset < self.log_end_offset().get() {
             self.cleaning.truncations.fetch_add(1, Ordering::AcqRel);
-            // The truncation takes the whole batch with `offset`, and that is within one segment.
+            // The truncation removes the whole batch that contains `offset`, and a batch lies within one segment.
             let base_offset = self.segment_for(offset).0.base_offset.min(offset.max(0));
             self.cleaning.checkpoint.fetch_min(base_offset, Ordering::AcqRel);
             self.cleaning.target.store(-1, Ordering::Release);

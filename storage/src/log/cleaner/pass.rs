@@ -50,7 +50,7 @@ impl Log {
             let reason = "a segment swap failed halfway; fix the disk and restart the broker to complete it";
             return Err(StorageError::corrupt(&self.dir, reason).into());
         }
-        // Under the lock, so that no truncation is counted and still to come.
+        // Read under the lock, so that the count includes no truncation that is still in progress.
         let truncations =
             self.lock_paths().map(|_paths| self.cleaning.truncations.load(Ordering::Acquire))?;
         let backlog = self.cleaner_backlog(config, now_ms)?;
@@ -106,11 +106,11 @@ struct Batch<'a> {
     body: StoredBody<'a>,
 }
 
-/// What becomes of a batch.
+/// What the cleaner does with a batch.
 #[derive(Clone, Copy)]
 enum Verdict {
     Copy,
-    /// With the delete horizon to set.
+    /// Rewrite the selected records, and set the delete horizon if one is given.
     Rewrite(Selected, Option<i64>),
     Empty,
     Drop,
@@ -207,13 +207,13 @@ impl<'a> Pass<'a> {
         })
     }
 
-    /// What a control batch ends; `None` if it is not a transaction marker.
+    /// Returns the transaction that a control batch ends, or `None` if the batch is not a transaction marker.
     fn on_control(&mut self, batch: &Batch<'_>) -> Result<Option<Ended>, CleanerError> {
         let StoredBody::Memory(body) = batch.body else { return Ok(None) };
         let Some(marker) = ControlMarker::parse(body, batch.header.base_timestamp) else { return Ok(None) };
         let ended = self.transactions.on_marker(&batch.header)?;
         if marker.kind == MarkerType::Abort && ended.has_visible_records {
-            // Going on would let aborted records supersede committed ones.
+            // Continuing would let aborted records supersede committed ones.
             let reason = format!("it lacks the transaction aborted at offset {}", batch.header.base_offset);
             self.log.rebuild_transaction_index(batch.segment, &reason)?;
             let path = self.log.place(batch.segment.base_offset).path(transaction_index::TXN_INDEX_SUFFIX);
@@ -222,7 +222,7 @@ impl<'a> Pass<'a> {
         Ok(Some(ended))
     }
 
-    /// How many of the first segments become one: together they respect the limits of a single segment.
+    /// How many of the first segments can be merged into one without exceeding a segment's limits.
     fn group_length(&self, segments: &[Arc<Segment>]) -> usize {
         let config = self.log.config();
         let limits = [config.segment_bytes, config.segment_index_bytes, config.segment_index_bytes];
@@ -355,7 +355,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// An error in segments that retention has removed meanwhile is no failure of the log.
+/// Turns an error into an interruption if retention has removed one of the segments meanwhile.
 fn unless_removed<T>(result: Result<T, CleanerError>, segments: &[Arc<Segment>]) -> Result<T, CleanerError> {
     result.map_err(|error| {
         if segments.iter().any(|segment| segment.has_ended()) { CleanerError::Interrupted } else { error }
@@ -379,7 +379,7 @@ impl Batch<'_> {
         })
     }
 
-    /// Sorts an error of the record streams by its cause.
+    /// Classifies an error from the record streams by its cause.
     fn error(&self, log: &Log, error: io::Error) -> CleanerError {
         let reason = match error.downcast::<BudgetError>() {
             Ok(refused) => return refused.into(),

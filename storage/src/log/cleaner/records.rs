@@ -20,7 +20,7 @@ pub(super) const UNLIMITED: InflateLimits = InflateLimits {
 pub(super) struct Record {
     pub(super) offset_delta: i64,
     pub(super) timestamp_delta: i64,
-    /// `None` for a null key.
+    /// The hash of the key, or `None` for a null key.
     pub(super) key_hash: Option<u128>,
     pub(super) is_tombstone: bool,
 }
@@ -68,7 +68,7 @@ impl<'a, R: BufRead> Fields<'a, R> {
         Err(malformed("a varint is too long"))
     }
 
-    /// `None` for null.
+    /// Reads a length, or `None` for null.
     #[inline(always)]
     fn length(&mut self) -> io::Result<Option<u64>> {
         Ok(u64::try_from(self.varint()?).ok())
@@ -150,7 +150,7 @@ fn put_varint(out: &mut [u8], value: i64) -> usize {
 #[derive(Clone, Copy)]
 pub(super) enum StoredBody<'a> {
     Memory(&'a [u8]),
-    /// With its size.
+    /// A function that reads the body from its file, and the body's size.
     File(&'a ReadAt<'a>, u64),
 }
 

@@ -64,7 +64,7 @@ impl Log {
     fn position_in_list(&self, group: &[Arc<Segment>]) -> Option<usize> {
         let segments = self.segments.read();
         let first = segments.partition_point(|segment| segment.base_offset < group[0].base_offset);
-        // The active segment must follow.
+        // The group must be followed by another segment, because the active one is never cleaned.
         let found = segments.get(first..=first + group.len())?;
         found.iter().zip(group).all(|(a, b)| Arc::ptr_eq(a, b)).then_some(first)
     }
@@ -113,7 +113,7 @@ impl Log {
     /// The reverse of [`Self::stage`]. While `.log.cleaned` exists, a startup discards the other `.swap` files.
     fn unstage(&self, output: &Output<'_>) -> Result<(), StorageError> {
         if self.has_stuck_swap() {
-            // The originals are incomplete.
+            // Keep the `.swap` files, because the original segments are incomplete.
             return Ok(());
         }
         for suffix in output.suffixes() {
@@ -122,7 +122,7 @@ impl Log {
         Ok(())
     }
 
-    /// Puts the staged segment in place. The inner result is whether its indexes followed.
+    /// Puts the staged segment in place. The inner result reports whether its indexes were renamed too.
     fn replace(
         &self,
         group: &[Arc<Segment>],

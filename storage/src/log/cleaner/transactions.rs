@@ -12,24 +12,24 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::segment::transaction_index::{self, AbortedTxn};
 
-/// An entry of either tree, whose nodes may be half empty.
+/// The memory per entry in either B-tree, whose nodes may be half empty.
 const ENTRY_BYTES: u64 = 112;
-/// Entries that one read ahead takes at least.
+/// The minimum number of index entries per read-ahead.
 const PORTION: usize = 1024;
 
-/// What a marker ended.
+/// The transaction that a marker ended.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Ended {
     /// Whether a batch of the transaction, even an empty one, came before.
     pub(super) has_batches: bool,
-    /// Whether records of the transaction were taken for committed.
+    /// Whether records of the transaction were treated as committed.
     pub(super) has_visible_records: bool,
     pub(super) aborted: Option<AbortedTxn>,
 }
 
 pub(super) struct Transactions<'a> {
     log: &'a Log,
-    /// By producer id and offset of the marker.
+    /// Aborted transactions, keyed by producer id and marker offset.
     aborted: BTreeMap<(i64, i64), AbortedTxn>,
     /// Producers with batches since their last marker, and whether those had visible records.
     open: BTreeSet<(i64, bool)>,
@@ -108,7 +108,7 @@ impl<'a> Transactions<'a> {
             }
             scanned?;
             if segment.has_ended() {
-                // Its index may have been removed before it was read.
+                // The segment's transaction index may have been removed before it was read.
                 return Err(CleanerError::Interrupted);
             }
         }

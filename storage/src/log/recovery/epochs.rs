@@ -30,7 +30,8 @@ impl Loader<'_> {
         Ok(epochs)
     }
 
-    /// Epochs never fall, so a segment whose first batch has the epoch of the next segment's first batch has no other.
+    /// Adds a segment's epochs to `epochs`. Epochs never decrease, so a segment that starts with the same epoch as the
+    /// next segment contains no other.
     fn epochs_of(
         &self,
         segment: &Segment,
@@ -67,7 +68,7 @@ impl Loader<'_> {
                         epochs.assign(epoch, batch.header.base_offset);
                     }
                 }
-                // What comes after a corrupt batch is for the check of the tail, or for the reads, to report.
+                // Tail recovery or a later read reports the corrupt batch.
                 Ok(None) | Err(ScanError::Bad { .. }) => return Ok(()),
                 Err(ScanError::Io(error)) => return Err(self.io("read", segment.base_offset, error)),
             }

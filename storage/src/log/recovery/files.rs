@@ -1,7 +1,7 @@
 //! Lists a partition's directory, and cleans up after an interrupted deletion or compaction.
 //!
-//! `.deleted` and `.cleaned` files are removed; `.swap` files are the finished result of a compaction whose originals
-//! were not yet removed: the originals go and the swap files take their names. Indexes without a segment go.
+//! `.deleted` and `.cleaned` files are removed; `.swap` files are the finished result of a compaction whose originals were
+//! not yet removed: the originals are removed and the swap files take their names. Indexes without a segment are removed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -103,8 +103,8 @@ pub(crate) fn take_stock(disk: &Disk, dir: &Path, mut listing: Listing) -> Resul
     Ok(files)
 }
 
-/// Files that an interrupted step of ours or of a JVM broker's left behind. Snapshots of a metadata log
-/// (`.checkpoint`) belong to the metadata log.
+/// Whether an interrupted operation of weir or Kafka left this file behind. Metadata snapshots (`.checkpoint`) are left to
+/// the metadata log.
 fn is_leftover(name: &str) -> bool {
     let of_ours = |name: &str| {
         name == LEADER_EPOCH_CHECKPOINT || name == PARTITION_METADATA || offset_of(name).is_some()
@@ -122,14 +122,14 @@ fn remove(disk: &Disk, path: &Path) -> Result<(), StorageError> {
     disk.remove_file(path).context("remove", path)
 }
 
-/// Returns true when anything was changed.
+/// Completes interrupted compaction swaps. Returns whether any file changed.
 fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bool, StorageError> {
     let swaps: Vec<&str> =
         listed.iter().map(|(name, _)| name.as_str()).filter(|name| name.ends_with(SWAP_SUFFIX)).collect();
     if swaps.is_empty() {
         return Ok(false);
     }
-    // A swap file at or above a half-made (`.cleaned`) one belongs to a step that was not finished.
+    // A swap file at or above a partly written (`.cleaned`) one belongs to a step that was not finished.
     let unfinished = listed
         .iter()
         .filter(|(name, _)| name.ends_with(CLEANED_SUFFIX))
@@ -149,7 +149,8 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
             lowest = lowest.min(offset);
             // An empty segment replaces the indexes of its original too.
             highest = highest.max(next_offset_of(disk, &path, offset)?.max(offset.saturating_add(1)));
-            // First, or a startup after another crash would take renamed indexes for originals.
+            // Rename the `.log` file first. Otherwise a startup after another crash would mistake renamed indexes for
+            // originals.
             valid.insert(0, name);
         } else {
             valid.push(name);
@@ -191,7 +192,7 @@ fn next_offset_of(disk: &Disk, path: &Path, base_offset: i64) -> Result<i64, Sto
     Ok(next)
 }
 
-/// Renames the files of a segment to `.deleted`: the next start removes them.
+/// Renames the files of a segment to `.deleted`, so that the next startup removes them.
 pub(crate) fn set_aside(disk: &Disk, place: Place<'_>) -> Result<(), StorageError> {
     for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX] {
         let from = place.path(suffix);
@@ -204,8 +205,8 @@ pub(crate) fn set_aside(disk: &Disk, place: Place<'_>) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Removes the snapshots above the end of the log: what was truncated may be written differently, and they would be taken for
-/// the truth once the log is that long again.
+/// Removes the producer snapshots above the log end. Truncated offsets may be rewritten with other records, and a stale
+/// snapshot would be trusted once the log reaches its offset again.
 pub(crate) fn remove_snapshots_above(
     disk: &Disk,
     dir: &Path,

@@ -1,9 +1,9 @@
 //! Opens a log: leftover files, segments, the check of the unflushed tail, epochs and producers.
 //!
 //! After a clean shutdown nothing is checked but what costs a few reads: that the index of the active segment leads to its
-//! end, and that no segment ends before the next one begins. After a crash everything from the recovery point on is
-//! read: CRC, magic, offsets that grow without gap or overlap; the first batch that fails ends the log there. The time
-//! is that of the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
+//! end, and that no segment ends before the next one begins. After a crash everything from the recovery point on is read:
+//! CRC, magic, offsets that grow without gap or overlap; the first batch that fails ends the log there. Recovery time is
+//! proportional to the unflushed tail. Whatever else is corrupt (indexes, snapshots, epochs) is rebuilt with a warning.
 
 mod epochs;
 pub(crate) mod files;
@@ -39,11 +39,12 @@ use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, SegmentEnd};
 use crate::topic_partition::TopicPartition;
 
 impl Log {
-    /// Opens the log in `options.dir`, or makes it. Memory while it runs: a window of 64 KiB.
+    /// Opens or creates the log in `options.dir`. It uses a 64 KiB read buffer while it runs.
     ///
     /// # Errors
-    /// [`StorageError::TopicIdMismatch`] when the directory belongs to another topic id; [`StorageError::Io`]. What is
-    /// corrupt is repaired or truncated, never an error.
+    /// [`StorageError::TopicIdMismatch`] when the directory belongs to another topic id; [`StorageError::Io`]. Corruption
+    /// is repaired or truncated. With `synced_appends`, corruption that is followed by more records is a
+    /// `StorageError::CorruptFile` instead.
     pub fn open(
         shared: Arc<LogShared>,
         log_dir: Arc<LogDir>,
@@ -209,17 +210,17 @@ impl<'a> Loader<'a> {
         let is_new = matches!(&listed, Err(error) if error.kind() == std::io::ErrorKind::NotFound);
         let files = if is_new {
             let _no_reserve = ReserveGuard::none();
-            // Without those above it, which may be a disk that is gone.
+            // Do not create missing parents: the log directory may be on a disk that is gone.
             disk.create_dir(dir).context("create", dir)?;
             Files::default()
         } else {
             files::take_stock(disk, dir, listed.context("list", dir)?)?
         };
         let is_new = is_new || files.segments.is_empty();
-        // A new log would keep the space, and frees none.
+        // A new log must not use the reserve, because it would keep the space and frees none.
         let _no_reserve = is_new.then(ReserveGuard::none);
         let topic_id_unsynced = match self.options.topic_id {
-            // A crash may have come before its first sync.
+            // A crash may have happened before `partition.metadata` was first synced.
             Some(topic_id) => {
                 partition_metadata::ensure(disk, dir, topic_id, is_new)?
                     || (!self.options.clean && self.options.recovery_point <= 0)
@@ -379,8 +380,8 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// A roll that failed may have left the empty file of the segment that it was to begin, and the log went on in the
-    /// one before it: such a file is amid the records of that one, and would hide those after its base offset.
+    /// Sets aside the empty segment files left by failed rolls. The log continued in the previous segment, so such a
+    /// file's base offset lies inside that segment and would hide the records after it.
     fn set_given_up_rolls_aside(
         &self,
         segments: &mut Vec<Arc<Segment>>,
@@ -431,7 +432,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// What the writer must know to go on with the indexes of a segment that ends as `end` says.
+    /// Rebuilds the writer's index state for a segment that ends as `end` describes.
     fn resume_index(&self, segment: &Segment, end: SegmentEnd) -> Result<IndexBuilder, StorageError> {
         let place = self.place(segment.base_offset);
         let size = segment.size_bytes();

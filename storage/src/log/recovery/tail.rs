@@ -17,7 +17,7 @@ use crate::segment::scan::{LOOKUP_WINDOW_BYTES, ScanError, Scanner, StoredBatch}
 use crate::segment::time_index::TimestampOffset;
 use crate::segment::{Find, FindError, IndexBuilder, LOG_SUFFIX, Segment};
 
-/// How the check of one segment ended.
+/// The result of recovering one segment.
 struct Checked {
     next_offset: i64,
     index: IndexBuilder,
@@ -25,7 +25,7 @@ struct Checked {
 }
 
 impl Loader<'_> {
-    /// Reads everything from the recovery point on and cuts the log at the first batch that is not right.
+    /// Reads everything from the recovery point on and truncates the log at the first invalid batch.
     pub(crate) fn check_tail(
         &self,
         segments: &mut Vec<Arc<Segment>>,
@@ -72,7 +72,7 @@ impl Loader<'_> {
             }
             end = (checked.next_offset, checked.index);
             index += 1;
-            // A sealed segment ends with its largest timestamp.
+            // A sealed segment's time index must end with the segment's largest timestamp.
             if index < segments.len() && !checked.was_cut {
                 segment
                     .time_index
@@ -123,7 +123,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Entries of both indexes up to `until` must grow, as every true index does.
+    /// Whether the entries of both indexes increase up to `until`, as they do in every valid index.
     fn indexes_grow(&self, segment: &Segment, until: i64) -> bool {
         let place = self.place(segment.base_offset);
         let base = segment.base_offset;
@@ -155,8 +155,8 @@ impl Loader<'_> {
         walked.is_ok() && walked_times.is_ok() && offsets_grow && times_grow
     }
 
-    /// Searches after a corrupt range for a batch that belongs to this log: offsets that go on, and a CRC that is right. Where
-    /// it begins, and with which offset.
+    /// Searches after a corrupt range for a batch of this log: one with later offsets and a valid CRC. Returns its position
+    /// and base offset.
     fn whole_batch_behind(
         &self,
         handle: &FileHandle,
@@ -229,7 +229,7 @@ impl Loader<'_> {
         }
     }
 
-    /// The next batch of a segment, or why it is not right; `None` at the end.
+    /// Returns the next batch of a segment or the reason why it is invalid, or `None` at the end.
     fn next_right(
         &self,
         scanner: &mut Scanner<'_>,
@@ -261,8 +261,8 @@ impl Loader<'_> {
         Ok(Some(Err(fault)))
     }
 
-    /// Reads a segment from `from` on, rebuilds its indexes from there and cuts it where it stops being right. What was on
-    /// the disk before the crash is not truncated: corruption below the recovery point is skipped and noted.
+    /// Reads a segment from `from` on, rebuilds its indexes from there and truncates it at the first invalid batch. Data that
+    /// was flushed before the crash is never truncated: corruption below the recovery point is skipped and recorded.
     fn check_segment(
         &self,
         (segments, current): (&[Arc<Segment>], usize),
@@ -284,12 +284,12 @@ impl Loader<'_> {
         if start > 0 {
             segment.offset_index.truncate_to_position(place, start).map_err(failed)?;
             let mut small = [0; LOOKUP_WINDOW_BYTES];
-            // It is the recovery point that begins there, or the file ends.
+            // Either the batch at the recovery point begins at `start`, or the file ends there.
             expected = recovery_point;
             match segment.find_end(place, start, self.is_contiguous(), &mut small) {
                 Ok(end) => index.largest = end.largest,
                 Err(FindError::Io(error)) => return Err(self.io("read", base, error)),
-                // Corruption before it is no concern of the tail's.
+                // Corruption below the recovery point does not affect the recovery of the tail.
                 Err(FindError::BadIndex(reason) | FindError::Bad { reason, .. }) => {
                     tracing::warn!(partition = %self.name(), segment = base, reason, "corruption below the recovery point");
                 }
@@ -343,7 +343,7 @@ impl Loader<'_> {
                 reason,
             };
             damage.note(damages, self.name(), &self.shared.counters);
-            // An entry for the batch after it, or no lookup would get there.
+            // Force an index entry for the batch after the corrupt range. Otherwise no lookup could reach it.
             index.bytes_since_entry = u64::from(interval) + 1;
             (valid_end, expected) = (at, next);
             scanner = Scanner::new(disk, &handle, window, at, size);
