@@ -10,7 +10,7 @@ pub fn accounted_bytes() -> u64 {
     ACCOUNTED.load(Ordering::Relaxed)
 }
 
-/// A claim on the process-wide counter; drops with its bytes.
+/// A claim on the process-wide counter. Dropping it subtracts its bytes.
 #[derive(Debug)]
 pub struct Accounted(u64);
 

@@ -13,7 +13,7 @@ pub struct ChunkChain {
     chunks: Vec<Chunk>,
     len: usize,
     capacity: usize,
-    // Declared last: the chunks go back to the pool before the bytes go back to the budget.
+    // The lease is declared last, so that the chunks go back to the pool before the bytes go back to the budget.
     lease: Lease,
 }
 
@@ -40,17 +40,17 @@ impl ChunkChain {
         ChunkChain { pool: pool.clone(), chunks, len: 0, capacity, lease }
     }
 
-    /// Bytes present.
+    /// The number of bytes in the chain.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no byte is present.
+    /// Whether the chain holds no bytes.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Bytes still to come.
+    /// The number of bytes needed to fill the chain to its capacity.
     pub fn missing(&self) -> usize {
         self.capacity - self.len
     }
@@ -60,7 +60,7 @@ impl ChunkChain {
         &self.lease
     }
 
-    /// Copies as much of `bytes` as is missing; returns how much that was.
+    /// Appends as much of `bytes` as fits, and returns the number of bytes appended.
     pub fn extend(&mut self, bytes: &[u8]) -> usize {
         let taken = bytes.len().min(self.missing());
         let mut rest = &bytes[..taken];
@@ -79,7 +79,7 @@ impl ChunkChain {
         taken
     }
 
-    /// Hands the free space for the next at most `window` bytes to `read` and keeps the number of bytes it returns.
+    /// Passes up to `window` bytes of free space to `read`, and extends the chain by the count that `read` returns.
     pub fn fill_with<E>(
         &mut self,
         window: usize,
@@ -103,7 +103,7 @@ impl ChunkChain {
         Ok(filled)
     }
 
-    /// The bytes from `from` on, as they lie.
+    /// The bytes from position `from` on, as one slice per chunk, without copying.
     pub fn slices(&self, from: usize) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(self.chunks.len());
         let mut position = from.min(self.len);
@@ -116,7 +116,7 @@ impl ChunkChain {
         slices
     }
 
-    /// Copies the first bytes into `out`; false when fewer are present.
+    /// Copies the chain's first bytes into `out`. Returns false if the chain is shorter than `out`.
     pub fn copy_head(&self, out: &mut [u8]) -> bool {
         if out.len() > self.len {
             return false;

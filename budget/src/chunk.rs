@@ -32,9 +32,9 @@ struct Idle {
     accounted: Accounted,
     /// Covers the idle chunks of a pool that is a cache.
     lease: Option<Lease>,
-    /// Chunks in use.
+    /// The number of chunks in use.
     lent: usize,
-    /// Bytes of the chunks' budget that are not in chunks.
+    /// Bytes leased from the chunks' budget for memory other than chunks.
     beside: u64,
 }
 
@@ -82,7 +82,7 @@ impl ChunkPool {
         self.0.chunk_bytes
     }
 
-    /// A chunk with arbitrary old contents. The caller must hold a lease that covers it.
+    /// Takes a chunk, which has arbitrary old contents. The caller must hold a lease that covers it.
     pub fn take(&self) -> Chunk {
         let recycled = {
             let mut idle = lock(&self.0.idle);
@@ -101,12 +101,12 @@ impl ChunkPool {
         (idle.chunks.len() * self.0.chunk_bytes) as u64
     }
 
-    /// Frees the chunks that nobody needed since the last call. Meant to be called every few seconds.
+    /// Frees the chunks that were not needed since the last call. Meant to be called every few seconds.
     pub fn trim(&self) {
         self.free(|idle| idle.fewest);
     }
 
-    /// The lease shrinks only here, so recycling a chunk does not touch the budget.
+    /// Frees `count` idle chunks. The lease shrinks only here, so recycling a chunk does not touch the budget.
     fn free(&self, count: fn(&Idle) -> usize) {
         let unneeded = {
             let mut idle = lock(&self.0.idle);
@@ -121,9 +121,9 @@ impl ChunkPool {
         drop(unneeded);
     }
 
-    /// Frees memory for `bytes` that are leased from the chunks' budget, of `limit` bytes, but are no chunks: idle chunks
-    /// are in no lease, so that as many are freed as would be too much beside them. The caller has the lease already and
-    /// allocates after this; it drops the value when the memory is free again.
+    /// Accounts for `bytes` of non-chunk memory leased from the chunks' budget, whose limit is `limit`. No lease covers
+    /// idle chunks, so it frees those that would exceed the limit together with that memory. Call it after taking the
+    /// lease and before allocating, and drop the result once the memory is freed.
     pub fn beside(&self, bytes: u64, limit: u64) -> Beside {
         let displaced = {
             let mut idle = lock(&self.0.idle);
@@ -234,7 +234,7 @@ mod tests {
                 0 | 1 => {
                     let chunks = 1 + next(10);
                     if let Ok(lease) = budget.try_lease(chunks * 1000, Holder::default()) {
-                        // A chain is filled as its bytes come: mostly not to its end.
+                        // A chain is filled as its bytes arrive, and usually not to its capacity.
                         let taken: Vec<Chunk> = (0..next(chunks + 1)).map(|_| pool.take()).collect();
                         chains.push((taken, lease));
                     }

@@ -16,7 +16,7 @@ static LIVE: AtomicI64 = AtomicI64::new(0);
 static PEAK: AtomicI64 = AtomicI64::new(0);
 static PEAK_UNACCOUNTED: AtomicI64 = AtomicI64::new(0);
 
-/// Counts what passes through it to the allocator `A`.
+/// Counts the allocations that it forwards to the allocator `A`.
 #[derive(Debug)]
 pub struct CountingAllocator<A>(A);
 
@@ -38,8 +38,8 @@ fn grew(bytes: usize) {
     }
 }
 
-/// Another thread may free memory and its lease between the loads of the two counters. The lower of two readings leaves
-/// that out.
+/// The live bytes that no lease covers. Another thread may free memory and its lease between the loads of the two counters,
+/// so this takes the lower of two readings.
 #[cold]
 fn unaccounted_now() -> i64 {
     let reading = || {
@@ -99,7 +99,7 @@ pub fn allocated_bytes() -> u64 {
     LIVE.load(Ordering::Relaxed).max(0) as u64
 }
 
-/// Most bytes allocated at any instant since the start or [`reset_peaks`].
+/// Most bytes allocated at any instant since startup or [`reset_peaks`].
 pub fn peak_allocated_bytes() -> u64 {
     PEAK.load(Ordering::Relaxed).max(0) as u64
 }

@@ -8,7 +8,7 @@ pub enum BudgetError {
     NeverFits {
         /// The budget's name.
         budget: String,
-        /// What was asked for.
+        /// The bytes requested.
         bytes: u64,
         /// The budget's limit in bytes.
         limit: u64,
@@ -18,7 +18,7 @@ pub enum BudgetError {
     Exhausted {
         /// The budget's name.
         budget: String,
-        /// What was asked for.
+        /// The bytes requested.
         bytes: u64,
         /// Bytes in use.
         used: u64,
@@ -37,7 +37,7 @@ pub enum BudgetError {
         bytes: u64,
         /// The parent's name.
         parent: String,
-        /// What its children have already.
+        /// The bytes already assigned to the parent's other children.
         given: u64,
         /// The parent's limit.
         limit: u64,

@@ -22,10 +22,10 @@ pub struct Budget(pub(crate) Arc<Node>);
 
 pub(crate) struct Node {
     name: String,
-    /// A copy of its account's, which can be read without the lock.
+    /// A copy of the limit in the budget's ledger account, readable without the lock.
     limit: AtomicU64,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
-    /// Of its account in the ledger.
+    /// The index of the budget's account in the ledger.
     index: usize,
     children: Mutex<Vec<Budget>>,
 }
@@ -46,7 +46,7 @@ pub(crate) fn purge(ledger: &Mutex<Ledger>) {
 }
 
 impl Budget {
-    /// The root of a tree: all that its children may share out.
+    /// Creates the root of a tree of budgets. Its children share `limit` bytes.
     pub fn root(name: &str, limit: u64) -> Self {
         Budget::open(&Arc::default(), name, Lifetime::Transient, limit, limit)
     }
@@ -65,7 +65,8 @@ impl Budget {
         Budget(Arc::new(Node { name: name.to_string(), limit, ledger, index, children: Mutex::default() }))
     }
 
-    /// A child with a limit of its own. Fails when the reserves of all children would exceed this budget's limit.
+    /// Creates a child budget with its own limit. Fails when the reserves of all children would exceed this budget's
+    /// limit.
     pub fn child(&self, name: &str, limit: u64) -> Result<Budget, BudgetError> {
         self.add_child(name, Budget::root(&format!("{}/{name}", self.0.name), limit))
     }
@@ -86,7 +87,7 @@ impl Budget {
         Ok(child)
     }
 
-    /// Path of names from the root.
+    /// The budget's name: the path of names from the root.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -124,7 +125,7 @@ impl Budget {
         self.ledger().available(self.0.index, 0, true)
     }
 
-    /// The most that it can hold while the [`Lifetime::State`] of all other budgets stays as it is.
+    /// The most bytes that this budget can hold while the [`Lifetime::State`] of all other budgets stays as it is.
     pub fn attainable(&self) -> u64 {
         self.ledger().attainable(self.0.index)
     }
@@ -134,7 +135,8 @@ impl Budget {
         !self.ledger().accounts[self.0.index].queue.is_empty()
     }
 
-    /// Whether others need what this budget holds: a request waits for it, or it borrows from a pool that is short.
+    /// Whether others need what this budget holds: a request is waiting for it, or it borrows from a pool that is short of
+    /// memory.
     pub fn is_contended(&self) -> bool {
         let ledger = self.ledger();
         let account = &ledger.accounts[self.0.index];
@@ -149,7 +151,7 @@ impl Budget {
         self.lease_of(0, slot)
     }
 
-    /// Leases `bytes` at once or not at all. Never passes a waiting request more often than the queue's rule allows.
+    /// Leases `bytes` at once or not at all. A waiting request is overtaken at most `MAX_PASSES` times.
     pub fn try_lease(&self, bytes: u64, holder: Holder) -> Result<Lease, BudgetError> {
         let mut ledger = self.admit(0, bytes)?;
         let slot = ledger.hold(self.0.index, holder, bytes);
@@ -157,8 +159,8 @@ impl Budget {
         Ok(self.lease_of(bytes, slot))
     }
 
-    /// Leases `bytes`, waiting in arrival order until they are there. Grants all or nothing; dropping the future
-    /// gives up the place in the queue. Fails at once when the request exceeds the budget's limit.
+    /// Leases `bytes`, waiting in arrival order until they are available. Grants all or nothing; dropping the future gives
+    /// up the place in the queue. Fails at once when the request exceeds the budget's limit.
     ///
     /// In a pool it fails with [`BudgetError::Exhausted`] when only other budgets hold the missing bytes. A request within
     /// the reserve never fails.
@@ -213,7 +215,7 @@ impl Budget {
         Err(BudgetError::Exhausted { budget: name.clone(), bytes: more, used, limit })
     }
 
-    /// This budget and all below it, parents first, with up to `oldest` holders each.
+    /// Reports this budget and all its descendants, parents first, each with up to `oldest` of its oldest holders.
     pub fn report(&self, oldest: usize) -> Vec<BudgetReport> {
         let children = lock(&self.0.children).clone();
         let mut own = {
@@ -270,17 +272,17 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Bytes held.
+    /// The number of bytes that the lease holds.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The budget it is held on.
+    /// The budget from which the bytes are leased.
     pub fn budget(&self) -> &Budget {
         &self.budget
     }
 
-    /// Gives back all but `bytes`; larger values change nothing.
+    /// Shrinks the lease to `bytes`. A larger value changes nothing.
     pub fn shrink_to(&mut self, bytes: u64) {
         if bytes < self.bytes {
             self.set_bytes(bytes);
@@ -290,7 +292,7 @@ impl Lease {
         }
     }
 
-    /// Moves `bytes` of the claim into a lease of their own; all of it if that is less.
+    /// Moves `bytes` into a new lease, or all of this lease if it holds less.
     pub fn split(&mut self, bytes: u64) -> Lease {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
@@ -359,8 +361,8 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// A place in a budget's queue. Cancel-safe: dropped before it is ready it leaves the queue, and gives back a grant
-/// that was made but not yet seen.
+/// A place in a budget's queue. It is cancel-safe: dropping it before it is ready leaves the queue and releases any grant
+/// that was made but not yet polled.
 #[must_use = "a lease is only taken when the future is awaited"]
 pub struct LeaseFuture {
     budget: Budget,

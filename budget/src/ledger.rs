@@ -14,7 +14,7 @@ use crate::report::Holder;
 
 /// How often smaller requests may pass one waiting larger request.
 pub const MAX_PASSES: u32 = 32;
-/// An empty budget keeps a table of holders up to this size.
+/// A budget without leases keeps its table of holders allocated up to this size.
 const KEPT_HOLDERS: usize = 256;
 
 /// How long a budget's leases live, which decides how much of a pool it may borrow.
@@ -38,16 +38,16 @@ pub(crate) struct Ledger {
     pub(crate) accounts: Vec<Account>,
     pub(crate) pool_bytes: u64,
     pub(crate) state_limit: u64,
-    /// Indexed by [`Lifetime`].
+    /// The bytes borrowed from the pool, indexed by [`Lifetime`].
     borrowed: [u64; 3],
     pub(crate) peak_borrowed: u64,
     /// Bytes returned to the pool that the allocator may still hold.
     unpurged: u64,
     /// Unallocated resident memory that the owner has budgeted outside the pool.
     pub(crate) allowed_overhead: u64,
-    /// Such memory beyond that, as of the last purge. It counts like state.
+    /// Unallocated resident memory beyond `allowed_overhead`, as of the last purge. It counts like state.
     pub(crate) fragmented: u64,
-    /// Requests in all queues.
+    /// The number of waiting requests in all queues.
     pub(crate) waiters: usize,
     /// When a request last failed for lack of pool memory.
     pub(crate) last_shortage: Option<Instant>,
@@ -98,7 +98,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 pub(crate) enum Outcome {
-    /// With the slot of the lease.
+    /// The request was granted; the value is the lease's slot.
     Granted(u32),
     /// The budget holds nothing and the request still does not fit.
     Denied,
@@ -150,7 +150,7 @@ impl Account {
             .all(|ahead| ahead.bytes > bytes && lock(&ahead.cell).passes < MAX_PASSES)
     }
 
-    /// Counts that a request passes the first `position` of the queue; returns whether they may be passed again.
+    /// Records that a request overtakes the first `position` waiters. Returns whether they may be overtaken again.
     pub(crate) fn count_pass(&mut self, position: usize) -> bool {
         let mut may_pass = true;
         for ahead in self.queue.iter().take(position) {
@@ -187,7 +187,7 @@ impl Ledger {
         (self.pool_bytes - self.borrowed()).saturating_sub(self.fragmented)
     }
 
-    /// What no wait will free.
+    /// The pool's bytes that waiting cannot free: state and fragmentation.
     fn pinned(&self) -> u64 {
         self.borrowed_for(Lifetime::State) + self.fragmented
     }
@@ -207,7 +207,7 @@ impl Ledger {
         (account.reserve.saturating_sub(account.used) + from_pool).min(account.limit - account.used)
     }
 
-    /// The most that the budget can hold while the state of all other budgets stays.
+    /// The most that the budget can hold while the state of all other budgets is unchanged.
     pub(crate) fn attainable(&self, index: usize) -> u64 {
         let account = &self.accounts[index];
         let ceiling = match account.lifetime {
@@ -265,7 +265,8 @@ impl Ledger {
         wakers
     }
 
-    /// Stops where no later request can be granted, so that thousands of equal requests are not scanned for each grant.
+    /// Grants the queued requests of one budget. Stops where no later request can be granted, so that thousands of equal
+    /// requests are not scanned for each grant.
     fn grant_queue(&mut self, index: usize, wakers: &mut Vec<Waker>) {
         let mut position = 0;
         // The smallest skipped request, and whether the skipped ones may still be passed.

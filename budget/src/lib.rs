@@ -1,10 +1,11 @@
 //! Named memory budgets: leases, recycled chunks and the plan that is their sum.
 //!
 //! Whoever holds bytes holds a [`Lease`] on a [`Budget`]. A budget has a fixed size, or a reserve beyond which it
-//! borrows from a [`Pool`]. Nothing here knows Kafka.
+//! borrows from a [`Pool`]. Nothing here is specific to Kafka.
 //!
-//! Invariants: a lease releases exactly once, by type; at rest transient budgets read 0; nobody waits for memory while
-//! it holds a part of what it waits for ([`Budget::lease`] grants all or nothing, in arrival order).
+//! Invariants: ownership ensures that a lease is released exactly once; transient budgets are empty when the process
+//! is idle; nobody waits for memory while it holds a part of what it waits for ([`Budget::lease`] grants all or
+//! nothing, in arrival order).
 
 mod account;
 mod chain;

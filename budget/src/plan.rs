@@ -7,24 +7,24 @@ use std::fmt;
 pub struct Term {
     /// Name of the budget or of the fixed part.
     pub name: &'static str,
-    /// Bytes it may reach.
+    /// The most bytes that this term may use.
     pub bytes: u64,
-    /// How the figure comes about, such as `"10000 connections × 2560 B"`.
+    /// How the figure is calculated, such as `"10000 connections × 2560 B"`.
     pub reason: String,
-    /// The property that changes it.
+    /// The configuration property that changes this term.
     pub property: &'static str,
 }
 
-/// All terms of a process; what is printed at the start and checked before anything is allocated.
+/// All terms of a process's memory bound. The plan is printed at startup and checked before anything is allocated.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// The terms, in the order in which they are printed.
     pub terms: Vec<Term>,
-    /// What they must fit in, in bytes.
+    /// The limit for the sum of the terms, in bytes.
     pub limit: u64,
 }
 
-/// The terms do not fit.
+/// The sum of the terms exceeds the limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the plan needs {needed} bytes and memory.budget.bytes is {limit}: raise it to {enough}, or lower {property} \
@@ -35,16 +35,16 @@ pub struct PlanError {
     pub needed: u64,
     /// The limit in bytes.
     pub limit: u64,
-    /// A limit that the plan fits in. [`Plan::check`] knows only the sum; whoever makes terms that grow with the limit
-    /// has to raise it.
+    /// A limit that the plan fits in. [`Plan::check`] knows only the sum; a caller whose terms grow with the limit
+    /// must raise this value.
     pub enough: u64,
-    /// The largest term that a property can lower.
+    /// The name of the largest term that a property can lower.
     pub name: &'static str,
-    /// Its bytes.
+    /// The size of that term.
     pub bytes: u64,
-    /// Its reason.
+    /// How that term is calculated.
     pub reason: String,
-    /// The property that lowers it.
+    /// The property that lowers that term.
     pub property: &'static str,
 }
 

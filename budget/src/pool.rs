@@ -16,15 +16,15 @@ pub struct Pool(Arc<Mutex<Ledger>>);
 pub struct PoolReport {
     /// Size of the pool.
     pub bytes: u64,
-    /// Borrowed now.
+    /// The bytes currently borrowed.
     pub used: u64,
-    /// Most borrowed at once.
+    /// The most bytes borrowed at once.
     pub peak: u64,
-    /// Borrowed for [`Lifetime::State`].
+    /// The bytes borrowed for [`Lifetime::State`].
     pub state_used: u64,
-    /// Most that state may borrow.
+    /// The most bytes that may be borrowed for state.
     pub state_limit: u64,
-    /// Withheld because the allocator cannot return it to the kernel.
+    /// The bytes withheld because the allocator cannot return them to the kernel.
     pub fragmented: u64,
 }
 
@@ -63,7 +63,7 @@ impl Pool {
         purge(&self.0);
     }
 
-    /// The current use.
+    /// Takes a snapshot of the pool's use.
     pub fn report(&self) -> PoolReport {
         let ledger = lock(&self.0);
         PoolReport {

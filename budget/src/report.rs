@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct Holder {
     /// What the bytes are for, such as `"produce batch"`.
     pub what: &'static str,
-    /// Which one: a connection or partition number, 0 if there is only one.
+    /// A connection or partition number that identifies the holder, or 0 if there is only one of its kind.
     pub id: u64,
 }
 
@@ -25,27 +25,27 @@ pub struct BudgetReport {
     pub name: String,
     /// Hard limit in bytes.
     pub limit: u64,
-    /// Leased bytes; for a budget with children, theirs too.
+    /// The bytes leased, including those of child budgets.
     pub used: u64,
-    /// Most bytes leased at once since the start; for a budget with children no less than the most that one of them had.
+    /// The most bytes leased at once since startup. For a parent, this is at least the largest peak of its children.
     pub peak: u64,
-    /// Requests that wait now.
+    /// The number of requests waiting now.
     pub waiters: usize,
-    /// Requests that ever had to wait.
+    /// The number of requests that have had to wait.
     pub waited: u64,
-    /// Time during which a request waited.
+    /// The total time during which at least one request was waiting.
     pub dry: Duration,
-    /// The holders that hold longest, oldest first.
+    /// The holders of the oldest leases, oldest first.
     pub oldest: Vec<HolderReport>,
 }
 
 /// One holder in a [`BudgetReport`].
 #[derive(Clone, Copy, Debug)]
 pub struct HolderReport {
-    /// Who.
+    /// The lease's holder.
     pub holder: Holder,
-    /// How much.
+    /// The bytes that the lease holds.
     pub bytes: u64,
-    /// For how long.
+    /// How long the lease has been held.
     pub age: Duration,
 }

@@ -3,8 +3,8 @@
 const UNITS: [(&str, u32); 9] =
     [("", 0), ("B", 0), ("K", 10), ("KiB", 10), ("M", 20), ("MiB", 20), ("G", 30), ("GiB", 30), ("TiB", 40)];
 
-/// A whole number with an optional binary unit in any case, such as `65536`, `64M` or `1 GiB`. `MB` is refused, because it
-/// may mean a million. The result is at most `i64::MAX`.
+/// Parses a whole number with an optional binary unit in any case, such as `65536`, `64M` or `1 GiB`. `MB` is refused,
+/// because it may mean a million. The result is at most `i64::MAX`.
 pub fn parse_size(text: &str) -> Option<u64> {
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let (_, shift) = UNITS.iter().find(|(unit, _)| unit.eq_ignore_ascii_case(&text[number.len()..]))?;
