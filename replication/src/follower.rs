@@ -22,10 +22,10 @@ pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, 
 pub enum Verdict {
     /// Append it. Its base offset may lie above the log end, where the leader has compacted.
     Append,
-    /// It is from a later leader than the one that was asked, so it was not checked for divergence (KAFKA-18723). Drop it,
-    /// the rest of the partition's records, and the response's high watermark.
+    /// The batch is from a later leader epoch than the request's, so it was not checked for divergence (KAFKA-18723). Drop
+    /// it, the rest of the partition's records, and the response's high watermark.
     LaterEpoch,
-    /// It begins below the log end. Unless the log is empty and can restart at its base offset, this is an error.
+    /// The batch begins below the log end. Unless the log is empty and can restart at its base offset, this is an error.
     Overlaps,
 }
 
@@ -52,7 +52,7 @@ pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64
     current.max(leader_log_start.min(high_watermark))
 }
 
-/// How to go on after OFFSET_OUT_OF_RANGE.
+/// How a follower continues after OFFSET_OUT_OF_RANGE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {
     /// The follower is ahead of the leader, after an unclean election: truncate to this offset.
@@ -63,7 +63,7 @@ pub enum Reset {
     Retry,
 }
 
-/// Decides from the leader's earliest and latest offsets.
+/// Chooses how to continue after OFFSET_OUT_OF_RANGE, from the leader's earliest and latest offsets.
 pub fn out_of_range(log_end: i64, leader_log_start: i64, leader_log_end: i64) -> Reset {
     if leader_log_end < log_end {
         Reset::Truncate(leader_log_end)

@@ -25,9 +25,9 @@ const NEVER: i64 = i64::MIN;
 /// A partition as the controller has committed it.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionState<'a> {
-    /// Grows with each election.
+    /// The leader epoch, which increases with each election.
     pub leader_epoch: i32,
-    /// Grows with each change.
+    /// The partition epoch, which increases with each change to the partition's state.
     pub partition_epoch: i32,
     /// The assigned brokers, with those that a reassignment adds or removes.
     pub replicas: &'a [i32],
@@ -42,7 +42,7 @@ pub struct PartitionState<'a> {
 pub struct Moment {
     /// The leader's log end offset.
     pub log_end: i64,
-    /// A monotonic clock.
+    /// The current time on a monotonic clock.
     pub now_ms: i64,
     /// `replica.lag.time.max.ms`.
     pub max_lag_ms: i64,
@@ -53,11 +53,11 @@ pub struct Moment {
 pub struct Position {
     /// The follower's broker id.
     pub replica_id: i32,
-    /// Its broker epoch; -1 before Fetch v15.
+    /// The follower's broker epoch, or -1 before Fetch v15.
     pub broker_epoch: i64,
-    /// Its log end offset.
+    /// The follower's log end offset.
     pub fetch_offset: i64,
-    /// Its log start offset.
+    /// The follower's log start offset.
     pub log_start_offset: i64,
 }
 
@@ -66,12 +66,13 @@ pub struct Position {
 pub struct Follower {
     id: i32,
     is_in_isr: bool,
-    /// Outside the ISR, but eligible and keeping up. The high watermark waits for it, or it might never reach it.
+    /// The follower is outside the ISR, but eligible and keeping up. The high watermark waits for it, because otherwise the
+    /// follower might never reach the high watermark.
     is_joining: bool,
     broker_epoch: i64,
     log_start: i64,
     log_end: i64,
-    /// The last time at which it is known to have had the leader's whole log.
+    /// The last time at which the follower is known to have had the leader's whole log.
     caught_up_ms: i64,
     last_fetch_ms: i64,
     leader_end_at_last_fetch: i64,
@@ -92,22 +93,22 @@ impl Follower {
         }
     }
 
-    /// Its broker id.
+    /// The follower's broker id.
     pub fn id(&self) -> i32 {
         self.id
     }
 
-    /// Whether it is in the committed ISR.
+    /// Whether the follower is in the committed ISR.
     pub fn is_in_isr(&self) -> bool {
         self.is_in_isr
     }
 
-    /// Its log start offset; -1 before its first fetch in this leader epoch.
+    /// The follower's log start offset, or -1 before its first fetch in this leader epoch.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start
     }
 
-    /// Its log end offset; -1 before its first fetch in this leader epoch.
+    /// The follower's log end offset, or -1 before its first fetch in this leader epoch.
     pub fn log_end_offset(&self) -> i64 {
         self.log_end
     }
@@ -116,7 +117,7 @@ impl Follower {
         self.log_end >= at.log_end || at.now_ms.saturating_sub(self.caught_up_ms) <= at.max_lag_ms
     }
 
-    /// The broker epoch under which it may enter the ISR, given that of its active registration.
+    /// The broker epoch under which the follower may join the ISR, given the epoch of its active registration.
     fn eligible_epoch(&self, active_epoch: Option<i64>) -> Option<i64> {
         active_epoch.filter(|epoch| self.broker_epoch == UNKNOWN || self.broker_epoch == *epoch)
     }
@@ -182,7 +183,7 @@ impl Leader {
         if state.partition_epoch > self.partition_epoch {
             self.commit(state.partition_epoch, state.isr, now_ms);
             if state.is_recovering {
-                // A log is recovered before it is opened.
+                // Report the recovery at once, because a log is always recovered before it is opened.
                 self.propose(Change::Recover, |_| true, None);
             }
         }
@@ -199,7 +200,7 @@ impl Leader {
         }
     }
 
-    /// Takes over the controller's ISR. A pending proposal was for an older partition epoch, so it is decided.
+    /// Adopts the controller's ISR. A pending proposal was for an older partition epoch, so it is decided.
     fn commit(&mut self, partition_epoch: i32, isr: &[i32], now_ms: i64) {
         (self.partition_epoch, self.pending) = (partition_epoch, None);
         for id in isr {
@@ -245,7 +246,7 @@ impl Leader {
         if fetch_offset >= at.log_end {
             follower.caught_up_ms = follower.caught_up_ms.max(at.now_ms);
         } else if fetch_offset >= follower.leader_end_at_last_fetch {
-            // Under steady load a follower never reaches the log end, only where it was a fetch ago.
+            // Under steady load a follower never reaches the log end, only the log end as of its previous fetch.
             follower.caught_up_ms = follower.caught_up_ms.max(follower.last_fetch_ms);
         }
         (follower.last_fetch_ms, follower.leader_end_at_last_fetch) = (at.now_ms, at.log_end);
@@ -343,7 +344,8 @@ impl Leader {
         self.followers.iter().find(|follower| follower.id == id)
     }
 
-    /// Of the in-sync followers that have `offset` and for which `is_near` holds, the one with the longest log (KIP-392).
+    /// The preferred read replica (KIP-392): the in-sync follower with the longest log that has `offset` and satisfies
+    /// `is_near`.
     pub fn read_replica(&self, offset: i64, is_near: impl Fn(i32) -> bool) -> Option<i32> {
         let has_offset = |it: &&Follower| it.is_in_isr && (it.log_start..=it.log_end).contains(&offset);
         let near = self.followers.iter().filter(has_offset).filter(|it| offset >= 0 && is_near(it.id));
@@ -351,12 +353,12 @@ impl Leader {
     }
 }
 
-/// `min.insync.replicas`, but no more than there are replicas.
+/// `min.insync.replicas`, capped at the number of replicas.
 pub fn effective_min_isr(min_insync_replicas: i32, replica_count: usize) -> usize {
     usize::try_from(min_insync_replicas).unwrap_or(0).min(replica_count)
 }
 
-/// Where a fetcher's log parts from the leader's, if it does (KIP-595). `end` is that of `last_fetched_epoch` in the
+/// Where a fetcher's log diverges from the leader's, if it does (KIP-595). `end` is the end of `last_fetched_epoch` in the
 /// leader's log.
 ///
 /// # Errors

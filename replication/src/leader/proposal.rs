@@ -20,11 +20,11 @@ pub enum Change {
 /// One partition of an AlterPartition request. Its `LeaderRecoveryState` is always RECOVERED.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// Its purpose.
+    /// The kind of ISR change.
     pub change: Change,
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// The partition epoch that it is based on.
+    /// The partition epoch on which the proposal is based.
     pub partition_epoch: i32,
     /// The new ISR without the leader: broker ids, and broker epochs or -1.
     pub followers: Vec<(i32, i64)>,
@@ -44,7 +44,7 @@ pub struct Committed<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     proposal: Proposal,
-    /// The response left open whether it was committed; the metadata log will show it.
+    /// The response did not show whether the proposal was committed; the metadata log will.
     awaits_metadata: bool,
     /// The latest error, and the time of the first.
     refusal: Option<(ErrorCode, i64)>,
@@ -57,7 +57,7 @@ impl Pending {
 }
 
 impl Leader {
-    /// Proposes the in-sync followers for which `stays` holds, and `added`.
+    /// Proposes an ISR of the in-sync followers for which `stays` holds, plus `added`.
     pub(super) fn propose(
         &mut self,
         change: Change,
@@ -71,21 +71,22 @@ impl Leader {
         self.pending = Some(Box::new(Pending { proposal, awaits_metadata: false, refusal: None }));
     }
 
-    /// What to send to the controller, again and again until [`Leader::resolve`] or [`Leader::update`] settles it.
+    /// The proposal to send to the controller, repeatedly until [`Leader::resolve`] or [`Leader::update`] settles it.
     pub fn proposal(&self) -> Option<&Proposal> {
         self.pending.as_ref().filter(|pending| !pending.awaits_metadata).map(|pending| &pending.proposal)
     }
 
-    /// Notes that the controller has refused `sent`, or the whole request with it. This decides nothing.
+    /// Notes that the controller has refused `sent`, or the whole request with it. The proposal stays pending.
     pub fn note_refusal(&mut self, sent: &Proposal, error: ErrorCode, now_ms: i64) {
         if let Some(pending) = self.pending.as_mut().filter(|pending| pending.proposal == *sent) {
             pending.refusal = Some((error, pending.refusal.map_or(now_ms, |(_, first_ms)| first_ms)));
         }
     }
 
-    /// The latest error of a proposal that is still pending, and the milliseconds since its first.
+    /// The latest error of a proposal that is still pending, and the milliseconds since its first error.
     ///
-    /// As in Kafka, no timeout ends it: an earlier attempt may have been committed, so its followers may be in the ISR.
+    /// As in Kafka, a proposal never times out: an earlier attempt may have been committed, so its followers may be in
+    /// the ISR.
     pub fn unresolved_refusal(&self, now_ms: i64) -> Option<(ErrorCode, i64)> {
         let (error, first_ms) = self.pending.as_ref()?.refusal?;
         Some((error, now_ms.saturating_sub(first_ms)))

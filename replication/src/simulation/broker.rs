@@ -86,7 +86,7 @@ impl Broker {
         self.flushed = (0, 0);
     }
 
-    /// Keeps only what is on disk.
+    /// Stops the broker, keeping only what is on disk.
     pub(super) fn stop(&mut self, is_clean: bool) {
         if is_clean {
             self.flush();
@@ -98,7 +98,7 @@ impl Broker {
         *self = Broker { log, high_watermark, flushed, correlation_id, ..stopped };
     }
 
-    /// Appends with `acks=all`, if this broker takes itself for a leader with enough replicas.
+    /// Appends with `acks=all`, if this broker believes that it is a leader with enough replicas.
     pub(super) fn produce(&mut self, value: u32) -> Option<Record> {
         let leader = self.leader.as_ref().filter(|it| it.isr_size() >= MIN_ISR)?;
         let record = Record { epoch: leader.epoch(), value };

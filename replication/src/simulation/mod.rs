@@ -27,14 +27,14 @@ const PHASES_MS: [i64; 3] = [2000, 2700, 2900];
 enum Violation {
     /// A leader lacks the acknowledged record at this offset.
     Lost(i64),
-    /// Two replicas took different records at this offset for committed.
+    /// Two replicas considered different records committed at this offset.
     Disagreement(i64),
     /// A leader acknowledged a record that it had accepted after its successor took over.
     DeposedLeader(i64),
     NoConvergence,
 }
 
-/// What the runs went through.
+/// Counts of the events that the runs exercised.
 #[derive(Debug, Default)]
 struct Coverage {
     acknowledged: usize,
@@ -61,9 +61,9 @@ struct Simulation {
     latest_epoch: i32,
     accepted_by_deposed: Vec<Record>,
     acknowledged: Vec<(i64, Record)>,
-    /// What has been below any replica's high watermark.
+    /// The records that have been below any replica's high watermark.
     committed: Vec<Record>,
-    /// How much of each log has been compared with it.
+    /// How much of each log has been compared with `committed`.
     compared: BTreeMap<i32, usize>,
 }
 
@@ -133,7 +133,7 @@ impl Simulation {
                 self.network.cut(id, other, until_ms);
                 self.network.cut(other, id, until_ms);
             }),
-            // It stays unfenced, with stale metadata.
+            // The broker stays unfenced, with stale metadata.
             1 => self.network.cut(CONTROLLER, id, until_ms),
             2..=4 => self.network.cut(id, other, until_ms),
             5 if broker.broker_epoch.is_some() => broker.stop(true),

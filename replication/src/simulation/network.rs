@@ -38,14 +38,14 @@ pub(super) enum Message {
     },
     Fetch(u64, Fetch),
     Fetched(u64, Result<Fetched, ErrorCode>),
-    /// With the sender's broker epoch.
+    /// An AlterPartition request, with the sender's broker epoch.
     Alter(u64, i64, Proposal),
     Altered(u64, Result<Image, ErrorCode>),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// By time of arrival: sender, receiver and message.
+    /// The sender, receiver and content of each message, by arrival time.
     in_transit: BTreeMap<i64, Vec<(i32, i32, Message)>>,
     /// Until when nothing passes from one node to another.
     cuts: BTreeMap<(i32, i32), i64>,
