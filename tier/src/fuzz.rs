@@ -6,7 +6,7 @@ use crate::metadata::SegmentTable;
 use crate::metadata::record::{self, Change};
 use crate::segment::{batches, indexes};
 
-/// A value of `__remote_log_metadata`, and lookups in the table that it builds.
+/// Fuzzes the decoding of a value of `__remote_log_metadata`, and lookups in the table that it builds.
 pub fn fuzz_metadata_record(data: &[u8]) {
     let Ok(Some(record)) = record::decode(data) else { return };
     let Change::Added(mut segment, epochs) = record.change else { return };
@@ -20,7 +20,7 @@ pub fn fuzz_metadata_record(data: &[u8]) {
     }
 }
 
-/// An object of a remote segment, read as batches and as each kind of index.
+/// Fuzzes an object of a remote segment, read as batches and as each kind of index.
 pub fn fuzz_remote_segment(data: &[u8]) {
     let read = |out: &mut [u8], at: u64| {
         let bytes =

@@ -5,7 +5,7 @@ use weir_protocol::wire::Uuid;
 
 use crate::metadata::{PartitionId, RemoteSegment};
 
-/// An id may contain dashes.
+/// The length of an id in a key. Keys are split by this length, because an id may contain dashes.
 const ID_LENGTH: usize = 22;
 
 /// One of the objects of a remote segment.
@@ -14,13 +14,13 @@ const ID_LENGTH: usize = 22;
 pub enum Part {
     /// The record batches.
     Log,
-    /// Offsets to positions.
+    /// The index from offsets to positions.
     OffsetIndex,
-    /// Timestamps to offsets.
+    /// The index from timestamps to offsets.
     TimeIndex,
     /// Aborted transactions; absent if there are none.
     TransactionIndex,
-    /// The producers at the end of the segment.
+    /// The producer snapshot at the end of the segment.
     ProducerSnapshot,
     /// The leader epochs up to the end of the segment.
     LeaderEpochs,
@@ -49,12 +49,12 @@ impl Part {
     }
 }
 
-/// What the keys of a partition begin with, including the final `/`.
+/// The common prefix of a partition's keys, including the final `/`.
 pub fn partition_prefix(partition: &PartitionId) -> String {
     format!("kafka-tiered-storage/{}-{}-{}/", partition.topic, partition.partition, partition.topic_id)
 }
 
-/// What the keys of a segment begin with.
+/// The common prefix of a segment's keys.
 pub fn segment_prefix(partition: &PartitionId, segment: &RemoteSegment) -> String {
     format!("{}{:020}-{}.", partition_prefix(partition), segment.start_offset, segment.id)
 }
@@ -74,7 +74,7 @@ pub struct Named {
     pub start_offset: i64,
     /// The segment's id.
     pub id: Uuid,
-    /// Which of its objects.
+    /// Which of the segment's objects the key names.
     pub part: Part,
 }
 

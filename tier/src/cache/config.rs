@@ -9,16 +9,16 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 /// The unit in which batch headers are downloaded.
 pub(super) const BLOCK_BYTES: u64 = 16 * KIB;
-/// An entry and a claim in their tables, with a key of the longest topic name.
+/// The memory of one entry and one claim in their tables, with a key for the longest topic name.
 const ENTRY_BYTES: u64 = 1536;
 
 /// Where the cache lives and how large it may grow.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CacheConfig {
-    /// A directory on the disk to use. The files in it have no names.
+    /// The directory for the cache's files, which are unlinked.
     pub dir: PathBuf,
-    /// The most bytes on disk. Values below [`CacheConfig::MIN_CAPACITY_BYTES`] count as that.
+    /// The most bytes on disk. Values below [`CacheConfig::MIN_CAPACITY_BYTES`] are raised to that minimum.
     pub capacity_bytes: u64,
     /// The most files. Each holds a descriptor. Lower it if descriptors are scarce; values below 32 count as 32.
     pub max_entries: usize,
@@ -41,7 +41,7 @@ impl CacheConfig {
         self.max_entries.max(32) as u64 * ENTRY_BYTES
     }
 
-    /// The shares of batch headers, whole objects and records.
+    /// The limits of the three lanes: batch headers, whole objects and records.
     pub(super) fn shapes(&self) -> [Shape; 3] {
         let capacity = self.capacity_bytes.max(Self::MIN_CAPACITY_BYTES);
         let quarter = self.max_entries.max(32) / 4;
@@ -53,7 +53,8 @@ impl CacheConfig {
         };
         let blocks = (capacity / 32).min(quarter as u64 * BLOCK_BYTES);
         let records = capacity - capacity / 8 - blocks;
-        // Small enough that many readers fit, large enough for a request's latency, and few enough for the descriptors.
+        // A chunk is small enough that many readers fit, and large enough to amortize a request's latency and to save
+        // descriptors.
         let chunk = (capacity / 64).clamp(256 * KIB, 4 * MIB).max((capacity / 256).min(8 * MIB));
         let chunk = chunk.max(records / (2 * quarter as u64));
         [

@@ -19,7 +19,7 @@ const HEADERS: usize = 0;
 const OBJECTS: usize = 1;
 const RECORDS: usize = 2;
 
-/// The end of a response is not signalled, so a reader that lacks space has it looked for this often.
+/// The polling interval while a reader lacks space, since nothing signals when a response releases its files.
 const BLOCKED_TICK: Duration = Duration::from_millis(5);
 const BUSY_TICK: Duration = Duration::from_millis(100);
 const IDLE_TICK: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ struct State {
     active_downloads: usize,
     downloaded_bytes: u64,
     failed_downloads: u64,
-    /// A moving average of `active_downloads`, and its time.
+    /// A moving average of `active_downloads`, and when it was last updated.
     average_active: (f64, Instant),
 }
 
@@ -251,7 +251,7 @@ impl State {
 async fn drive(shared: Weak<Shared>, kick: Arc<Notify>) {
     while let Some(tick) = shared.upgrade().map(|shared| shared.step()) {
         let _ = tokio::time::timeout(tick, kick.notified()).await;
-        // Lets downloads and timers run, however often readers kick.
+        // Lets downloads and timers run, however often readers wake the driver.
         tokio::task::yield_now().await;
     }
 }

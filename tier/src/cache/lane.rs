@@ -31,7 +31,7 @@ const SQUEEZE_LASTS: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) capacity_bytes: u64,
-    /// Of entries, and of claims.
+    /// The limit on entries, and separately on claims.
     pub(super) max_entries: usize,
     pub(super) unit_bytes: u64,
     pub(super) grace: Duration,
@@ -69,19 +69,19 @@ struct Entry {
 
 enum Content {
     Reserved,
-    /// With the number of its download.
+    /// The unit is being downloaded; the value is the download's number.
     Loading(u64),
     Ready(FileRange),
 }
 
 struct Claim {
     state: State,
-    /// Its place in the queue.
+    /// The claim's position in the queue.
     order: u64,
     size_bytes: Option<u64>,
     /// The units without which the reader cannot be served.
     need: Range<u64>,
-    /// The unit up to which it would like to hold.
+    /// The unit up to which the claim should extend if there is space.
     want_end: u64,
     held: Range<u64>,
     /// Whether the reader's last call found its bytes missing.
@@ -101,16 +101,16 @@ enum State {
 pub(super) struct Ask {
     pub(super) key: Arc<str>,
     pub(super) owner: u64,
-    /// Unknown for a whole object.
+    /// The object's size, or `None` when a whole object is requested.
     pub(super) size_bytes: Option<u64>,
-    /// Not empty, and within the object.
+    /// The byte range that the reader must have. It is not empty, and lies within the object.
     pub(super) need: Range<u64>,
     pub(super) want_end: u64,
-    /// The reader goes on in this object, so its claim stays and reads ahead.
+    /// The reader continues in this object, so its claim stays and reads ahead.
     pub(super) is_sequential: bool,
 }
 
-/// A download that the lane has started. Without a size, it finds that out only.
+/// A download that the lane has started. If `size_bytes` is unknown, it only fetches the object's size.
 #[derive(Debug)]
 pub(super) struct Download {
     pub(super) key: Arc<str>,
@@ -289,7 +289,7 @@ impl Lane {
     fn read_ahead_end(&self, claim: &Claim, ask: &Ask, from: u64, share: u64) -> u64 {
         let (Some(size_bytes), true) = (ask.size_bytes, ask.is_sequential) else { return 0 };
         let distance = (ask.want_end - ask.need.start).max(claim.served_bytes.saturating_mul(4));
-        // The next batches are probably of this one's size, and a part of one is of no use.
+        // The next batches are probably of this one's size, and a partial batch is useless.
         let distance =
             distance.min(share).min(MAX_READ_AHEAD_BYTES).next_multiple_of(ask.need.end - ask.need.start);
         (from + distance).min(size_bytes).div_ceil(self.shape.unit_bytes)
@@ -470,7 +470,7 @@ impl Lane {
         is_admitted
     }
 
-    /// The bytes and the number of the units that the object `key` lacks; without a key, of all of them.
+    /// The total size and number of the `units` that are not cached for `key`. Without a key, all units count.
     fn missing(&self, key: Option<&Arc<str>>, size_bytes: Option<u64>, units: Range<u64>) -> (u64, usize) {
         let missing =
             units.filter(|unit| key.is_none_or(|key| !self.entries.contains_key(&(Arc::clone(key), *unit))));
@@ -509,7 +509,7 @@ impl Lane {
         idle.map(|(id, _)| id.clone()).collect::<Vec<_>>().iter().for_each(|id| self.remove_entry(id));
     }
 
-    /// Shrinks the lane for a while to less than the disk has taken.
+    /// Temporarily shrinks the lane to three quarters of what it has stored, after the disk was full.
     pub(super) fn squeeze(&mut self, now: Instant) {
         let stored = self.entries.values().filter(|entry| matches!(entry.content, Content::Ready(_)));
         let bytes = stored.map(|entry| entry.bytes).sum::<u64>() / 4 * 3;
@@ -539,7 +539,7 @@ impl Lane {
         let id = (Arc::clone(key), unit);
         let is_current = |entry: &&mut Entry| matches!(entry.content, Content::Loading(number) if number == download.number);
         let Some(entry) = self.entries.get_mut(&id).filter(is_current) else {
-            // Invalidated meanwhile.
+            // The entry was invalidated during the download.
             self.used_bytes -= download.range.end - download.range.start;
             return;
         };

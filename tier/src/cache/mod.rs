@@ -43,9 +43,9 @@ pub struct Cache(Arc<Shared>);
 /// An object whose size is known from the metadata. If the store has another size, it counts as corrupt.
 #[derive(Clone, Copy, Debug)]
 pub struct Object<'a> {
-    /// Its key in the store.
+    /// The object's key in the store.
     pub key: &'a str,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size_bytes: u64,
 }
 
@@ -53,15 +53,15 @@ pub struct Object<'a> {
 #[derive(Debug)]
 #[must_use]
 pub enum Lookup<T> {
-    /// They are there.
+    /// The bytes are cached.
     Ready(T),
-    /// They are queued or being downloaded. Ask again after the wait, or at any other time.
+    /// The bytes are queued or being downloaded. Ask again after the wait, or at any other time.
     Pending(Wait),
     /// The last download failed. It is tried again when it is asked for after a short pause.
     Failed(StoreError),
 }
 
-/// Completes when it is worth asking again. Dropping it cancels nothing.
+/// A future that completes when the lookup should be repeated. Dropping it cancels nothing.
 #[derive(Debug)]
 pub struct Wait(Pin<Box<OwnedNotified>>);
 
@@ -107,7 +107,7 @@ pub struct CacheStats {
     pub entries: usize,
     /// Reads that wait for cache space or for the store: Kafka's reader queue size.
     pub waiting_reads: usize,
-    /// Downloads that run now.
+    /// The number of downloads in progress.
     pub active_downloads: usize,
     /// Downloads that can run at once.
     pub download_slots: usize,
@@ -171,12 +171,12 @@ impl Cache {
         self.0.is_contended()
     }
 
-    /// The store that it caches.
+    /// The remote store behind this cache.
     pub fn store(&self) -> &Store {
         &self.0.store
     }
 
-    /// Figures for metrics.
+    /// The cache's counters and current state, for metrics.
     pub fn stats(&self) -> CacheStats {
         self.0.stats()
     }

@@ -22,7 +22,8 @@ struct Load {
     readers: u64,
     objects: u64,
     batch_bytes: u64,
-    /// One in this many downloads fails, and as often an object is invalidated or a reader leaves for good.
+    /// One in this many downloads fails, and as often an object is invalidated or a reader leaves
+    /// permanently.
     trouble: Option<u32>,
 }
 

@@ -29,7 +29,7 @@ pub struct PartitionId {
 }
 
 impl PartitionId {
-    /// `topic` must be a legal topic name: it becomes a part of object keys.
+    /// Creates a partition id. `topic` must be a legal topic name: it becomes a part of object keys.
     pub fn new(topic: Arc<str>, topic_id: Uuid, partition: i32) -> Self {
         Self { topic, topic_id, partition }
     }
@@ -44,13 +44,13 @@ impl fmt::Display for PartitionId {
 /// The states of a remote segment, with Kafka's ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentState {
-    /// Its objects may be incomplete.
+    /// The copy has started, so the segment's objects may be incomplete.
     CopyStarted = 0,
-    /// The only state in which it is read.
+    /// The copy is complete. A segment is read only in this state.
     CopyFinished = 1,
-    /// Its objects may be gone.
+    /// The deletion has started, so the segment's objects may be gone.
     DeleteStarted = 2,
-    /// Its objects are gone.
+    /// The segment's objects are deleted.
     DeleteFinished = 3,
 }
 
@@ -86,7 +86,7 @@ pub struct Annotation {
 }
 
 impl Annotation {
-    /// With these fields.
+    /// Creates an annotation for a segment that `broker_id` copied.
     pub fn new(broker_id: i32, event_ms: i64, custom_metadata: Option<Box<[u8]>>) -> Self {
         Self { broker_id, event_ms, custom_metadata }
     }
@@ -96,13 +96,13 @@ impl Annotation {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Described {
-    /// Whose segment.
+    /// The partition to which the segment belongs.
     pub partition: PartitionId,
     /// The segment.
     pub segment: RemoteSegment,
-    /// Its leader epochs, in order.
+    /// The segment's leader epochs, in order.
     pub epochs: Vec<EpochEntry>,
-    /// The default, unless its table keeps annotations.
+    /// The metadata for a plug-in. It has default values unless the segment's table keeps annotations.
     pub annotation: Annotation,
 }
 
@@ -110,34 +110,35 @@ pub struct Described {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteSegment {
-    /// Distinguishes copies of the same offsets.
+    /// The segment's id, which distinguishes copies of the same offsets.
     pub id: Uuid,
-    /// Its base offset.
+    /// The segment's base offset.
     pub start_offset: i64,
-    /// Its last offset, inclusive.
+    /// The segment's last offset, inclusive.
     pub end_offset: i64,
-    /// Its largest timestamp.
+    /// The largest timestamp in the segment.
     pub max_timestamp_ms: i64,
-    /// The metadata partition needs no record below this offset for it.
+    /// An offset in the metadata partition. No record below it is needed for this segment.
     pub record_offset: i64,
-    /// The size of its log object.
+    /// The size of the segment's log object.
     pub size_bytes: u32,
-    /// Its state according to the metadata log.
+    /// The segment's state according to the metadata log.
     pub state: SegmentState,
-    /// True if it is known to have no transaction index (KIP-1058).
+    /// True if the segment is known to have no transaction index (KIP-1058).
     pub txn_index_empty: bool,
-    /// True if it is known to have one. For a segment of Kafka 3.9 neither is known.
+    /// True if the segment is known to have a transaction index. For a segment copied by Kafka 3.9, neither
+    /// flag is set.
     pub has_txn_index: bool,
-    /// True if it is known that another broker copied it.
+    /// True if another broker is known to have copied the segment.
     pub is_foreign: bool,
-    /// It is about to be deleted, which the metadata log may not show yet.
+    /// The segment is about to be deleted, which the metadata log may not show yet.
     is_doomed: bool,
-    /// Its first leader epoch, -1 for none.
+    /// The segment's first leader epoch, or -1 for none.
     first_epoch: i32,
 }
 
 impl RemoteSegment {
-    /// A segment whose copy starts.
+    /// Creates a segment in the `CopyStarted` state.
     pub fn new(
         id: Uuid,
         offsets: RangeInclusive<i64>,
@@ -161,12 +162,12 @@ impl RemoteSegment {
         }
     }
 
-    /// Whether its objects are complete and will stay.
+    /// Whether the segment is completely copied and not marked for deletion.
     pub fn is_finished(&self) -> bool {
         self.state == SegmentState::CopyFinished && !self.is_doomed
     }
 
-    /// Whether it waits for deletion.
+    /// Whether the segment is marked for deletion or being deleted.
     pub fn is_deleting(&self) -> bool {
         self.is_doomed || self.state == SegmentState::DeleteStarted
     }

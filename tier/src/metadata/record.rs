@@ -18,22 +18,22 @@ pub const DECODE_FACTOR: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
-    /// Whose segment.
+    /// The partition to which the segment belongs.
     pub partition: PartitionId,
-    /// What happened to it.
+    /// The change that the record describes.
     pub change: Change,
     /// A storage plug-in attached its own data, which LocalTieredStorage never does.
     pub has_custom_metadata: bool,
     /// The broker that wrote the record.
     pub broker_id: i32,
-    /// For [`super::SegmentTable::annotate`].
+    /// The plug-in metadata to pass to [`super::SegmentTable::annotate`].
     pub annotation: Annotation,
 }
 
 /// What happened to a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Its copy started. The epochs are in order.
+    /// The segment's copy started. The epochs are in order.
     Added(RemoteSegment, Vec<EpochEntry>),
     /// The segment with this id changed its state.
     Moved(Uuid, SegmentState),
@@ -43,13 +43,13 @@ pub enum Change {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// Malformed bytes.
+    /// The value is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// Probably written by a newer Kafka.
+    /// The record's type or version is unknown. A newer Kafka probably wrote it.
     #[error("record type {0} version {1} is not supported")]
     Unsupported(i16, i16),
-    /// A field that no segment can have.
+    /// A field has a value that no segment can have.
     #[error("the record has an invalid {0}")]
     Impossible(&'static str),
 }
@@ -115,7 +115,7 @@ pub fn decode(value: &[u8]) -> Result<Option<Record>, RecordError> {
     }))
 }
 
-/// The name becomes a part of keys that are deleted, so it must be a legal one.
+/// Validates the topic name, because it becomes part of object keys that are deleted.
 fn partition_id(name: &str, topic_id: Uuid, partition: i32) -> Result<PartitionId, RecordError> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if !(1..=249).contains(&name.len()) || !name.bytes().all(is_legal) || partition < 0 {

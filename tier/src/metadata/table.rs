@@ -12,11 +12,11 @@ use weir_storage::leader_epoch::EpochEntry;
 use super::record::{Change, Record};
 use super::{Annotation, Described, PartitionId, RemoteSegment, SegmentState};
 
-/// The table's owner, its name and its places in maps and queues.
+/// The fixed memory of a table: its owner, its name and its entries in maps and queues.
 const BASE_BYTES: usize = 1024;
-/// An entry of the epochs' map, whose nodes may be half empty.
+/// The memory per entry of the `epochs` map, whose nodes may be half empty.
 const EPOCHS_ENTRY_BYTES: usize = 96;
-/// The same for an annotation, and the allocator's rounding of its custom metadata.
+/// The memory per entry of the `annotations` map, including the allocator's rounding of the custom metadata.
 const ANNOTATION_BYTES: usize = 128;
 /// The root node of the annotations' map.
 const ANNOTATIONS_BASE_BYTES: usize = 640;
@@ -27,22 +27,22 @@ const ANNOTATIONS_BASE_BYTES: usize = 640;
 pub struct Readable {
     /// The segment.
     pub segment: RemoteSegment,
-    /// One after its last offset, unless the log's history diverges earlier.
+    /// The offset after the segment's last one, unless the log's leader epochs diverge earlier.
     pub end: i64,
 }
 
-/// The remote segments of one partition. `chain` is always the log's leader epochs.
+/// The remote segments of one partition. In its methods, `chain` is always the log's leader epochs.
 #[derive(Debug)]
 pub struct SegmentTable {
-    /// By start offset.
+    /// The segments, sorted by start offset.
     segments: VecDeque<RemoteSegment>,
-    /// Of the segments with more than one leader epoch.
+    /// The leader epochs of the segments that have more than one.
     epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
-    /// `None` unless a plug-in stores the segments.
+    /// Each segment's annotation, or `None` unless a plug-in stores the segments.
     annotations: Option<BTreeMap<Uuid, Annotation>>,
-    /// Of both maps.
+    /// The memory used by `epochs` and `annotations`.
     map_bytes: usize,
-    /// No segment's end is further from its start.
+    /// An upper bound on the distance between any segment's start and end offsets.
     longest: i64,
     lease: Lease,
 }
@@ -80,12 +80,12 @@ impl SegmentTable {
         Self { annotations: Some(BTreeMap::new()), map_bytes: ANNOTATIONS_BASE_BYTES, ..Self::new(lease) }
     }
 
-    /// Whether it was made by [`Self::with_annotations`].
+    /// Whether the table was created by [`Self::with_annotations`].
     pub fn has_annotations(&self) -> bool {
         self.annotations.is_some()
     }
 
-    /// Applies a record, also a second time. Returns false where [`Self::advance`] does.
+    /// Applies a record. Applying it twice is harmless. Returns false where [`Self::advance`] does.
     ///
     /// # Errors
     /// The budget has no memory for it; apply it again later.
@@ -133,7 +133,7 @@ impl SegmentTable {
         self.around(start_offset).find(|segment| segment.id == id)
     }
 
-    /// All that the table has about one of its segments.
+    /// The complete metadata of one of the table's segments.
     pub fn describe(&self, partition: &PartitionId, segment: &RemoteSegment) -> Described {
         Described {
             partition: partition.clone(),
@@ -148,7 +148,7 @@ impl SegmentTable {
         self.segments.iter()
     }
 
-    /// Whether it has no segment in any state.
+    /// Whether the table has no segment in any state.
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
@@ -157,7 +157,7 @@ impl SegmentTable {
         (BASE_BYTES + self.map_bytes + capacity * size_of::<RemoteSegment>()) as u64
     }
 
-    /// Adds a segment, unless it is there.
+    /// Adds a segment, unless the table already has it.
     ///
     /// # Errors
     /// The budget has no memory for it; nothing changes.
@@ -185,7 +185,8 @@ impl SegmentTable {
         Ok(())
     }
 
-    /// Copies finish at the end of the list and deletions at its start, so both are searched at once.
+    /// Finds a segment by id. Copies finish at the end of the list and deletions at its start, so it searches from both
+    /// ends.
     fn position(&self, id: Uuid) -> Option<usize> {
         let len = self.segments.len();
         (0..len.div_ceil(2))
@@ -206,7 +207,7 @@ impl SegmentTable {
         true
     }
 
-    /// Takes back a segment whose record could not be written.
+    /// Removes a segment whose record could not be written.
     pub fn remove(&mut self, id: Uuid) {
         if let Some(at) = self.position(id) {
             self.remove_at(at);
@@ -265,7 +266,8 @@ impl SegmentTable {
         })
     }
 
-    /// The segment from `offset` on, if it is finished and agrees with the log there. An unknown epoch agrees with any.
+    /// The segment from `offset` on, if it is finished and agrees with the log there. An unknown epoch matches any
+    /// epoch.
     fn readable(&self, segment: &RemoteSegment, offset: i64, chain: &[EpochEntry]) -> Option<Readable> {
         if !segment.is_finished() || offset > segment.end_offset {
             return None;
@@ -352,8 +354,8 @@ impl SegmentTable {
         found
     }
 
-    /// The log start that retention asks for: segments go oldest first, while their largest timestamp is at most
-    /// `expired_ms` or the log stays at least `limit_bytes` without them. `local_bytes` is what is not copied yet.
+    /// The log start that retention asks for: segments are deleted oldest first, while their largest timestamp is at
+    /// most `expired_ms` or the log stays at least `limit_bytes` without them. `local_bytes` is what is not copied yet.
     pub fn retained_start(
         &self,
         log_start: i64,

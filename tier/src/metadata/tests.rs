@@ -18,7 +18,7 @@ fn table() -> SegmentTable {
     table_on(&Budget::root("test", 1 << 30))
 }
 
-/// Its largest timestamp is its last offset, and its size 10 bytes.
+/// A segment of 10 bytes whose largest timestamp equals its last offset.
 fn segment(id: u64, offsets: RangeInclusive<i64>) -> RemoteSegment {
     RemoteSegment::new(Uuid::from_halves(0, id), offsets.clone(), *offsets.end(), 10, true)
 }

@@ -72,7 +72,7 @@ pub(crate) fn size_of_batch(header: &BatchHeader) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Verified {
     pub(crate) bytes: u64,
-    /// The offset after the last one.
+    /// The offset after the last batch.
     pub(crate) next_offset: i64,
     /// The producer of each transactional batch, if asked for.
     pub(crate) producers: Vec<i64>,
@@ -123,7 +123,7 @@ impl Window<'_> {
 }
 
 /// Finds the longest run of whole, intact batches within `offsets` at the start of `length` untrusted bytes. It fails only
-/// if the first batch does; a later one is the first of the next read.
+/// if the first batch is invalid. A later invalid batch ends the run, and fails the next read.
 pub(crate) fn verify(
     read: &ReadAt<'_>,
     length: u64,

@@ -11,7 +11,7 @@ use weir_storage::transaction_index::{self, AbortedTxn, TXN_ENTRY_BYTES};
 
 use super::batches::Unusable;
 
-/// The last of the sorted entries that satisfies `is_before`. Zeros, which end a preallocated index, are no entry.
+/// The last of the sorted entries that satisfies `is_before`. Zeros, which end a preallocated index, are not entries.
 fn last_entry<const N: usize>(
     read: &ReadAt<'_>,
     length: u64,
@@ -57,12 +57,12 @@ pub(crate) fn offset_before(
     Ok(entry.map(|bytes| TimestampOffset::decode(&bytes, base_offset)))
 }
 
-/// Collects the aborted transactions that reach into some batches. An abort is indexed in the segment of its marker, so
-/// the search goes on through later segments until it is complete.
+/// Collects the aborted transactions that overlap a run of batches. An abort is indexed in the segment of its marker,
+/// so the search goes on through later segments until it is complete.
 #[derive(Debug)]
 pub struct AbortedSearch {
     offsets: Range<i64>,
-    /// Sorted.
+    /// The sorted ids of the producers with transactional batches in `offsets`.
     producers: Vec<i64>,
     most: usize,
     found: Vec<AbortedTxn>,
@@ -70,7 +70,8 @@ pub struct AbortedSearch {
 }
 
 impl AbortedSearch {
-    /// Each transaction to find has one of `batches` batches of `producers` within `offsets`.
+    /// Starts a search for transactions of `producers` within `offsets`. The number of transactional `batches` bounds
+    /// the result.
     pub(crate) fn new(offsets: Range<i64>, mut producers: Vec<i64>, batches: usize) -> Self {
         producers.sort_unstable();
         producers.dedup();
@@ -83,17 +84,17 @@ impl AbortedSearch {
         self.offsets.clone()
     }
 
-    /// The most memory that it takes while it grows.
+    /// The most memory that the search can use while its result grows.
     pub fn memory_bytes(&self) -> u64 {
         (self.most * (size_of::<i64>() + 3 * size_of::<AbortedTxn>())) as u64
     }
 
-    /// Whether no later index can add to it.
+    /// Whether the search is finished: no later index can add a transaction.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// Adds the next entry of an index, if it matters.
+    /// Adds the next entry of an index, if it is a new transaction that overlaps the batches.
     pub fn offer(&mut self, entry: &AbortedTxn) {
         let is_new = self.found.last().is_none_or(|last| last.last_offset < entry.last_offset);
         let overlaps = entry.last_offset >= self.offsets.start && entry.first_offset < self.offsets.end;
@@ -107,7 +108,7 @@ impl AbortedSearch {
         self.is_complete |= entry.last_stable_offset >= self.offsets.end;
     }
 
-    /// What was found, in the order of the markers.
+    /// The aborted transactions found, in the order of their markers.
     pub fn into_found(self) -> Vec<AbortedTxn> {
         self.found
     }

@@ -65,7 +65,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// The windows of its threads, which the plan must charge.
+    /// The memory of the reader threads' buffers, which the plan must charge.
     pub const MEMORY_BYTES: u64 = (THREADS * (WINDOW_BYTES + 32 * MAX_TRANSACTIONAL_BATCHES)) as u64;
 
     /// Reads through `cache`.
@@ -73,7 +73,7 @@ impl Segments {
         Self { cache, threads: Arc::new(Semaphore::new(THREADS)) }
     }
 
-    /// The cache.
+    /// The cache through which segments are read.
     pub fn cache(&self) -> &Cache {
         &self.cache
     }
@@ -93,11 +93,11 @@ impl Segments {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Located {
-    /// Where it begins.
+    /// The batch's byte position in the segment.
     pub position: u64,
-    /// Its whole size.
+    /// The batch's size, including its header.
     pub size_bytes: u64,
-    /// Its header.
+    /// The batch's header.
     pub header: BatchHeader,
 }
 
@@ -105,13 +105,14 @@ pub struct Located {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Batches {
-    /// Their bytes, in order.
+    /// The file ranges that hold the batches, in order.
     pub ranges: Vec<FileRange>,
-    /// The position after them in the segment.
+    /// The position in the segment after the last batch.
     pub next_position: u64,
-    /// The offset after them.
+    /// The offset after the last batch.
     pub next_offset: i64,
-    /// Complete from the start, unless the read was `read_committed` and met transactions.
+    /// The search for aborted transactions. It is already complete unless a `read_committed` read found transactional
+    /// batches.
     pub aborted: AbortedSearch,
 }
 
@@ -133,7 +134,7 @@ impl SegmentReader<'_> {
         Object { key: &self.log_key, size_bytes: u64::from(self.found.segment.size_bytes) }
     }
 
-    /// The cached bytes are dropped, so that a repaired object is read again.
+    /// Builds a corruption error and drops the segment's cached bytes, so that a repaired object is read again.
     fn corrupt(&self, key: &str, reason: impl std::fmt::Display) -> StoreError {
         self.segments.cache.invalidate(&layout::segment_prefix(self.partition, &self.found.segment));
         self.segments.cache.store().error(ErrorKind::Corrupt, key, reason)
@@ -180,7 +181,7 @@ impl SegmentReader<'_> {
         if position >= object.size_bytes {
             return Ok(None);
         }
-        // A walk through cached headers never waits otherwise.
+        // Yield to other tasks, because a scan of cached headers would never wait otherwise.
         tokio::task::coop::consume_budget().await;
         let mut bytes = [0; HEADER_SIZE_BYTES];
         let bytes = &mut bytes[..(object.size_bytes - position).min(HEADER_SIZE_BYTES as u64) as usize];
@@ -258,7 +259,7 @@ impl SegmentReader<'_> {
         self.first_from(first, |header| header.max_timestamp >= timestamp).await
     }
 
-    /// `first`, and the batches after it that are cached and fit in `max_bytes`; fewer while other reads wait.
+    /// Reads `first` and the batches after it that are cached and fit in `max_bytes`; fewer while other reads wait.
     /// `reader` is as for [`Cache::read`].
     pub async fn read(
         &self,

@@ -117,7 +117,7 @@ async fn a_read_is_short_while_all_threads_are_busy_but_has_its_first_batch() {
         let first = reader.batch_at(position).await.unwrap().unwrap();
         reader.read(0, &first, u64::from(u32::MAX), false).await.unwrap().next_position
     };
-    // Until all of the segment is cached.
+    // Read until the whole segment is cached.
     while read(0).await < ends[3] {}
     for (position, end) in [(0, ends[0]), (ends[0], ends[2])] {
         let busy = segments.threads.acquire_many(THREADS as u32).await.unwrap();

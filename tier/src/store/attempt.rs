@@ -17,18 +17,19 @@ pub(super) const STEP_BYTES: u64 = 4096;
 pub(super) struct Class {
     slots: Arc<Semaphore>,
     memory: Memory,
-    /// Of all its attempts together. Waiting for a slot has no timeout while this grows.
+    /// The bytes moved by all attempts of this class. Waiting for a slot does not time out while this grows.
     progress: Arc<AtomicU64>,
 }
 
 enum Memory {
     /// Each attempt leases this much of the store's budget.
     Reserved(&'static str, u64),
-    /// It covers the only slot.
+    /// A borrowed lease that covers the class's only slot.
     Borrowed(Arc<Lease>),
 }
 
-/// Clones share the slot and the lease, so that a system call that outlives its timeout keeps them.
+/// One attempt at a request. Clones share the slot and the lease, so that a system call that outlives its
+/// timeout keeps them.
 #[derive(Clone)]
 pub(crate) struct Attempt(Arc<Held>);
 
@@ -47,7 +48,7 @@ impl Class {
         Class { slots: Arc::new(Semaphore::new(slots)), memory, progress: Arc::default() }
     }
 
-    /// One slot, which `lease` covers.
+    /// A class with one slot, which `lease` covers.
     pub(super) fn borrowed(lease: Lease) -> Self {
         let memory = Memory::Borrowed(Arc::new(lease));
         Class { slots: Arc::new(Semaphore::new(1)), memory, progress: Arc::default() }
@@ -83,7 +84,7 @@ impl Attempt {
         self.0.class_progress.fetch_add(bytes, Relaxed);
     }
 
-    /// Whether it runs beyond the store's own slots and threads.
+    /// Whether the attempt uses a borrowed slot instead of the store's own slots and threads.
     pub(super) fn is_borrowed(&self) -> bool {
         self.0.is_borrowed
     }

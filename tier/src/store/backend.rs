@@ -22,7 +22,7 @@ pub(super) const WINDOW_BYTES: u64 = 64 * 1024;
 pub(crate) trait Backend: Send + Sync {
     async fn upload(&self, key: &str, source: &Source, attempt: &Attempt) -> Result<(), Failure>;
 
-    /// Gives all of `range` or fails, also when the object does not have `size_bytes`.
+    /// Fetches all of `range` or fails. It also fails if the object's size is not `size_bytes`.
     async fn fetch(
         &self,
         key: &str,
@@ -104,7 +104,7 @@ impl fmt::Debug for Source {
     }
 }
 
-/// A nameless file that takes exactly the bytes of one download.
+/// An unlinked file that receives exactly the bytes of one download.
 pub(crate) struct CacheFile<'a> {
     file: File,
     dir: &'a Path,

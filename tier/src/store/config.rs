@@ -19,7 +19,7 @@ pub struct StoreConfig {
     kind: StoreKind,
     /// The bucket, the container or the NameNode with its port.
     pub(super) authority: String,
-    /// Absolute and decoded.
+    /// The URL's path, absolute and percent-decoded.
     pub(super) path: PathBuf,
     options: BTreeMap<String, String>,
     /// The options that were taken from environment variables.
@@ -30,7 +30,7 @@ pub struct StoreConfig {
 
 impl StoreConfig {
     /// Checks a URL and the options under `rsm.config.`, given without that prefix. Options that are not set are looked up
-    /// in `env`, normally `&|name| std::env::var(name).ok()`. It does no I/O. Takes text from outside.
+    /// in `env`, normally `&|name| std::env::var(name).ok()`. It does no I/O. Input is untrusted.
     ///
     /// # Errors
     /// The URL is malformed or has credentials in it, or an option is unknown, meant for another store, or has a bad value.
@@ -85,7 +85,7 @@ impl StoreConfig {
         }
     }
 
-    /// The host of a plug-in ends every call itself, and a plug-in has its own retries.
+    /// The configuration of a plug-in store. Its host enforces timeouts, and the plug-in does its own retries.
     pub(super) fn plugin(class_name: &str) -> StoreConfig {
         StoreConfig {
             kind: StoreKind::Plugin,
@@ -216,7 +216,7 @@ fn split_url(kind: StoreKind, text: &str) -> Result<(String, PathBuf), String> {
 pub fn redact_url(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let query = rest.find(['?', '#']);
-    // A password may contain any character, so everything up to the last `@` goes.
+    // A password may contain any character, so everything up to the last `@` is hidden.
     let (user, place) = match (rest.rfind('@'), query) {
         (Some(at), Some(query)) if at > query => return format!("{scheme}{HIDDEN}"),
         (Some(at), _) => (HIDDEN, &rest[at..query.unwrap_or(rest.len())]),
@@ -225,7 +225,7 @@ pub fn redact_url(url: &str) -> String {
     format!("{scheme}{user}{place}{}", query.map_or(String::new(), |_| format!("?{HIDDEN}")))
 }
 
-/// A URL on the first line, and an option as `name=value` on each further one.
+/// Fuzzes the parser with a URL on the first line, and a `name=value` option on each further line.
 #[doc(hidden)]
 pub fn fuzz_store_config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);

@@ -44,7 +44,7 @@ pub enum ErrorKind {
 pub struct StoreError {
     kind: ErrorKind,
     key: Arc<str>,
-    /// A plug-in has no object with that key.
+    /// The store is a plug-in, which has no object with this key, so the message names the segment instead.
     pub(super) is_of_plugin: bool,
     detail: Arc<str>,
 }

@@ -14,7 +14,7 @@ use super::backend::{Backend, Fetched, Source};
 use super::error::{ErrorKind, Failure};
 use super::volume::Volume;
 
-/// Added to the name of an object until it is complete.
+/// The suffix added to the name of an object until it is complete.
 pub(super) const PARTIAL_SUFFIX: &str = ".partial";
 /// The most that one system call moves, so that progress shows and cancellation works.
 const STEP_LIMIT_BYTES: u64 = 4 << 20;
@@ -39,7 +39,7 @@ impl Directory {
         Directory { volume: Arc::new(Volume::new(root)) }
     }
 
-    /// Also takes a first look at the volume, without waiting for it.
+    /// Opens the directory, and checks its volume in the background.
     pub(super) fn open(root: &Path) -> Self {
         let directory = Directory::new(root);
         let volume = Arc::clone(&directory.volume);
@@ -63,7 +63,8 @@ impl Directory {
         if !is_borrowed {
             return tokio::task::spawn_blocking(call).await.map_err(Failure::unavailable)?;
         }
-        // The store's own threads are for its own slots. This one ends with the lease that covers it.
+        // Use a separate thread, because the store's threads serve only its own slots. It ends with the lease that covers
+        // it.
         let (sender, result) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new().name("weir-remote".to_owned());
         thread.spawn(move || sender.send(call()).is_ok()).map_err(Failure::unavailable)?;
@@ -104,7 +105,7 @@ impl Backend for Directory {
 
     async fn delete_prefix(&self, prefix: &str, attempt: &Attempt) -> Result<(), Failure> {
         self.call(prefix, attempt, |call| {
-            // File by file first, so that a long deletion shows its progress.
+            // Delete file by file first, so that a long deletion shows its progress.
             for entry in fs::read_dir(&call.path).into_iter().flatten().map_while(Result::ok) {
                 call.attempt.check()?;
                 if fs::remove_file(entry.path()).is_ok() {
@@ -145,7 +146,8 @@ impl Call {
             });
             let copied = match copied {
                 Some(copied @ 1..) => copied as u64,
-                // Not supported between these file systems, or an error that the plain calls report again.
+                // The kernel cannot copy between these file systems, or there was an error that plain reads and writes will
+                // report again.
                 _ => {
                     in_kernel = None;
                     let window = source.window(done)?;
@@ -188,7 +190,8 @@ impl Call {
         self.check_root()
     }
 
-    /// Without the root nothing is known about an object: the file system may not be mounted.
+    /// Fails if the root directory is or was missing. The file system may not be mounted, so a missing object proves
+    /// nothing.
     fn check_root(&self) -> Result<(), Failure> {
         let root = self.volume.root.display();
         fs::metadata(&self.volume.root).map_err(|error| Failure::unavailable(format!("{root}: {error}")))?;
@@ -219,7 +222,8 @@ impl Call {
     }
 }
 
-/// A name that no file system takes loses its middle. The end of a partition's name, its index and topic id, identifies it.
+/// The path of `key`. A name that is too long for a file system is shortened in the middle, because the end of a
+/// partition's name (its index and topic id) identifies it.
 fn path_of(root: &Path, key: &str) -> PathBuf {
     const MAX_NAME_BYTES: usize = 255;
     const END_BYTES: usize = 64;

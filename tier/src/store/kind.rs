@@ -4,7 +4,7 @@ use super::config::redact_url;
 use super::error::ConfigError;
 
 const KIB: u64 = 1024;
-/// The pages of its stack that a thread touches, and what the allocator keeps for it.
+/// The memory per thread: the stack pages that it touches, and what the allocator keeps for it.
 const THREAD_BYTES: u64 = 128 * KIB;
 
 /// A kind of store, named by the scheme of its URL.
@@ -34,7 +34,7 @@ pub(super) struct Limits {
     pub(super) uploads: usize,
     pub(super) upload_bytes: u64,
     pub(super) delete_bytes: u64,
-    /// The client itself: its runtime, root certificates and idle connections.
+    /// The memory of the client itself: its runtime, root certificates and idle connections.
     client_bytes: u64,
 }
 
@@ -96,9 +96,9 @@ impl StoreKind {
         self.limits().downloads
     }
 
-    /// What an [`super::UploadSlot`] leases.
+    /// The bytes that an [`super::UploadSlot`] leases.
     pub(super) fn upload_slot_bytes(self) -> u64 {
-        /// For the task that uses it.
+        /// The memory of the task that uses the slot.
         const CALLER_BYTES: u64 = 32 * KIB;
         let thread_bytes = if self == StoreKind::File { THREAD_BYTES } else { 0 };
         self.limits().upload_bytes + thread_bytes + CALLER_BYTES

@@ -183,13 +183,13 @@ impl Store {
         error
     }
 
-    /// Writes an object. It is durable when this returns, and is never visible in part. After a failure or a crash,
+    /// Writes an object. It is durable when this returns, and is never partly visible. After a failure or a crash,
     /// [`Store::delete`] of the key removes all that the upload left.
     pub async fn upload(&self, key: &str, source: Source) -> Result<(), StoreError> {
         self.upload_in(None, key, source).await
     }
 
-    /// A slot for one more concurrent upload, if `pool` has the memory now and no other use needs it. Never for a
+    /// A slot for one more concurrent upload, if `pool` has the memory now and no other use needs it. Always `None` for a
     /// plug-in, whose uploads take the child's memory.
     pub fn borrow_upload_slot(&self, pool: &Budget) -> Option<UploadSlot> {
         let bytes = self.kind().upload_slot_bytes();
@@ -216,7 +216,7 @@ impl Store {
         Ok(self.run(key, Request::Size).await?.0)
     }
 
-    /// Deletes an object; a missing one is no error. Call [`crate::cache::Cache::invalidate`] too.
+    /// Deletes an object; a missing one is not an error. Call [`crate::cache::Cache::invalidate`] too.
     pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.run(key, Request::Delete).await.map(drop)
     }
@@ -261,7 +261,7 @@ impl Store {
     }
 }
 
-/// Hadoop's configuration files.
+/// Fuzzes the parser of Hadoop's configuration files.
 #[cfg(feature = "hdfs")]
 #[doc(hidden)]
 pub fn fuzz_hadoop_configuration(data: &[u8]) {

@@ -9,7 +9,8 @@ pub(super) const HADOOP_PREFIX: &str = "hdfs.conf.";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Value {
     Text,
-    /// Never shown. Options that give credentials are read from the environment only if none of them is set.
+    /// A value that is never shown. Options that give credentials are read from the environment only if none of
+    /// them is set.
     Secret,
     /// Identifies the client, or locates its credentials.
     Identity,
@@ -24,7 +25,7 @@ pub(super) struct StoreOption {
     pub(super) name: &'static str,
     pub(super) kinds: &'static [StoreKind],
     pub(super) value: Value,
-    /// The first one that is set applies.
+    /// The environment variables for this option. The first one that is set applies.
     pub(super) variables: &'static [&'static str],
 }
 
@@ -90,13 +91,13 @@ impl StoreOption {
         matches!(self.value, Secret | Identity)
     }
 
-    /// `value` with what may be left out of it.
+    /// Returns `value` with defaults filled in: `https://` for a token service without a scheme.
     pub(super) fn completed(&self, value: &str) -> String {
         let lacks_scheme = self.value == TokenService && !value.is_empty() && !value.contains("://");
         if lacks_scheme { format!("https://{value}") } else { value.to_string() }
     }
 
-    /// Why `value` cannot be used. It is not quoted: it may be a secret in the wrong place.
+    /// Checks `value`. The error does not quote it, because it may be a secret in the wrong place.
     pub(super) fn check(&self, value: &str) -> Result<(), String> {
         match self.value {
             _ if value.is_empty() => Err("must not be empty".to_string()),
@@ -112,7 +113,7 @@ impl StoreOption {
             _ if self.name == "s3.storage.class" && ARCHIVE_CLASSES.iter().any(|it| it.eq_ignore_ascii_case(value)) => {
                 Err("names a class whose objects cannot be read until they are restored: use GLACIER_IR or STANDARD_IA".to_string())
             }
-            // These go into HTTP headers and host names.
+            // These values go into HTTP headers and host names.
             _ if self.name != "gcs.credentials.json" && value.contains(char::is_control) => {
                 Err("must not contain control characters".to_string())
             }

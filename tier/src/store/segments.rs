@@ -65,7 +65,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Deletes all that there is of a segment. Call [`crate::cache::Cache::invalidate`] too.
+    /// Deletes all objects of a segment. Call [`crate::cache::Cache::invalidate`] too.
     pub async fn delete_segment(&self, described: &Described) -> Result<(), StoreError> {
         if let Some(plugin) = self.plugin() {
             return self.call(&self.0.deletes, described, |attempt| plugin.delete(described, attempt)).await;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::error::Failure;
 
-/// The root of a store, and what is known about its place.
+/// The root directory of a store, and its last known mount point.
 pub(super) struct Volume {
     pub(super) root: PathBuf,
     /// The deepest mount point that the root was seen on; `None` until it exists.
@@ -25,7 +25,7 @@ impl Volume {
         self.check_with(|path| fs::metadata(path).ok().filter(|it| it.is_dir()).map(|it| it.dev()))
     }
 
-    /// Device numbers change when a volume is mounted again, so only the place where they differ is remembered.
+    /// Device numbers change when a volume is mounted again, so only the mount point is remembered.
     fn check_with(&self, device_of: impl Fn(&Path) -> Option<u64>) -> Result<(), Failure> {
         let before = self.mount_point.lock().clone();
         let now = device_of(&self.root)

@@ -1,6 +1,6 @@
 //! Builds each service's client from the options, and chooses its credentials.
 //!
-//! Left alone, `object_store` ends its search for credentials at the instance metadata service. Here a client is built only
+//! By default, `object_store` ends its search for credentials at the instance metadata service. Here a client is built only
 //! with credentials that are complete, or when `instance.credentials.enable` is true.
 
 use object_store::RetryConfig;
@@ -24,7 +24,7 @@ pub(in crate::store) fn open(config: &StoreConfig) -> Result<Box<dyn Backend>, S
     }
 }
 
-/// The store retries whole requests itself.
+/// Disables the library's retries, because the store retries whole requests itself.
 fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
@@ -180,7 +180,7 @@ fn gcs(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
             require_opt_in(config, "rsm.config.gcs.credentials.path (GOOGLE_APPLICATION_CREDENTIALS)")?
         }
     }
-    // The parser's message may quote the key.
+    // Discard the parser's message, which may quote the key.
     let refuse =
         |_| "the credentials cannot be read as the JSON key of a service account or a user".to_string();
     Ok(Bucket::boxed(builder.with_http_connector(http(config, endpoint)?).build().map_err(refuse)?, config))

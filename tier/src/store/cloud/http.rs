@@ -32,16 +32,16 @@ use crate::store::backend::Source;
 use crate::store::config::StoreConfig;
 use crate::store::error::Failure;
 
-/// Of a connection's read buffer, and of what it queues for writing.
+/// The size of a connection's read buffer, and the limit on its queued writes.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Of the bodies that the library reads whole: a page of a listing, and any other.
+/// The limits on bodies that the library reads whole: a page of a listing, and any other document.
 const MAX_LISTING_BYTES: usize = 192 * 1024;
 const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
-/// Below the 20 s after which S3 closes an idle connection.
+/// The idle timeout of a connection, below the 20 s after which S3 closes an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Never read: it only gives a placeholder its length.
+/// These bytes are never read. They only give a placeholder body its length.
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
 /// One pool of connections, for the store and its token service.
@@ -124,7 +124,7 @@ impl HttpService for Http {
     }
 }
 
-/// With the whole chain of causes in its message.
+/// Converts an error, with its whole chain of causes in the message.
 fn http_error(error: &(dyn Error + 'static)) -> HttpError {
     let causes = std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string);
     HttpError::new_boxed(HttpErrorKind::Unknown, causes.collect::<Vec<_>>().join(": ").into())
@@ -153,7 +153,7 @@ impl Upload {
             .collect()
     }
 
-    /// The request's result, unless the source failed or was not what was sent.
+    /// Returns the request's result, or an error if the source failed or was not sent completely.
     pub(super) fn check(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         self.failure.lock().take().map_or(result, Err)?;
         match self.sent_bytes.load(Relaxed) {

@@ -32,7 +32,7 @@ const ARCHIVED_CODES: [&str; 3] = ["InvalidObjectState", "BlobArchived", "BlobBe
 
 struct Bucket<S> {
     client: S,
-    /// Empty, or ends with `/`.
+    /// The prefix of all keys. It is empty or ends with `/`.
     prefix: String,
     attributes: Attributes,
 }
@@ -123,7 +123,7 @@ impl<S: ObjectStore + PaginatedListStore> Backend for Bucket<S> {
 
 fn failure(error: object_store::Error) -> Failure {
     let detail = error.to_string();
-    // The request's URL is long, and what follows it is the cause.
+    // Drop the request's long URL and keep the cause that follows it.
     let cause = detail.split_once("Error performing ").and_then(|(_, rest)| rest.split_once(" - "));
     let detail = cause.map_or(detail.as_str(), |(_, cause)| cause);
     // A missing bucket says nothing about the object.

@@ -10,18 +10,19 @@ use roxmltree::{Document, Node, ParsingOptions};
 
 use super::entities::left_after_expansion;
 
-/// Of all files and expanded entities together. Each file counts as at least [`MIN_FILE_BYTES`], which limits their number too.
+/// The limit on all files and expanded entities together. Each file counts as at least [`MIN_FILE_BYTES`], which limits their
+/// number too.
 const MAX_BYTES: usize = 2 << 20;
 const MIN_FILE_BYTES: usize = 8 << 10;
-/// Of elements and includes together.
+/// The nesting limit for elements and includes together.
 const MAX_DEPTH: usize = 32;
-/// Hadoop's limit for one value.
+/// Hadoop's limit on variable substitutions in one value.
 const MAX_SUBSTITUTIONS: usize = 20;
-/// Of all values that are read, with their variables.
+/// The limit on the total size of all values read, including their expanded variables.
 const MAX_EXPANDED_BYTES: usize = 2 * MAX_BYTES;
 
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
-/// Gives up to [`MAX_BYTES`] and one more of a file.
+/// Reads a file, up to [`MAX_BYTES`] plus one byte.
 type ReadFile<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
 /// Hadoop's properties, before their variables are expanded.
@@ -38,7 +39,7 @@ pub(super) fn trim(text: &str) -> &str {
 }
 
 impl<'a> Configuration<'a> {
-    /// Reads the two files of `dir`, each of which may be missing. Takes text from outside.
+    /// Reads the two files of `dir`, each of which may be missing. Input is untrusted.
     pub(super) fn load(dir: Option<&Path>, env: Environment<'a>) -> Result<Self, String> {
         let read = |path: &Path| {
             let mut bytes = Vec::new();
@@ -134,7 +135,7 @@ struct Loader<'a, 'b> {
 }
 
 impl Loader<'_, '_> {
-    /// `None` if the file does not exist.
+    /// Reads a file's text, or returns `None` if the file does not exist.
     fn text(&mut self, path: &Path) -> Result<Option<String>, String> {
         let bytes = match (self.read)(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -146,7 +147,7 @@ impl Loader<'_, '_> {
         Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Returns whether the file exists.
+    /// Loads the properties of a file, and returns whether it exists.
     fn file(&mut self, path: &Path, depth: usize) -> Result<bool, String> {
         let Some(text) = self.text(path)? else { return Ok(false) };
         let refuse = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
@@ -190,7 +191,7 @@ impl Loader<'_, '_> {
         let mut children = element.children().filter(Node::is_element);
         match (element.tag_name().name(), element.attribute("href")) {
             ("property", _) => self.property(element),
-            // Also from an included file, a relative name is in the configuration directory.
+            // A relative name is resolved against the configuration directory, even in an included file.
             ("include", Some(href)) => {
                 if !self.file(&local_path(self.dir, href)?, depth + 1)? {
                     let fallback =
@@ -235,7 +236,7 @@ fn local_path(dir: &Path, reference: &str) -> Result<PathBuf, String> {
     })
 }
 
-/// `core-site.xml`, and after a zero byte the text of every other file.
+/// Fuzzes the loader. `data` is `core-site.xml`, then a zero byte, then the text of every other file.
 pub(in crate::store) fn fuzz(data: &[u8]) {
     let mut files = data.splitn(2, |byte| *byte == 0);
     let (first, other) = (files.next(), files.next());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 const MAX_DECLARATIONS: usize = 256;
-/// The parser's limit.
+/// The XML parser's limit on nested entities.
 const MAX_DEPTH: usize = 10;
 
 /// The texts of each name. A declaration in a comment counts too, so there can be several.

@@ -29,7 +29,7 @@ use super::error::{ErrorKind, Failure};
 use super::file::PARTIAL_SUFFIX;
 
 const READ_RANGE_BYTES: u64 = 512 << 10;
-/// Unacknowledged bytes of an upload. Each acknowledgement costs the DataNodes a sync.
+/// The most unacknowledged bytes of an upload. Each acknowledgement costs the DataNodes a sync.
 const WRITE_WINDOW_BYTES: u64 = 3 << 20;
 /// After this long without an acknowledgement the library ends a pipeline.
 const PIPELINE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -174,7 +174,7 @@ fn failure(error: HdfsError) -> Failure {
         HdfsError::DataTransferError(why) if why.starts_with("All DataNodes failed") => {
             Failure::unavailable("no DataNode delivered the block")
         }
-        // `Display` omits the cause.
+        // Use `Debug`, because `Display` omits the cause.
         error => Failure::unavailable(format!("{error:?}")),
     }
 }

@@ -17,16 +17,16 @@ use crate::store::config::StoreConfig;
 use crate::store::error::Failure;
 
 pub(super) struct NameNodes {
-    /// With their addresses.
+    /// The address and the client of each NameNode.
     clients: Vec<(String, Client)>,
-    /// Where the next call begins.
+    /// The index of the NameNode that the next call tries first.
     first: AtomicUsize,
-    /// Below the timeout of a request. With the default of that, it is the 20 s of Hadoop's client.
+    /// The timeout for one NameNode. It is below the request timeout, and by default equals the 20 s of Hadoop's client.
     timeout: Duration,
 }
 
 impl NameNodes {
-    /// It connects at the first call.
+    /// Creates a client for each NameNode. A client connects at its first call.
     pub(super) fn new(config: &StoreConfig, settings: &Settings) -> Result<NameNodes, String> {
         if let Some(keytab) = config.get("hdfs.kerberos.keytab") {
             let path = keytab.strip_prefix("FILE:").unwrap_or(keytab);
@@ -70,7 +70,7 @@ impl NameNodes {
                 }
             };
             reasons.push(format!("{address}: {reason}"));
-            // Also if this call is cancelled before it succeeds.
+            // Advance now, so that the failover persists even if this call is cancelled before it succeeds.
             let _ = self.first.compare_exchange(index, (index + 1) % count, Relaxed, Relaxed);
             attempt.progress(STEP_BYTES);
         }
@@ -85,7 +85,7 @@ fn is_standby(error: &HdfsError) -> bool {
 
 fn client(config: &StoreConfig, settings: &Settings, address: &str) -> Result<Client, String> {
     let mut properties = settings.properties.clone();
-    // Under its name, because delegation tokens are issued for the name service.
+    // Configure the NameNode under the name service's name, because delegation tokens are issued for the name service.
     if let Some(name) = &settings.name_service {
         properties.insert(format!("dfs.ha.namenodes.{name}"), "only".to_owned());
         properties.insert(format!("dfs.namenode.rpc-address.{name}.only"), address.to_owned());
@@ -93,7 +93,7 @@ fn client(config: &StoreConfig, settings: &Settings, address: &str) -> Result<Cl
     properties.insert("dfs.client.failover.max.attempts".to_owned(), "0".to_owned());
     let mut builder = ClientBuilder::new()
         .with_url(format!("hdfs://{}", settings.name_service.as_deref().unwrap_or(address)))
-        // No directory, so that the library reads no file itself.
+        // Name no real directory, so that the library reads no file itself.
         .with_config_dir("/dev/null")
         .with_config(properties)
         .with_io_runtime(Handle::current());

@@ -13,13 +13,13 @@ const UMASK: &str = "fs.permissions.umask-mode";
 const DEFAULT_PORT: &str = ":8020";
 
 pub(super) struct Settings {
-    /// The name of the URL, if it is a name service.
+    /// The URL's host, if it is a name service.
     pub(super) name_service: Option<String>,
-    /// Each as `host:port`; at least one.
+    /// The NameNodes, each as `host:port`. There is at least one.
     pub(super) name_nodes: Vec<String>,
     pub(super) file_mode: u32,
     pub(super) uses_kerberos: bool,
-    /// Those that the library reads, in the only form that it understands.
+    /// The properties that the library reads, in the only form that it understands.
     pub(super) properties: BTreeMap<String, String>,
 }
 
@@ -36,7 +36,7 @@ impl Settings {
 
         let mut properties = BTreeMap::new();
         for name in hadoop.names() {
-            // `name_nodes.rs` fails over itself.
+            // Withhold the failover properties, because `name_nodes.rs` does the failover.
             let is_for_library = name.starts_with("dfs.client.") && !name.starts_with("dfs.client.failover.");
             if is_for_library || name == "dfs.data.transfer.protection" {
                 properties.extend(hadoop.get_trimmed(name)?.map(|value| (name.to_owned(), value)));

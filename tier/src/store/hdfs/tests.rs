@@ -129,7 +129,7 @@ fn seeded_case(seed: u64) -> Files {
     vec![("core-site.xml", body(true)), ("hdfs-site.xml", body(true)), ("part.xml", body(false))]
 }
 
-/// As `HadoopOracle.java`.
+/// Describes a configuration in the same format as `HadoopOracle.java`.
 fn describe(dir: &Path) -> String {
     let Ok(hadoop) = Configuration::load(Some(dir), &env) else { return "refused".to_owned() };
     let or_refused = |text: Option<String>| text.unwrap_or_else(|| "refused".to_owned());

@@ -38,11 +38,11 @@ const MIN_FAILURES: u32 = 3;
 pub struct PluginConfig {
     /// `remote.log.storage.manager.class.path`.
     pub class_path: String,
-    /// How long a call may make no progress, and how long calls may only fail.
+    /// How long a call may make no progress, or all calls may keep failing, before the child is restarted.
     pub timeout: Duration,
     /// `remote.log.metadata.custom.metadata.max.bytes`.
     pub max_custom_bytes: usize,
-    /// Where a crash may have left downloads of this broker, which are removed.
+    /// The directory from which to remove this broker's partial downloads after a crash.
     pub cache_dir: Option<PathBuf>,
     pub(super) class_name: String,
     broker_id: i32,
@@ -50,7 +50,7 @@ pub struct PluginConfig {
 }
 
 impl PluginConfig {
-    /// The properties of `launch` are those after `rsm.config.`.
+    /// Creates a configuration. The properties of `launch` are the `rsm.config.` properties without that prefix.
     pub fn new(class_name: String, broker_id: i32, launch: Launch) -> Self {
         let (class_path, timeout) = (String::new(), launch.timeout);
         Self { class_path, timeout, max_custom_bytes: 128, cache_dir: None, class_name, broker_id, launch }
@@ -64,12 +64,12 @@ pub(super) struct Plugin {
     pub(super) catalog: OnceLock<Catalog>,
     timeout: Duration,
     max_custom_bytes: usize,
-    /// A file of the cache has a name, with this beginning, while the child writes it.
+    /// The prefix of the temporary name that a cache file has while the child writes it.
     download_prefix: String,
     /// When the current run of failed calls began, and its length.
     failures: Mutex<Option<(Instant, u32)>>,
     running_copies: AtomicUsize,
-    /// Of copies and of reads.
+    /// The concurrency limits for copies and for reads.
     turns: [Turns; 2],
     threads: Handle,
 }
@@ -78,7 +78,7 @@ enum Call {
     Copy {
         size_bytes: u64,
     },
-    /// Its progress is any change of `target`. Any count of bytes but `expected` is a failure.
+    /// A read. Any change of `target` counts as progress, and a byte count other than `expected` is a failure.
     Read {
         target: Option<File>,
         expected: Option<u64>,
@@ -91,14 +91,14 @@ fn count_in(payload: &[u8]) -> Result<u64, Failure> {
 }
 
 impl Plugin {
-    /// Call it within the store's runtime.
+    /// Starts the plug-in's child process. Call it within the store's runtime.
     pub(super) fn start(config: PluginConfig) -> io::Result<Arc<Self>> {
         let PluginConfig { mut launch, class_name, class_path, broker_id, .. } = config;
         launch.arguments = vec![class_name, class_path, broker_id.to_string()];
         let download_prefix = format!(".weir-download-{broker_id}-");
         let entries = config.cache_dir.and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
         for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with(&download_prefix)) {
-            // It only takes space.
+            // A leftover download only wastes space, so a failure is ignored.
             let _ = std::fs::remove_file(entry.path());
         }
         Ok(Arc::new(Self {
@@ -156,7 +156,8 @@ impl Plugin {
         }
     }
 
-    /// A plug-in reports no sizes. An index is counted, and a log must have its last recorded byte.
+    /// Finds an object's size, which a plug-in does not report. An index is read and counted; for a log, the last
+    /// recorded byte must exist.
     async fn size(
         self: &Arc<Self>,
         described: &Described,
@@ -196,7 +197,7 @@ impl Plugin {
         Ok(Fetched { file, position: 0 })
     }
 
-    /// Returns the payload of the response. The call goes on if this future is dropped.
+    /// Calls the child and returns the payload of its response. The call continues if this future is dropped.
     async fn call(self: &Arc<Self>, body: Vec<u8>, call: Call, attempt: Attempt) -> Result<Vec<u8>, Failure> {
         let plugin = Arc::clone(self);
         let task = self.threads.spawn(async move {

@@ -13,7 +13,7 @@ use weir_storage::{LOG_SUFFIX, SealedSegment};
 use crate::layout::Part;
 use crate::metadata::{Described, SegmentState};
 
-/// As in Kafka, the plug-in gets the paths of the log's own files.
+/// The body of a copy call. As in Kafka, the plug-in gets the paths of the log's own files.
 pub(super) fn copy(
     described: &Described,
     sealed: &SealedSegment,
@@ -35,7 +35,7 @@ pub(super) fn copy(
     body
 }
 
-/// An index is always read from its start.
+/// The body of a read call. An index is always read from its start.
 pub(super) fn read(
     described: &Described,
     part: Part,

@@ -11,16 +11,16 @@ use crate::store::StoreKind;
 /// One halving is undone after this long without a failure.
 const RECOVER_AFTER: Duration = Duration::from_secs(3600);
 
-/// How often the number of calls is halved. Pure.
+/// Tracks how often the number of concurrent calls is halved. Time is an argument.
 #[derive(Default)]
 struct Halvings {
     seen_failures: u64,
-    /// Their number at the last failure, and its time.
+    /// The number of halvings at the last failure, and the time of that failure.
     latest: Option<(u32, Instant)>,
 }
 
 impl Halvings {
-    /// `failures` is the child's total. The result is at most `most`.
+    /// Returns the current number of halvings, at most `most`. `failures` is the child's total of memory failures.
     fn update(&mut self, failures: u64, most: u32, now: Instant) -> u32 {
         let left = self.latest.map_or(0, |(count, at)| {
             u64::from(count).saturating_sub((now - at).as_secs() / RECOVER_AFTER.as_secs())
@@ -43,7 +43,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Those of copies and of reads. They are separate, so that a long copy delays no reader.
+    /// The slots for copies and for reads. They are separate, so that a long copy delays no reader.
     pub(super) fn of_copies_and_reads() -> [Self; 2] {
         let limits = StoreKind::Plugin.limits();
         [("copies", limits.uploads), ("reads", limits.downloads)].map(|(what, count)| Self {
