@@ -22,15 +22,15 @@ pub(crate) const DENIAL_ID: u64 = u64::MAX - 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
-    /// It succeeded.
+    /// The call succeeded.
     Done,
-    /// It threw an exception.
+    /// The call threw an exception.
     Failed,
-    /// What it asked for does not exist.
+    /// The requested object does not exist.
     NotFound,
-    /// Its result exceeds a limit, and would again.
+    /// The result exceeds a limit, so a retry would fail too.
     TooLarge,
-    /// A file of weir could not be written.
+    /// The child could not write one of weir's local files.
     LocalFailure,
 }
 
@@ -40,7 +40,7 @@ pub enum Status {
 pub struct Response {
     /// How the call ended.
     pub status: Status,
-    /// The result or the message.
+    /// The call's result, or its error message.
     pub payload: Vec<u8>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn request(id: u64, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The next response and its id. Input is untrusted.
+/// Reads the next response and its id. Input is untrusted.
 pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response)> {
     let mut header = [0; 13];
     socket.read_exact(&mut header)?;
@@ -72,7 +72,7 @@ pub(crate) fn read_response(socket: &mut impl Read) -> io::Result<(u64, Response
     Ok((id, Response { status, payload }))
 }
 
-/// What a child writes to its socket.
+/// Fuzzes the parsers of what a child writes to its socket.
 #[doc(hidden)]
 pub fn fuzz_child_response(mut data: &[u8]) {
     while let Ok((_, response)) = read_response(&mut data) {

@@ -13,12 +13,13 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 
 use crate::{Denial, options};
 
-/// Built from `java/` by `build-jar.sh` and committed, so that building weir needs no JDK.
+/// The child's own classes. The jar is built from `java/` by `build-jar.sh` and committed, so that building weir needs
+/// no JDK.
 const JAR: &[u8] = include_bytes!("../host.jar");
 const MIB: u64 = 1 << 20;
-/// Classes, compiled code, thread stacks and the compilers' arenas.
+/// The JVM's memory for classes, compiled code, thread stacks and the compilers' arenas.
 const OVERHEAD_BYTES: u64 = 192 * MIB;
-/// Shorter values would be found in most messages by chance.
+/// Shorter secrets are not redacted, because they would match most messages by chance.
 const MIN_SECRET_BYTES: usize = 4;
 
 /// Both compilers stay enabled: only C2 uses the processor's instructions for AES, which TLS needs.
@@ -33,7 +34,7 @@ const OPTIONS: [&str; 9] = [
     "-Dlog4j2.configurationFile=classpath:weir/host/log4j2.properties",
     "-Dlog4j2.disable.jmx=true",
 ];
-/// Endings of the files that Kafka's scripts leave out of the class path.
+/// Suffixes of the files that Kafka's scripts leave out of the class path.
 const AUXILIARY_JARS: [&str; 6] =
     ["-test.jar", "-test-sources.jar", "-src.jar", "-scaladoc.jar", "-javadoc.jar", "jar.asc"];
 
@@ -57,7 +58,7 @@ impl Installation {
     /// Finds the runtime as Kafka's scripts do, and the jars in `libs` or `$KAFKA_HOME/libs`. It starts nothing.
     ///
     /// # Errors
-    /// Says which of the two is missing, and what to set.
+    /// The message says whether the runtime or the jars are missing, and what to set.
     pub fn find(libs: Option<&str>) -> Result<Self, String> {
         let libs = (libs
             .map(PathBuf::from)
@@ -104,7 +105,7 @@ pub enum Program {
 }
 
 impl Program {
-    /// Its name on the command line, in metrics and in `/health`.
+    /// The program's name on the command line, in metrics and in `/health`.
     pub fn id(self) -> &'static str {
         match self {
             Program::Controller => "controller_process",
@@ -128,13 +129,13 @@ impl fmt::Display for Program {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Launch {
-    /// What it does.
+    /// The program that the child runs.
     pub program: Program,
-    /// Its largest heap, and the property that sets it.
+    /// The child's maximum heap in bytes, and the property that sets it.
     pub heap: (u64, &'static str),
     /// Further options of the JVM.
     pub options: Vec<String>,
-    /// Whether it gets the agents and JMX settings of variables such as `JAVA_TOOL_OPTIONS`.
+    /// Whether the child inherits the agents and JMX settings of variables such as `JAVA_TOOL_OPTIONS`.
     pub inherits_agents: bool,
     /// Is called for each operation that a controller denies.
     pub on_denial: fn(&Denial<'_>),
@@ -142,9 +143,9 @@ pub struct Launch {
     pub arguments: Vec<String>,
     /// The program's properties. They go over the socket.
     pub properties: BTreeMap<String, String>,
-    /// Values that are removed from its messages.
+    /// Secret values to redact from the child's messages.
     pub secrets: Vec<String>,
-    /// How long it may take to start, and to send a heartbeat.
+    /// How long the child may take to start, and to send each heartbeat.
     pub timeout: Duration,
     installation: Installation,
 }
@@ -168,9 +169,9 @@ impl Launch {
 
     /// A child's message on one line, without secrets.
     pub fn redact(&self, message: &[u8]) -> String {
-        // Output is read by line.
+        // Output is read line by line, so redact each line of a secret separately.
         let mut lines = Vec::from_iter(self.secrets.iter().flat_map(|secret| secret.lines()).map(str::trim));
-        // One secret may contain another.
+        // Redact the longest first, because one secret may contain another.
         lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
         let hide = |message: String, secret: &str| message.replace(secret, "[hidden]");
         let message = String::from_utf8_lossy(message).into_owned();
@@ -178,7 +179,7 @@ impl Launch {
         message.replace(char::is_control, " ").trim().to_owned()
     }
 
-    /// The command, for which the jar is written to `dir`. The child dies with the thread that spawns it.
+    /// Builds the child's command and writes the jar to `dir`. The child dies with the thread that spawns it.
     pub(crate) fn command(&self, dir: &Path) -> io::Result<Command> {
         let jar = dir.join("host.jar");
         std::fs::write(&jar, JAR)?;
@@ -225,7 +226,8 @@ fn class_path_of(libs: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(names.into_iter().map(|(_, name)| libs.join(name)).collect())
 }
 
-/// A child also halts at the end of its socket, but not while it is stopped or collects garbage.
+/// Has the kernel kill the child when its parent dies. A child also exits when its socket closes, but cannot while it is
+/// stopped or collecting garbage.
 #[expect(unsafe_code, reason = "the signal can be set only between fork and exec")]
 fn end_with_parent(command: &mut Command) {
     // SAFETY: the closure makes one system call, and neither allocates nor locks.

@@ -2,9 +2,9 @@
 
 const COLLECTORS: [&str; 9] =
     ["Serial", "Parallel", "ParallelOld", "ParNew", "ConcMarkSweep", "G1", "Z", "Shenandoah", "Epsilon"];
-/// Beginnings of the options that load an agent or configure JMX.
+/// Prefixes of the options that load an agent or configure JMX.
 const AGENTS: [&str; 4] = ["-javaagent", "-agent", "-Xrun", "-Dcom.sun.management"];
-/// Beginnings of the options that size a JVM.
+/// Prefixes of the options that size a JVM.
 const SIZES: [&str; 10] = [
     "-Xmx",
     "-Xms",
@@ -47,7 +47,8 @@ pub fn is_agent_option(option: &str) -> bool {
     starts_with_any(option, &AGENTS)
 }
 
-/// `options` with exactly one collector, since a JVM refuses two: their last one, or the one that takes the least memory.
+/// `options` with exactly one collector, since a JVM refuses two: the last one listed, or else the one that uses the
+/// least memory.
 pub(crate) fn with_one_collector(options: &[String]) -> impl Iterator<Item = &str> {
     let options = options.iter().map(String::as_str);
     let collector = options.clone().rfind(|it| is_collector(it)).unwrap_or("-XX:+UseSerialGC");

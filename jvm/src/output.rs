@@ -12,7 +12,7 @@ const MAX_LINE_BYTES: u64 = 4096;
 const LINES_PER_PERIOD: u64 = 200;
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Reads until the output ends. `last` keeps the latest line that is no frame of a stack trace.
+/// Reads until the output ends. `last` keeps the latest line that is not a frame of a stack trace.
 pub(crate) fn forward(output: impl Read, launch: &Launch, last: &Mutex<String>) {
     let (mut output, process) = (BufReader::new(output), launch.program.id());
     let (mut since, mut count) = (Instant::now(), 0_u64);

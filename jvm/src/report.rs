@@ -9,7 +9,7 @@ const MAX_NAME_BYTES: usize = 128;
 pub struct Metrics(Arc<str>);
 
 impl Metrics {
-    /// Input is untrusted.
+    /// Wraps a metrics payload from the child. Input is untrusted.
     pub(crate) fn new(payload: &[u8]) -> Self {
         Self(std::str::from_utf8(payload).unwrap_or_default().into())
     }
@@ -38,15 +38,15 @@ fn parse_series(line: &str) -> Option<(&str, &str, f64)> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Denial<'a> {
-    /// Such as `User:bob`.
+    /// The client's principal, such as `User:bob`.
     pub principal: &'a str,
     /// The client's address.
     pub host: &'a str,
-    /// Such as `CreateTopics`.
+    /// The request's API, such as `CreateTopics`.
     pub api: &'a str,
-    /// Such as `Create`.
+    /// The ACL operation, such as `Create`.
     pub operation: &'a str,
-    /// Such as `Topic`.
+    /// The ACL resource type, such as `Topic`.
     pub resource_type: &'a str,
     /// The resource's name.
     pub resource: &'a str,

@@ -17,14 +17,14 @@ pub struct Session {
     pub(crate) socket: UnixStream,
     writing: Mutex<()>,
     calls: Mutex<Calls>,
-    /// Why weir ended it.
+    /// The reason why weir ended the child.
     pub(crate) verdict: OnceLock<String>,
 }
 
 #[derive(Debug, Default)]
 struct Calls {
     last_id: u64,
-    /// Callers limit their number.
+    /// The calls that await a response, by id. The callers limit their number.
     pending: BTreeMap<u64, oneshot::Sender<Response>>,
     /// Why the process is gone.
     ended: Option<String>,
@@ -35,10 +35,11 @@ impl Session {
         Self { socket, writing: Mutex::default(), calls: Mutex::default(), verdict: OnceLock::new() }
     }
 
-    /// Returns once the child has responded or is gone, so that nothing of the call runs any more.
+    /// Sends a request and waits until the child has responded or exited, so that no part of the call is
+    /// still running.
     ///
     /// # Errors
-    /// Why the child is gone.
+    /// The reason why the child has exited.
     pub async fn call(&self, body: &[u8]) -> Result<Response, String> {
         let (sender, response) = oneshot::channel();
         let id = {
@@ -60,13 +61,14 @@ impl Session {
         self.close();
     }
 
-    /// Ends the supervisor's read.
+    /// Shuts down the socket for reading, which wakes the supervisor.
     pub(crate) fn close(&self) {
         // It fails only if the socket is closed already.
         let _ = self.socket.shutdown(Shutdown::Read);
     }
 
-    /// One thread of the child does nothing but read, so this waits only for a child that is stuck.
+    /// Writes a request. One thread of the child does nothing but read, so this waits only for a child that
+    /// is stuck.
     pub(crate) fn send(&self, id: u64, body: &[u8]) {
         let _alone = self.writing.lock();
         if (&self.socket).write_all(&frame::request(id, body)).is_err() {
@@ -81,7 +83,7 @@ impl Session {
         }
     }
 
-    /// Call it once the process is gone.
+    /// Fails all pending and future calls. Call it once the process has exited.
     pub(crate) fn fail_calls(&self, reason: &str) {
         *self.calls.lock() = Calls { ended: Some(reason.to_owned()), ..Calls::default() };
     }

@@ -28,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The exit code of `-XX:+ExitOnOutOfMemoryError` and of `Parent.java`. Another thread may print after the error.
 const OUT_OF_MEMORY_CODE: i32 = 3;
-/// Older metrics are those of a child that hangs.
+/// Metrics older than this come from a hung child and are not reported.
 const METRICS_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Keeps a child running until it is stopped or dropped.
@@ -41,15 +41,15 @@ pub struct Supervisor {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Health {
-    /// Why it is down, or was restarted a short time ago.
+    /// Why the child is down, or was restarted recently.
     pub problem: Option<String>,
-    /// How often it has ended without being stopped.
+    /// How often the child has exited without being stopped.
     pub failures: u64,
-    /// How often that was for lack of memory.
+    /// How many of those failures were for lack of memory.
     pub memory_failures: u64,
     /// How many operations a controller has denied.
     pub denials: u64,
-    /// Its anonymous memory, at most a second ago.
+    /// The child's anonymous memory, measured at most a second ago.
     pub memory_bytes: u64,
 }
 
@@ -79,7 +79,7 @@ impl State {
 }
 
 impl Supervisor {
-    /// What it takes in this process: two threads and their buffers.
+    /// The memory that a supervisor uses in this process: two threads and their buffers.
     pub const MEMORY_BYTES: u64 = 256 * 1024;
 
     /// Starts the child without waiting for it.
@@ -98,10 +98,10 @@ impl Supervisor {
         &self.shared.launch
     }
 
-    /// The running child. It waits only for the first startup.
+    /// The session with the running child. It waits only for the child's first startup.
     ///
     /// # Errors
-    /// Why none is running.
+    /// The reason why no child is running.
     pub async fn session(&self) -> Result<Arc<Session>, String> {
         let mut changes = self.shared.state.subscribe();
         let is_decided = |it: &State| it.ready_since.is_some() || it.failures > 0 || it.is_stopping;
@@ -177,7 +177,7 @@ impl Shared {
         }
     }
 
-    /// Runs one process to its end, and returns what became of it.
+    /// Runs one process until it exits, and returns a description of how it ended.
     fn run_once(self: &Arc<Self>) -> io::Result<String> {
         let private = PermissionsExt::from_mode(0o700);
         let jar_dir = tempfile::Builder::new().prefix("weir-jvm-").permissions(private).tempdir()?;
@@ -222,7 +222,7 @@ impl Shared {
             };
             match id {
                 START_ID if response.status == Status::Done => {
-                    // The JVM has the jar open, so even kill -9 leaves no file behind.
+                    // The JVM has the jar open, so delete it now. Then even kill -9 leaves no file behind.
                     starting = None;
                     tracing::info!(pid = child.id(), "{} has started", self.launch.program);
                     self.state.send_modify(|state| state.ready_since = Some(Instant::now()));
@@ -259,7 +259,8 @@ impl Shared {
         body
     }
 
-    /// The JVM limits its heap and its direct buffers, but not threads, classes or native libraries.
+    /// Fails if the child exceeds its memory limit. The JVM limits its heap and its direct buffers, but not
+    /// threads, classes or native libraries.
     fn check_memory(&self, child: &Child) -> Result<(), String> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
         let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
@@ -280,7 +281,7 @@ impl Shared {
     /// Ends the child and the processes that it started. Signals fail only for a process that is gone.
     fn end(&self, child: &mut Child, is_faulty: bool) -> io::Result<ExitStatus> {
         let pid = Pid::from_child(child);
-        // Not reaped yet, so that its id stays that of its group.
+        // Do not reap the child yet, so that its process group id cannot be reused.
         let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let has_exited = || !matches!(waitid(WaitId::Pid(pid), peek), Ok(None));
         if self.is_stopping() {
