@@ -4,11 +4,11 @@
 use crate::messages::{Kind, MESSAGES, MetadataRecord, RemoteLogMetadata};
 use crate::wire::{Counter, DecodeError, Reader, Sink, Uuid};
 
-/// What a message may cost while fuzzing. A refusal for lack of budget is tried again with ever more.
+/// The initial decode budget while fuzzing. A decode that exceeds its budget is retried with a larger one.
 const FIRST_BUDGET_BYTES: usize = 256;
 
-/// The first four bytes choose the message and its version: kind, api key or record type (big-endian; the position
-/// among its kind where there is none such), version above the first. The rest is the message.
+/// Fuzzes every message decoder. The first four bytes choose the message and its version: kind, api key or record type
+/// (big-endian; the position among its kind if no message has that key), version above the first. The rest is the message.
 /// What is read is written, read and written again, and must be the same then.
 pub fn fuzz_message(data: &[u8]) {
     let Some(([kind, key_high, key_low, version], body)) = data.split_first_chunk() else { return };
@@ -49,11 +49,11 @@ pub fn fuzz_message(data: &[u8]) {
     assert_eq!(first, second, "{} v{version}", info.name);
 }
 
-/// The value of a record in `__cluster_metadata` (first byte even) or `__remote_log_metadata` (odd).
+/// Fuzzes the value of a record in `__cluster_metadata` (first byte even) or `__remote_log_metadata` (odd).
 pub fn fuzz_record_frame(data: &[u8]) {
     let Some((which, value)) = data.split_first() else { return };
     let mut r = Reader::new(value, 1 << 20);
-    // Bytes are compared, for a number that is none does not equal itself.
+    // Compare the encoded bytes, because a NaN does not equal itself.
     let (mut first, mut second) = (Vec::new(), Vec::new());
     if which & 1 == 0 {
         let Ok((record, version)) = MetadataRecord::decode_framed(&mut r) else { return };
@@ -69,8 +69,8 @@ pub fn fuzz_record_frame(data: &[u8]) {
     assert_eq!(first, second);
 }
 
-/// Primitive reads in the order that the first half of the bytes selects, over the second half: no read may panic,
-/// move the reader when it is out of bytes, or spend more than its budget.
+/// Fuzzes the primitive reads. The first half of the bytes selects the reads, and the second half is their input. No read
+/// may panic, move the reader when it is out of bytes, or spend more than its budget.
 pub fn fuzz_reader(data: &[u8]) {
     let (program, body) = data.split_at(data.len() / 2);
     let mut r = Reader::new(body, 1024);
@@ -101,7 +101,7 @@ pub fn fuzz_reader(data: &[u8]) {
     }
 }
 
-/// The text form of a uuid.
+/// Fuzzes the parser of a UUID's text form.
 pub fn fuzz_uuid_text(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let Ok(uuid) = text.parse::<Uuid>() else { return };

@@ -85,7 +85,7 @@ impl<'a> Input<'a> {
         input
     }
 
-    /// The error of a failed read.
+    /// Returns the error of an earlier failed read, if any.
     #[inline]
     pub(super) fn check(&self) -> Result<(), BatchError> {
         self.failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))

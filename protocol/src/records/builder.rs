@@ -11,7 +11,7 @@ use super::varint::{MAX_VARINT_BYTES, MAX_VARLONG_BYTES, size_of_i32, size_of_i6
 use super::{BatchError, Codec, Compression, ControlRecordType};
 use crate::wire::Sink;
 
-/// A batch in the making.
+/// Builds one record batch.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     header: BatchHeader,
@@ -31,21 +31,21 @@ impl BatchBuilder {
         Self { header, compression, append_time_ms: None, records: Vec::new(), next_offset_delta: 0 }
     }
 
-    /// Offset of the first record.
+    /// Sets the offset of the first record.
     #[must_use]
     pub fn base_offset(mut self, base_offset: i64) -> Self {
         self.header.base_offset = base_offset;
         self
     }
 
-    /// Epoch of the leader that appends it.
+    /// Sets the epoch of the leader that appends the batch.
     #[must_use]
     pub fn partition_leader_epoch(mut self, epoch: i32) -> Self {
         self.header.partition_leader_epoch = epoch;
         self
     }
 
-    /// Idempotent producer: its id, epoch and the sequence of the first record.
+    /// Sets the idempotent producer's id and epoch, and the sequence number of the first record.
     #[must_use]
     pub fn producer(mut self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = producer_id;
@@ -54,21 +54,21 @@ impl BatchBuilder {
         self
     }
 
-    /// Part of a transaction.
+    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> Self {
         self.header.set_transactional(true);
         self
     }
 
-    /// A control batch: all records must be control records.
+    /// Marks the batch as a control batch. All its records must be control records.
     #[must_use]
     pub fn control(mut self) -> Self {
         self.header.set_control(true);
         self
     }
 
-    /// Timestamp type LogAppendTime with this append time.
+    /// Sets the timestamp type to LogAppendTime, with `now_ms` as the append time.
     #[must_use]
     pub fn log_append_time(mut self, now_ms: i64) -> Self {
         self.header.set_timestamp_type(TimestampType::LogAppendTime);
@@ -76,7 +76,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Records so far.
+    /// The number of records appended so far.
     #[must_use]
     pub fn record_count(&self) -> usize {
         self.header.record_count as usize
@@ -156,11 +156,12 @@ impl BatchBuilder {
         self.append(timestamp_ms, Some(&kind.key()), Some(value), &[])
     }
 
-    /// The whole batch, header and body, ready to be appended or sent. Without records it is an empty batch, which
-    /// only a log may hold.
+    /// Returns the whole batch, header and body, ready to be appended or sent. Without records it is an empty
+    /// batch, which only a log may hold.
     ///
     /// # Errors
-    /// [`BatchError::BatchTooLarge`] if compression makes it pass 2 GiB; [`BatchError::Compress`] without memory.
+    /// [`BatchError::BatchTooLarge`] if compression makes it pass 2 GiB; [`BatchError::Compress`] if the
+    /// compressor runs out of memory.
     pub fn build(&self) -> Result<Vec<u8>, BatchError> {
         let mut header = self.header;
         if let Some(append_time_ms) = self.append_time_ms {

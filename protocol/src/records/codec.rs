@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 use super::BatchError;
 
-/// A codec of the attributes' bits 0-2; Kafka calls it compression type.
+/// The compression codec in bits 0-2 of a batch's attributes. Kafka calls it the compression type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Codec {
-    /// Records are in the body as they are.
+    /// The records are not compressed.
     #[default]
     None,
-    /// RFC 1952.
+    /// Gzip (RFC 1952).
     Gzip,
     /// Snappy, raw or in the blocks of the xerial framing.
     Snappy,
@@ -45,7 +45,7 @@ impl Codec {
         Self::ALL.get(usize::from(id)).copied().ok_or(BatchError::UnknownCompression { id })
     }
 
-    /// Kafka's name for it, as in `compression.type`.
+    /// Kafka's name for the codec, as in `compression.type`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -79,7 +79,7 @@ impl FromStr for Codec {
     }
 }
 
-/// A name that is no codec of Kafka.
+/// The name is not one of Kafka's codecs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression codec {0:?}; use none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCodecName(pub String);
@@ -100,11 +100,11 @@ impl From<Codec> for Compression {
     }
 }
 
-/// What reading a compressed batch may cost. The defaults read what any client writes with default settings, zstd up
-/// to level 19.
+/// Limits on decompressing a batch. The defaults accept any client's default settings, and zstd levels up to 19 as
+/// well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InflateLimits {
-    /// Decompressed bytes of one batch. They are streamed, so this bounds time, not memory.
+    /// The most decompressed bytes of one batch. They are streamed, so this bounds time, not memory.
     pub max_inflated_bytes: u64,
     /// How far back a zstd match may reach, as the exponent of a power of two, 10 to 27. A frame may declare a larger
     /// window as long as it does not use it. Levels up to 9 use at most 22, level 19 uses 23, level 22 uses 27.

@@ -76,7 +76,7 @@ impl ControlRecordType {
         Ok(Self::from_id(id))
     }
 
-    /// The key, version 0.
+    /// Encodes the control record's key, in version 0.
     #[must_use]
     pub fn key(self) -> [u8; CONTROL_KEY_SIZE_BYTES] {
         let [high, low] = self.id().to_be_bytes();
@@ -92,7 +92,7 @@ fn two_i16(bytes: &[u8]) -> Option<(i16, i16)> {
 /// The value of an [`Abort`](ControlRecordType::Abort) or [`Commit`](ControlRecordType::Commit) record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndTxnMarker {
-    /// Epoch of the transaction coordinator that wrote it.
+    /// The epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
@@ -118,7 +118,7 @@ impl EndTxnMarker {
         Ok(Self { coordinator_epoch: i32::from_be_bytes([e0, e1, e2, e3]) })
     }
 
-    /// The value, version 0.
+    /// Encodes the marker as a control record's value, in version 0.
     #[must_use]
     pub fn value(self) -> [u8; 6] {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();

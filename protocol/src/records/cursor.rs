@@ -1,7 +1,7 @@
 //! Records of a batch one by one, as views, from a body in slices and in any codec.
 //!
-//! A record that is whole in a slice (or in the decompressed window) is borrowed from there; one that crosses a border
-//! is assembled in the scratch, up to the limit that the caller sets.
+//! A record that is whole in a slice (or in the decompressed window) is borrowed from there; one that spans two of them is
+//! assembled in the scratch, up to the limit that the caller sets.
 
 use std::io::IoSlice;
 
@@ -95,15 +95,15 @@ pub struct RecordCursor<'a, 's> {
     source: Source<'a, 's>,
     expected: u32,
     seen: u32,
-    /// Bytes of the last view, which are consumed when the next one is asked for.
+    /// The bytes of the last record returned, which are consumed when the next one is requested.
     pending: usize,
     max_record_bytes: usize,
 }
 
 impl<'a, 's> RecordCursor<'a, 's> {
-    /// A cursor before the first record. Input is untrusted; the CRC is not looked at.
+    /// A cursor before the first record. Input is untrusted; the CRC is not checked.
     ///
-    /// On top of what validation needs, a record that crosses a border holds up to twice `max_record_bytes` (while
+    /// On top of what validation needs, a record that spans slices or windows holds up to twice `max_record_bytes` (while
     /// its buffer grows). A record larger than that limit is an error even where it need not be assembled.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl<'a, 's> RecordCursor<'a, 's> {
     /// [`RecordCursor::new`] for any body.
     ///
     /// # Errors
-    /// As there.
+    /// As `RecordCursor::new`.
     pub fn from_body(
         header: &BatchHeader,
         body: Body<'a>,
@@ -237,7 +237,7 @@ impl<'a, 's> RecordCursor<'a, 's> {
         })
     }
 
-    /// The record's length and how many bytes that took.
+    /// Reads a record's length. Returns the length and the size of its varint.
     fn read_length(&mut self) -> Result<(usize, usize), BatchError> {
         let mut at = 0;
         if let Ok(size @ 0..) = read_i32(self.source.fill()?, &mut at) {
@@ -292,7 +292,7 @@ impl<'a, 's> RecordCursor<'a, 's> {
             };
             let step = missing.min(piece.len());
             if buffer.capacity() - buffer.len() < step {
-                // Doubles, but never beyond what the record needs.
+                // Double the buffer, but never beyond what the record needs.
                 let additional =
                     (size - buffer.len()).min(buffer.len().max(FIRST_RECORD_BUFFER_BYTES).max(step));
                 buffer.reserve_exact(additional);

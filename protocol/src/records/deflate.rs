@@ -1,7 +1,7 @@
 //! The writing side of the codecs: record bytes in, compressed pieces out to a sink, in bounded memory.
 //!
-//! The same pieces give the same output; of snappy and lz4 it depends on the bytes alone and not on their split.
-//! Formats are those of Kafka's own clients: gzip with a plain header, xerial snappy in 32 KiB blocks, LZ4 frames of independent 64 KiB blocks without
+//! The same pieces give the same output; for snappy and lz4 the output depends on the bytes alone and not on their split. Formats are those
+//! of Kafka's own clients: gzip with a plain header, xerial snappy in 32 KiB blocks, LZ4 frames of independent 64 KiB blocks without
 //! checksums, zstd frames with a window of at most 1 MiB.
 
 use crc_fast::{CrcAlgorithm, Digest};
@@ -12,10 +12,10 @@ use zstd::zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer, get_error_name, zst
 
 use super::{BatchError, Codec, Compression};
 
-/// Zstd levels up to this have small tables of their own accord.
+/// Zstd levels up to this have small tables by default.
 const SMALL_ZSTD_LEVEL: i32 = 3;
-/// Entries of the search tables above that level, as an exponent; 4 bytes each. The library's own would take up to
-/// 640 MiB at level 22.
+/// The size of the search tables above that level, as a power of two of 4-byte entries. The library's defaults would take up to 640 MiB at
+/// level 22.
 const ZSTD_TABLE_LOG: u32 = 18;
 /// Window of the zstd frames that we write, as an exponent: batches are rarely larger.
 const ZSTD_WINDOW_LOG: u32 = 20;

@@ -26,17 +26,17 @@ pub enum BatchError {
     /// The body given is not as long as the header declares.
     #[error("batch body is {found} bytes, the header declares {expected}")]
     BodyLength {
-        /// Bytes in the slices.
+        /// The size of the body that was given.
         found: u64,
-        /// Bytes by the header.
+        /// The body size that the header declares.
         expected: u64,
     },
     /// The stored CRC-32C does not match the bytes.
     #[error("stored crc {stored:#010x} differs from the computed {computed:#010x}")]
     Crc {
-        /// The header's field.
+        /// The CRC stored in the header.
         stored: u32,
-        /// What the bytes give.
+        /// The CRC computed from the bytes.
         computed: u32,
     },
     /// The codec bits of the attributes name no codec.
@@ -45,7 +45,7 @@ pub enum BatchError {
         /// Bits 0 to 2 of the attributes.
         id: u8,
     },
-    /// A header field that a client may not send so.
+    /// A header field has a value that a client may not send.
     #[error("{what}: {value}")]
     HeaderField {
         /// What is wrong, in words.
@@ -56,12 +56,12 @@ pub enum BatchError {
     /// The offset range of the header and its record count do not agree.
     #[error("last offset delta {last_offset_delta} does not match a record count of {record_count}")]
     OffsetRange {
-        /// The header's field.
+        /// The header's last offset delta.
         last_offset_delta: i32,
-        /// The header's field.
+        /// The header's record count.
         record_count: i32,
     },
-    /// A record's bytes make no sense.
+    /// A record is malformed.
     #[error("record {index}: {fault}")]
     Record {
         /// Position of the record in the batch, from 0.
@@ -74,13 +74,13 @@ pub enum BatchError {
     RecordCount {
         /// Whole records found.
         found: u32,
-        /// The header's count.
+        /// The header's record count.
         expected: i32,
     },
     /// Bytes follow the last record.
     #[error("{count} bytes or more follow the last record")]
     TrailingBytes {
-        /// How many were seen (the rest of a compressed stream is not decompressed to count it).
+        /// How many trailing bytes were seen (the rest of a compressed stream is not decompressed to count it).
         count: u64,
     },
     /// A record's offset delta is not the expected one.
@@ -96,9 +96,9 @@ pub enum BatchError {
     /// Records break the topic's rules (key, timestamp); the batch as a whole is refused.
     #[error("{total} of the batch's records were rejected, first: {first}", first = FirstOf(errors))]
     RecordsRefused {
-        /// The first of them, at most [`MAX_RECORD_ERRORS`](super::MAX_RECORD_ERRORS).
+        /// The first rejected records, at most [`MAX_RECORD_ERRORS`](super::MAX_RECORD_ERRORS).
         errors: Vec<RecordError>,
-        /// How many there were in all.
+        /// The total number of rejected records.
         total: u32,
     },
     /// The compressed stream is corrupt.
@@ -106,7 +106,7 @@ pub enum BatchError {
     Decompress {
         /// The codec's name.
         codec: super::Codec,
-        /// What is wrong with it.
+        /// What is wrong with the stream.
         detail: &'static str,
     },
     /// The compressed stream would need more memory than the limits grant.
@@ -114,7 +114,7 @@ pub enum BatchError {
     DecompressMemory {
         /// The codec's name.
         codec: super::Codec,
-        /// Which buffer: window, block.
+        /// The buffer that is too small, such as the window or the block.
         what: &'static str,
         /// Bytes that the stream asks for.
         needed: u64,
@@ -124,7 +124,7 @@ pub enum BatchError {
     /// The batch decompresses to more than `max_inflated_bytes`.
     #[error("batch decompresses to more than {limit} bytes")]
     InflatedTooLarge {
-        /// The limit it broke.
+        /// The limit in bytes that was exceeded.
         limit: u64,
     },
     /// One record is larger than a reader is willing to hold.
@@ -132,15 +132,15 @@ pub enum BatchError {
     RecordTooLarge {
         /// Position of the record in the batch, from 0.
         index: u32,
-        /// Its declared size.
+        /// The record's declared size.
         size_bytes: u64,
-        /// The limit it broke.
+        /// The limit in bytes that was exceeded.
         limit: u64,
     },
     /// A batch that is being built or recompressed outgrew what the format can express or the caller allows.
     #[error("batch would be larger than {limit} bytes")]
     BatchTooLarge {
-        /// The limit it broke.
+        /// The limit in bytes that was exceeded.
         limit: u64,
     },
     /// A compressor failed, which only lack of memory can cause.
@@ -170,9 +170,9 @@ pub enum BatchError {
 /// The classes of [`BatchError`] that a client must be able to tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchErrorKind {
-    /// The bytes are not what the sender meant (CRC, length): CORRUPT_MESSAGE, worth sending again.
+    /// The bytes were corrupted (CRC, length): CORRUPT_MESSAGE. A retry may succeed.
     Corrupt,
-    /// The sender meant it, but it is not a valid batch: INVALID_RECORD, not worth sending again.
+    /// The bytes are intact, but the batch is invalid: INVALID_RECORD. A retry fails too.
     InvalidRecord,
     /// Timestamps out of the topic's range: INVALID_TIMESTAMP.
     InvalidTimestamp,
@@ -180,9 +180,9 @@ pub enum BatchErrorKind {
     UnsupportedCompression,
     /// A magic we do not know: Kafka returns INVALID_RECORD to clients.
     UnsupportedMagic,
-    /// A limit was broken; smaller batches may pass: MESSAGE_TOO_LARGE (on which the Java producer splits the batch).
+    /// A limit was exceeded; smaller batches may pass: MESSAGE_TOO_LARGE (on which the Java producer splits the batch).
     TooLarge,
-    /// Not the sender's fault.
+    /// A local failure that is not the sender's fault.
     Internal,
 }
 
@@ -193,7 +193,7 @@ impl BatchError {
         match self {
             Self::BatchLength { .. } | Self::BodyLength { .. } | Self::Crc { .. } => BatchErrorKind::Corrupt,
             Self::Magic { .. } => BatchErrorKind::UnsupportedMagic,
-            // A window does not shrink with the batch, so that splitting it would not help.
+            // A window does not shrink with the batch, so splitting the batch would not help.
             Self::UnknownCompression { .. } | Self::DecompressMemory { .. } => {
                 BatchErrorKind::UnsupportedCompression
             }
@@ -201,7 +201,7 @@ impl BatchError {
                 BatchErrorKind::TooLarge
             }
             Self::RecordsRefused { errors, .. } => {
-                // One bad timestamp among them decides, as in Kafka's LogValidator.
+                // One invalid timestamp among the errors decides the kind, as in Kafka's LogValidator.
                 if errors.iter().any(|e| e.fault.is_timestamp()) {
                     BatchErrorKind::InvalidTimestamp
                 } else {
@@ -234,13 +234,13 @@ pub enum RecordFault {
     /// A varint does not end, or carries more bits than its type has.
     #[error("{field} is not a valid varint")]
     Varint {
-        /// Which field.
+        /// The field whose varint is invalid.
         field: Field,
     },
     /// A length below its lowest legal value (0, or -1 where null is allowed).
     #[error("{field} is {length}")]
     NegativeLength {
-        /// Which field.
+        /// The field whose length is invalid.
         field: Field,
         /// The value found.
         length: i32,
@@ -248,9 +248,9 @@ pub enum RecordFault {
     /// A field ends after the record that holds it.
     #[error("{field} needs {needed} bytes, the record has only {left} left")]
     PastEnd {
-        /// Which field.
+        /// The field that extends past the record.
         field: Field,
-        /// Bytes it needs.
+        /// The bytes that the field needs.
         needed: u64,
         /// Bytes that the record's declared length leaves.
         left: u64,
@@ -264,7 +264,7 @@ pub enum RecordFault {
     /// Bytes are left between the last header and the record's declared end.
     #[error("{left} bytes of the declared length are not used")]
     Leftover {
-        /// How many.
+        /// The number of unused bytes.
         left: u64,
     },
     /// A record of a compressed batch is larger than the topic allows.
@@ -272,13 +272,13 @@ pub enum RecordFault {
     TooLarge {
         /// The record's declared length.
         size_bytes: u64,
-        /// The limit it broke.
+        /// The limit in bytes that was exceeded.
         limit: u64,
     },
     /// Base timestamp or base offset plus delta leaves the range of an `i64`.
     #[error("{field} delta overflows")]
     Overflow {
-        /// Which field.
+        /// The field whose delta overflows.
         field: Field,
     },
 }
@@ -327,7 +327,7 @@ impl fmt::Display for Field {
 pub struct RecordError {
     /// Position of the record in the batch, from 0 (`BatchIndex` on the wire).
     pub batch_index: i32,
-    /// Why; its `Display` is the message for the wire.
+    /// Why the record was rejected. Its `Display` is the message for the wire.
     pub fault: RefusedBecause,
 }
 
@@ -343,9 +343,9 @@ pub enum RefusedBecause {
     TimestampOutOfRange {
         /// The record's timestamp in ms since the epoch (saturated if base plus delta overflows).
         timestamp: i64,
-        /// Earliest accepted.
+        /// The earliest accepted timestamp.
         earliest: i64,
-        /// Latest accepted.
+        /// The latest accepted timestamp.
         latest: i64,
     },
 }

@@ -8,18 +8,18 @@ use super::{
     find_offset_by_timestamp, recompress, validate, working_memory_bytes,
 };
 
-/// What fuzzing allows a batch to cost.
+/// The decompression limits used while fuzzing.
 pub const FUZZ_LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: 4 << 20,
     max_zstd_window_log: 20,
     max_snappy_history_bytes: 256 << 10,
 };
 
-/// A batch as a client might send it: `data` is header and body. Length, CRC, count and offsets of the header are
-/// set right, so that the walk and the decompressors see the body. Nothing may panic, and all readers must agree.
+/// Fuzzes a batch as a client might send it: `data` is header and body. Length, CRC, count and offsets of the header are
+/// corrected, so that the walk and the decompressors see the body. Nothing may panic, and all readers must agree.
 pub fn fuzz_record_batch(data: &[u8]) {
     let Some((front, body)) = data.split_first_chunk::<HEADER_SIZE_BYTES>() else { return };
-    // As it came first: header errors.
+    // First parse the header unmodified, to exercise its errors.
     let _ = BatchHeader::parse(front);
     let mut bytes = *front;
     bytes[16] = 2;
@@ -70,7 +70,7 @@ pub fn fuzz_record_batch(data: &[u8]) {
             assert_eq!(records, summary.record_count);
         }
         if records > 0 {
-            // What clients stamped before "none" counts as none; a time of the broker's is what it is.
+            // A producer's timestamp below `NO_TIMESTAMP` counts as none. A log append time is taken as it is.
             let largest = match header.timestamp_type() {
                 TimestampType::CreateTime => newest.max(NO_TIMESTAMP),
                 TimestampType::LogAppendTime => newest,
@@ -119,7 +119,7 @@ fn compare_reader_with_slices(header: &BatchHeader, body: &[u8]) {
     );
 }
 
-/// Key and value of a control record, the key's length in the first byte.
+/// Fuzzes the key and value of a control record. The first byte is the key's length.
 pub fn fuzz_control_record(data: &[u8]) {
     let Some((&length, rest)) = data.split_first() else { return };
     let (key, value) = rest.split_at(usize::from(length).min(rest.len()));

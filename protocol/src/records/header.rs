@@ -14,15 +14,15 @@ pub const LOG_OVERHEAD_BYTES: usize = 12;
 pub const MAGIC_V2: i8 = 2;
 /// Position of the magic byte in a batch of any magic.
 pub const MAGIC_POSITION: usize = 16;
-/// "No timestamp".
+/// The timestamp value that means "no timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
-/// "No producer id".
+/// The producer id of a batch from a producer that is not idempotent.
 pub const NO_PRODUCER_ID: i64 = -1;
-/// "No producer epoch".
+/// The producer epoch of a batch without a producer id.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// "No sequence".
+/// The sequence number of a batch that has none.
 pub const NO_SEQUENCE: i32 = -1;
-/// "No partition leader epoch".
+/// The partition leader epoch of a batch that no leader has stamped.
 pub const NO_LEADER_EPOCH: i32 = -1;
 
 /// Header bytes that the CRC covers.
@@ -43,10 +43,10 @@ const DELETE_HORIZON_BIT: i16 = 0x40;
 /// Which clock a batch's timestamps come from (`message.timestamp.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimestampType {
-    /// The producer's.
+    /// Timestamps come from the producer's clock.
     #[default]
     CreateTime,
-    /// The broker's at the time of the append: `max_timestamp` holds for every record.
+    /// Timestamps come from the broker's clock at the append: `max_timestamp` applies to every record.
     LogAppendTime,
 }
 
@@ -59,7 +59,7 @@ pub struct BatchHeader {
     pub batch_length: i32,
     /// Epoch of the leader that appended the batch, -1 when a client sends it. Not covered by the CRC.
     pub partition_leader_epoch: i32,
-    /// Always 2.
+    /// The format version, which is always 2.
     pub magic: i8,
     /// CRC-32C of what follows.
     pub crc: u32,
@@ -71,9 +71,9 @@ pub struct BatchHeader {
     pub base_timestamp: i64,
     /// Largest timestamp in the batch, or the append time.
     pub max_timestamp: i64,
-    /// Idempotent or transactional producer, -1 if none.
+    /// The id of the idempotent or transactional producer, or -1 if none.
     pub producer_id: i64,
-    /// Its epoch, -1 if none.
+    /// The producer epoch, or -1 if none.
     pub producer_epoch: i16,
     /// Sequence of the first record, -1 if none.
     pub base_sequence: i32,
@@ -163,7 +163,7 @@ impl BatchHeader {
         out[CRC_COVERED_START..].copy_from_slice(&self.crc_covered_bytes());
     }
 
-    /// All 61 bytes.
+    /// Serializes the header into its 61 bytes.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; HEADER_SIZE_BYTES] {
         let mut out = [0; HEADER_SIZE_BYTES];
@@ -246,7 +246,7 @@ impl BatchHeader {
         self.attributes & CONTROL_BIT != 0
     }
 
-    /// Whether an idempotent producer wrote it.
+    /// Whether an idempotent producer wrote the batch.
     #[must_use]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id > NO_PRODUCER_ID

@@ -32,7 +32,7 @@ impl InPlaceCompressor {
         Self { compression, compressor: None, out: Vec::new(), out_bytes: compress_bound(body_bytes) }
     }
 
-    /// An upper bound in bytes of what it allocates.
+    /// An upper bound in bytes of the memory that the compressor allocates.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let high = if self.high_lz4_level().is_some() { HIGH_LZ4_BYTES } else { 0 };
@@ -46,7 +46,7 @@ impl InPlaceCompressor {
     /// unchanged, if that form does not fit in `buffer`.
     ///
     /// # Errors
-    /// [`BatchError::Compress`] without memory. The contents of `buffer` are then undefined.
+    /// [`BatchError::Compress`] if the compressor runs out of memory. The contents of `buffer` are then undefined.
     ///
     /// # Panics
     /// If `length` exceeds the buffer.

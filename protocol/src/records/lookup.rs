@@ -12,14 +12,14 @@ use super::{BatchError, Body, Field, InflateLimits, RecordFault};
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its timestamp, ms since the epoch.
+    /// The record's timestamp, in ms since the epoch.
     pub timestamp: i64,
 }
 
-/// The first record with a timestamp of at least `target_ms` and an offset of at least `from_offset`; `None` if the
-/// batch has none. Stops at the record it finds. Memory as in validation. Input is untrusted.
+/// The first record with a timestamp of at least `target_ms` and an offset of at least `from_offset`; `None` if the batch has
+/// none. Stops at the record it finds. It needs the same memory as validation. Input is untrusted.
 ///
 /// # Errors
 /// Corruption before the record.
@@ -53,7 +53,7 @@ impl Body<'_> {
     /// [`find_offset_by_timestamp`] for any body.
     ///
     /// # Errors
-    /// As there, or a failed read.
+    /// As the function `find_offset_by_timestamp`, or a failed read.
     pub fn find_offset_by_timestamp(
         self,
         header: &BatchHeader,
@@ -74,7 +74,7 @@ impl Body<'_> {
     /// [`find_offset_of_max_timestamp`] for any body.
     ///
     /// # Errors
-    /// As there, or a failed read.
+    /// As the function `find_offset_of_max_timestamp`, or a failed read.
     pub fn find_offset_of_max_timestamp(
         self,
         header: &BatchHeader,

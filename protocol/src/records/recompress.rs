@@ -11,18 +11,18 @@ use super::renumber::Renumber;
 use super::scratch::Scratch;
 use super::{BatchError, Body, Codec, Compression, InflateLimits};
 
-/// What becomes of a batch.
+/// How to rewrite a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rewrite {
-    /// The codec that it is written in.
+    /// The compression of the rewritten batch.
     pub to: Compression,
-    /// Whether the records get the offset deltas 0, 1, 2…: for a batch of which
+    /// Whether the records get the offset deltas 0, 1, 2…: needed for a batch with
     /// [`BatchSummary::offset_deltas_differ`](super::BatchSummary::offset_deltas_differ).
     pub renumbers: bool,
 }
 
 impl<C: Into<Compression>> From<C> for Rewrite {
-    /// Another codec, the records as they are.
+    /// Changes the codec and leaves the records unchanged.
     fn from(to: C) -> Self {
         Self { to: to.into(), renumbers: false }
     }
@@ -38,7 +38,7 @@ impl<C: Into<Compression>> From<C> for Rewrite {
 /// [`compressor_memory_bytes`](super::compressor_memory_bytes) of the output.
 ///
 /// # Errors
-/// The sink's, or corruption in the input, or a batch beyond 2 GiB.
+/// The sink's error, corruption in the input, or a batch larger than 2 GiB.
 pub fn recompress<E: From<BatchError>>(
     header: &BatchHeader,
     body: &[IoSlice<'_>],
@@ -54,7 +54,7 @@ impl Body<'_> {
     /// [`recompress`] for any body.
     ///
     /// # Errors
-    /// As there, or a failed read.
+    /// As the function `recompress`, or a failed read.
     pub fn recompress<E: From<BatchError>>(
         self,
         header: &BatchHeader,

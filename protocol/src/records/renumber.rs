@@ -9,7 +9,7 @@ use super::{BatchError, Field, RecordFault};
 /// Length, attributes, timestamp delta and offset delta in their longest form.
 const HEAD_BYTES: usize = 5 + 1 + 10 + 5;
 
-/// Where the stream stands.
+/// The state of renumbering between two pieces of the stream.
 #[derive(Debug, Default)]
 pub(super) struct Renumber {
     next: i32,
@@ -38,7 +38,7 @@ fn parse(head: &[u8]) -> Result<Head, VarintError> {
 }
 
 impl Renumber {
-    /// Takes the next bytes of the records, in any split, and gives `out` what stands in their place.
+    /// Takes the next bytes of the records, in any split, and passes the renumbered bytes to `out`.
     pub(super) fn feed<E: From<BatchError>>(
         &mut self,
         mut piece: &[u8],
@@ -89,7 +89,7 @@ impl Renumber {
         self.rest == 0 && self.head.is_empty()
     }
 
-    /// Validation lets no such record through.
+    /// The error for a malformed record, which validation has already ruled out.
     pub(super) fn fault(&self) -> BatchError {
         let fault = RecordFault::Varint { field: Field::Offset };
         BatchError::Record { index: u32::try_from(self.next).unwrap_or(0), fault }

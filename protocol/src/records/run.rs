@@ -9,7 +9,7 @@ use super::walk::{RecordMeta, skip_headers};
 
 /// No record of a run is larger: its length has at most two bytes.
 pub(super) const MAX_RUN_RECORD_BYTES: usize = (1 << 13) - 1;
-/// The varint -1: the length of what is null.
+/// The varint -1, which is the length of a null key or value.
 const NULL: u8 = 1;
 
 /// What the records of a run begin with after their size, in the low bytes of a word.
@@ -18,9 +18,9 @@ pub(super) struct Run {
     /// Attributes, timestamp delta and offset delta of the next record.
     front: u64,
     front_bytes: usize,
-    /// What raises the offset delta in `front` by one.
+    /// The amount to add to `front` to raise its offset delta by one.
     step: u64,
-    /// Records until the offset delta takes one more byte.
+    /// The number of records until the offset delta needs one more byte.
     most: u32,
     has_key: bool,
 }
@@ -42,8 +42,8 @@ impl Run {
         })
     }
 
-    /// Passes up to `most` records of the run at the beginning of `bytes`; returns their bytes and their number. Input is
-    /// untrusted.
+    /// Checks and skips up to `most` records of the run at the beginning of `bytes`. Returns their total size and their
+    /// number. Input is untrusted.
     #[inline(never)]
     pub(super) fn pass(mut self, bytes: &[u8], most: u32) -> (usize, u32) {
         let most = most.min(self.most);
@@ -74,7 +74,7 @@ impl Run {
     }
 }
 
-/// A varint that is not negative and of at most three bytes, and how many it has.
+/// Encodes a non-negative varint of at most three bytes. Returns the encoding and its size.
 #[inline]
 fn encoded(value: i64) -> Option<(u64, usize)> {
     let raw = u64::try_from(value).ok()? << 1;
@@ -87,7 +87,7 @@ fn encoded(value: i64) -> Option<(u64, usize)> {
     }
 }
 
-/// The bytes that a length of up to two bytes counts, and those after them; `None` for null, too.
+/// Splits `bytes` into a field with a length prefix of up to two bytes, and the rest. Also returns `None` for a null field.
 #[inline(always)]
 fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let raw = usize::from(u16::from_le_bytes(*bytes.first_chunk()?));
@@ -100,7 +100,7 @@ fn counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Whether `bytes` are a count of one byte and so many headers.
+/// Whether `bytes` are exactly a one-byte header count and that many headers.
 #[cold]
 fn are_headers(bytes: &[u8]) -> bool {
     let count = bytes.first().filter(|count| *count & 0x81 == 0);

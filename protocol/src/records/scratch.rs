@@ -24,10 +24,11 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// A retention that keeps the state of zstd at level 3 (2 MiB window) and of all other codecs' usual blocks.
+    /// A `retain_bytes` value that keeps the state of zstd at level 3 (2 MiB window) and of all other codecs' usual
+    /// blocks.
     pub const USUAL_RETAIN_BYTES: usize = 3 << 20;
 
-    /// Empty; allocates nothing yet. With `retain_bytes` of 0 nothing is kept between uses.
+    /// Creates an empty scratch without allocating. With `retain_bytes` of 0 nothing is kept between uses.
     #[must_use]
     pub fn new(retain_bytes: usize) -> Self {
         Self { retain_bytes, ..Self::default() }
@@ -80,7 +81,7 @@ impl Scratch {
             + self.gzip.as_ref().map_or(0, |_| inflate::state_bytes(Codec::Gzip))
     }
 
-    /// Frees everything if more than the retention is held.
+    /// Frees everything if more than `retain_bytes` is held.
     pub(super) fn settle(&mut self) {
         if self.held_bytes() > self.retain_bytes {
             *self = Self { limit_bytes: self.limit_bytes, ..Self::new(self.retain_bytes) };

@@ -4,7 +4,7 @@ use super::inflate::Source;
 use super::varint::{self, VarintError, read_i32, read_i64, write_i32, write_i64};
 use super::{BatchError, Field, RecordFault};
 
-/// Headers of a truncated record that are kept.
+/// The most headers that a truncated record keeps.
 const MAX_HEADERS: i32 = 1024;
 
 /// The real sizes of a record whose view was truncated.
@@ -13,7 +13,7 @@ const MAX_HEADERS: i32 = 1024;
 pub struct Truncated {
     /// Bytes of the key, the value, and the key and value of each header in the view; 0 for null.
     pub lengths: Vec<usize>,
-    /// Headers after those in the view.
+    /// The number of headers left out of the view.
     pub omitted_headers: u32,
 }
 

@@ -1,7 +1,7 @@
 //! Validates a batch before it is appended: the checks of Kafka's log validator for magic 2, in one pass.
 //!
-//! The work can be done while the bytes arrive ([`BatchValidator`]) or afterwards ([`validate`]). An uncompressed
-//! body is checked and summed in the same pass; a compressed one is summed as it arrives and decompressed at the end,
+//! The work can be done while the bytes arrive ([`BatchValidator`]) or afterwards ([`validate`]). An uncompressed body is
+//! validated and checksummed in the same pass; a compressed one is checksummed as it arrives and decompressed at the end,
 //! through a fixed window.
 
 use std::io::IoSlice;
@@ -49,7 +49,7 @@ pub struct ValidateOptions {
     pub timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`: how much newer than `now_ms` a record may be.
     pub timestamp_after_max_ms: i64,
-    /// What a compressed batch may cost.
+    /// The limits on decompressing the batch.
     pub limits: InflateLimits,
 }
 
@@ -73,14 +73,14 @@ impl Default for ValidateOptions {
 pub struct BatchSummary {
     /// The body's codec.
     pub codec: Codec,
-    /// Records in it.
+    /// The number of records in the batch.
     pub record_count: u32,
     /// Bytes of all records, decompressed.
     pub records_size_bytes: u64,
     /// Largest record timestamp ([`NO_TIMESTAMP`] if there is none); under LogAppendTime the header's.
     pub max_timestamp: i64,
-    /// Offset delta of the first record that has it. Time indexes use the batch's last offset instead (as Kafka 4.x:
-    /// an index entry must not be lower than any offset with that timestamp in the batch).
+    /// Offset delta of the first record with the largest timestamp. Time indexes use the batch's last offset instead (as
+    /// Kafka 4.x: an index entry must not be lower than any offset with that timestamp in the batch).
     pub offset_delta_of_max_timestamp: i32,
     /// Whether the header has another `max_timestamp`: it must then be corrected before the append
     /// ([`BatchHeader::correct_max_timestamp`]), as Kafka does.
@@ -109,7 +109,7 @@ pub fn validate(
     validator.finish(body, scratch)
 }
 
-/// Bytes of records that are decompressed and walked within a few milliseconds, however small they are.
+/// Bytes of records that are decompressed and walked within a few milliseconds, however small the records are.
 pub const SHORT_INFLATED_BYTES: u64 = 4 << 20;
 
 /// Validation of one batch while its body arrives.
@@ -131,8 +131,8 @@ impl BatchValidator {
     /// Checks the header; the body follows.
     ///
     /// # Errors
-    /// What is wrong with the header. Most of these hold only if the CRC is right, which cannot be known yet; they
-    /// cost the sender nothing but this batch either way.
+    /// What is wrong with the header. The CRC is not known yet, so the cause may also be corruption. Either way only this
+    /// batch is rejected.
     pub fn new(header: &BatchHeader, options: &ValidateOptions) -> Result<Self, BatchError> {
         let codec = header.compression()?;
         check_header(header, options.origin)?;
@@ -187,7 +187,7 @@ impl BatchValidator {
         self.finish_with(body, scratch, |rest| rest())
     }
 
-    /// As [`BatchValidator::finish`], where a small body may decompress for seconds: what is left to do after the first
+    /// As [`BatchValidator::finish`], but since a small body may take seconds to decompress, the work after the first
     /// [`SHORT_INFLATED_BYTES`] is handed to `run_long`, which must run it.
     ///
     /// # Errors
@@ -248,7 +248,7 @@ impl BatchValidator {
         Ok(self.checks.summary(&self.header, self.codec, records_size_bytes))
     }
 
-    /// Decompresses and walks until about `until` bytes have come out; whether that was all.
+    /// Decompresses and walks until about `until` bytes are decompressed. Returns whether the body has ended.
     fn walk_inflated(&mut self, source: &mut Source<'_, '_>, until: u64) -> Result<bool, BatchError> {
         while source.inflated_bytes() < until {
             let piece = source.fill()?;
@@ -340,18 +340,18 @@ fn accepted_range(now_ms: i64, before_max_ms: i64, after_max_ms: i64) -> (i64, i
 #[derive(Debug, Clone)]
 struct Checks {
     consecutive: bool,
-    /// Consecutive, but another delta is no error.
+    /// Offset deltas should be consecutive, but a deviation is reported instead of rejected.
     tolerant: bool,
     offset_deltas_differ: bool,
     last_offset_delta: i32,
-    /// Consecutive: the delta expected next. Otherwise: the smallest legal one.
+    /// The next expected offset delta if `consecutive`, and otherwise the smallest legal one.
     next_offset_delta: i64,
     key_required: bool,
     base_timestamp: i64,
-    /// Timestamp deltas in here need no closer look.
+    /// The range of timestamp deltas that need no further check.
     delta_range: std::ops::RangeInclusive<i64>,
     now_ms: i64,
-    /// None: timestamps are not limited, only their sums must not overflow.
+    /// With `None`, timestamps are not limited, only their sums must not overflow.
     timestamp_limits_ms: Option<(i64, i64)>,
     max_delta: i64,
     max_delta_at: i32,
@@ -439,7 +439,7 @@ impl Checks {
             // An empty batch keeps the maximum that it had with records.
             (header.max_timestamp, header.last_offset_delta)
         } else {
-            // Times below "none" count as none, as in Kafka.
+            // Timestamps below `NO_TIMESTAMP` count as none, as in Kafka.
             let largest = self.base_timestamp.saturating_add(self.max_delta);
             (largest.max(NO_TIMESTAMP), self.max_delta_at)
         };
@@ -485,7 +485,8 @@ impl Visitor for Checks {
     }
 
     fn may_pass(&self, last: RecordMeta) -> u32 {
-        // The run after a refused record is refused too, one by one.
+        // After an error or an unexpected offset delta, the fast path is off, so that each record is checked and
+        // reported.
         if self.error_count > 0 || self.offset_deltas_differ {
             return 0;
         }

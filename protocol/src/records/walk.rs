@@ -1,9 +1,9 @@
 //! Walks record bytes that arrive in pieces. Every length is checked, and nothing is copied or kept.
 //!
-//! A record that is whole within a piece is parsed in place ([`parse_record`]); one that crosses a border goes
-//! through a state machine byte by byte, except that keys and values are skipped in one step. Both give the same
-//! errors for the same bytes, whatever the split (tested). Records that have nothing new for the visitor are checked
-//! without it ([`super::run`]).
+//! A record that is whole within a piece is parsed in place ([`parse_record`]); one that spans pieces goes through a
+//! state machine byte by byte, except that keys and values are skipped in one step. Both give the same errors for
+//! the same bytes, whatever the split (tested). Records that have nothing new for the visitor are checked without it
+//! ([`super::run`]).
 
 use std::ops::ControlFlow;
 
@@ -25,12 +25,12 @@ pub(super) trait Visitor {
     /// Called once a record was found well-formed. `Break` ends the walk without an error.
     fn record(&mut self, meta: RecordMeta) -> Result<ControlFlow<()>, BatchError>;
 
-    /// How many records of the [`Run`] after `last`, which it has just seen, it only needs to count.
+    /// How many records of the [`Run`] after `last` the visitor only needs to count, not to see.
     fn may_pass(&self, _last: RecordMeta) -> u32 {
         0
     }
 
-    /// So many of those were well-formed, and are not shown.
+    /// Reports that `count` records of a run were well-formed and were skipped.
     fn passed(&mut self, _count: u32) {}
 }
 
@@ -40,10 +40,10 @@ pub(super) struct ParsedRecord {
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) key_at: usize,
-    /// -1 for null.
+    /// The key's length, or -1 for null.
     pub(super) key_length: i32,
     pub(super) value_at: usize,
-    /// -1 for null.
+    /// The value's length, or -1 for null.
     pub(super) value_length: i32,
     pub(super) header_count: u32,
     pub(super) headers_at: usize,
@@ -171,8 +171,9 @@ fn word_at(piece: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*piece.get(at..)?.first_chunk()?))
 }
 
-/// The usual record: short varints, whole in the piece with some bytes after it, well-formed. `None` says nothing
-/// but that [`exact_record`] must have a look. Two or three fields are taken from each word that is read.
+/// The fast path for a typical record: well-formed, with short varints, and whole in the piece with some bytes after
+/// it. `None` only means that [`exact_record`] must decide. Two or three fields are taken from each word that is
+/// read.
 #[inline(always)]
 fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, RecordMeta)> {
     let mut word = word_at(piece, at)?;
@@ -205,7 +206,7 @@ fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, Recor
         }
         at = skip_headers(piece.get(..end)?, at, header_count).ok()?;
     }
-    // `at` only grew, so that nothing passed the end if it stands there now.
+    // `at` only increases, so if it equals `end` now, no field extended past the end.
     if at != end || key_length < -1 || value_length < -1 {
         return None;
     }
@@ -213,7 +214,7 @@ fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, Recor
     Some((end, RecordMeta { index, offset_delta, timestamp_delta, has_key: key_length >= 0 }))
 }
 
-/// Any record; `None` if it is not whole in the piece.
+/// Parses any record, or returns `None` if it is not whole in the piece.
 #[cold]
 fn exact_record(piece: &[u8], mut at: usize, index: u32) -> Result<Option<(usize, RecordMeta)>, RecordFault> {
     let size = match read_i32(piece, &mut at) {
@@ -229,7 +230,7 @@ fn exact_record(piece: &[u8], mut at: usize, index: u32) -> Result<Option<(usize
     Ok(Some((at + size, RecordMeta { index, offset_delta, timestamp_delta, has_key: key_length >= 0 })))
 }
 
-/// Where a record that crosses a border has got to.
+/// The field being read in a record that spans pieces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Length,
@@ -287,7 +288,7 @@ impl Walk {
         }
     }
 
-    /// Walks the next piece. Returns `false` once the visitor has broken off; later pieces are then ignored.
+    /// Walks the next piece. Returns `false` once the visitor has stopped the walk; later pieces are then ignored.
     pub(super) fn feed<V: Visitor>(&mut self, piece: &[u8], visitor: &mut V) -> Result<bool, BatchError> {
         let mut at = 0;
         while at < piece.len() && !self.stopped {
@@ -302,7 +303,7 @@ impl Walk {
         Ok(!self.stopped)
     }
 
-    /// Ends the walk: all records must have been seen, unless the visitor broke off.
+    /// Ends the walk: all records must have been seen, unless the visitor stopped it.
     pub(super) fn finish(&self) -> Result<(), BatchError> {
         if self.stopped {
             return Ok(());
@@ -337,7 +338,7 @@ impl Walk {
         BatchError::TrailingBytes { count: count as u64 }
     }
 
-    /// Parses the records that are whole in `piece` from `at` on; returns the start of the first one that does not.
+    /// Parses the records that are whole in `piece` from `at` on; returns the start of the first one that is not.
     #[inline]
     fn whole_records<V: Visitor>(
         &mut self,
@@ -369,7 +370,7 @@ impl Walk {
                 self.stopped = true;
                 break;
             }
-            // Where each record has a time of its own, no run is looked for.
+            // Look for a run only if this record has the same timestamp as the previous one.
             if std::mem::replace(&mut timestamp_delta, meta.timestamp_delta) == meta.timestamp_delta
                 && self.max_record_bytes >= MAX_RUN_RECORD_BYTES
                 && let most @ 1.. = visitor.may_pass(meta).min(self.expected - seen)
@@ -385,7 +386,7 @@ impl Walk {
         Ok(at)
     }
 
-    /// Goes on with the record that crosses a border, until it or the piece ends.
+    /// Continues the record that spans pieces, until the record or the piece ends.
     fn bytewise<V: Visitor>(
         &mut self,
         piece: &[u8],

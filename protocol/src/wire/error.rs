@@ -11,7 +11,7 @@ pub enum DecodeError {
     Truncated {
         /// Where the value starts.
         at: usize,
-        /// Bytes it needs.
+        /// The bytes that the value needs.
         needed: u64,
         /// Bytes that are left.
         available: usize,
@@ -27,7 +27,7 @@ pub enum DecodeError {
     /// A length or count is negative (and not the -1 of null) or above 2^31-1.
     #[error("length {length} at byte {at} is out of range")]
     BadLength {
-        /// Where the length stands.
+        /// The position of the length field.
         at: usize,
         /// The length as read.
         length: i64,
@@ -35,13 +35,13 @@ pub enum DecodeError {
     /// Null where the version has no null.
     #[error("null at byte {at} in a field that is not nullable")]
     UnexpectedNull {
-        /// Where the length stands.
+        /// The position of the length field.
         at: usize,
     },
     /// A string is longer than Kafka's limit.
     #[error("string of {length} bytes at byte {at}, the limit is {limit}")]
     StringTooLong {
-        /// Where the length stands.
+        /// The position of the length field.
         at: usize,
         /// The string's length in bytes (after replacement of malformed UTF-8).
         length: usize,
@@ -51,11 +51,11 @@ pub enum DecodeError {
     /// Tags are not in ascending order, or one occurs twice.
     #[error("tag {tag} at byte {at} follows tag {previous}")]
     TagOrder {
-        /// Where the tag stands.
+        /// The position of the tag.
         at: usize,
         /// The tag.
         tag: u32,
-        /// The tag before it.
+        /// The preceding tag.
         previous: u32,
     },
     /// A tagged field's value is shorter or longer than its declared size, or that reaches beyond the frame.
@@ -65,7 +65,7 @@ pub enum DecodeError {
         at: usize,
         /// The tag.
         tag: u32,
-        /// Its declared size.
+        /// The value's declared size.
         declared: usize,
     },
     /// A known tag in a version that does not have it.
@@ -84,19 +84,19 @@ pub enum DecodeError {
         /// Bytes that are left.
         count: usize,
     },
-    /// We do not have this version of the message.
+    /// This version of the message is not supported.
     #[error("{message} has versions {min} to {max}, not {version}")]
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
         /// The version asked for.
         version: i16,
-        /// First version.
+        /// The lowest supported version.
         min: i16,
-        /// Last version.
+        /// The highest supported version.
         max: i16,
     },
-    /// A type number that stands for nothing we know.
+    /// A type number is unknown.
     #[error("unknown {what} {value}")]
     UnknownType {
         /// What kind of number it is.
@@ -136,16 +136,16 @@ impl DecodeError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodeError {
-    /// We do not have this version of the message.
+    /// This version of the message is not supported.
     #[error("{message} has versions {min} to {max}, not {version}")]
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
         /// The version asked for.
         version: i16,
-        /// First version.
+        /// The lowest supported version.
         min: i16,
-        /// Last version.
+        /// The highest supported version.
         max: i16,
     },
     /// A field is set that the version does not have, and dropping it would change the meaning.
@@ -189,7 +189,7 @@ impl EncodeError {
         }
     }
 
-    /// Encoding the same value again never succeeds.
+    /// Always false, because encoding the same value again never succeeds.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         false

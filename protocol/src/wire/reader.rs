@@ -10,10 +10,9 @@ const FIRST_LIST_BYTES: usize = 512;
 
 /// A cursor over untrusted bytes with a budget, in bytes, for what it may allocate.
 ///
-/// Charged are the capacity of each list times the size of its element, and the bytes of each string and byte
-/// field, before they are allocated. While a list moves to a larger block both blocks are charged, so the
-/// allocator's live bytes never exceed the charge. Nothing is given back when a value is dropped: a reader serves
-/// one message.
+/// Each list's capacity times its element size, and the bytes of each string and byte field, are charged before they are
+/// allocated. While a list moves to a larger block both blocks are charged, so the allocator's live bytes never exceed
+/// the charge. Nothing is given back when a value is dropped: a reader serves one message.
 #[derive(Debug)]
 pub struct Reader<'a> {
     buf: &'a [u8],
@@ -131,7 +130,7 @@ impl<'a> Reader<'a> {
         Some(outer)
     }
 
-    /// Widens it again.
+    /// Restores the end that `enter` narrowed.
     pub(super) fn leave(&mut self, outer: Outer) {
         self.end = outer.0;
     }
@@ -233,7 +232,7 @@ impl Reader<'_> {
     /// an int32. `None` is null. The length is not compared with what is left: for callers that stream.
     ///
     /// # Errors
-    /// [`DecodeError::BadLength`] and those of the number.
+    /// [`DecodeError::BadLength`] and the errors of reading the integer.
     pub fn length32(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         let at = self.pos;
         let length = if flexible { i64::from(self.uvarint()?) - 1 } else { i64::from(self.i32()?) };
@@ -243,7 +242,7 @@ impl Reader<'_> {
     /// Reads the length of a string: a uvarint of length + 1 if `flexible`, else an int16. `None` is null.
     ///
     /// # Errors
-    /// [`DecodeError::BadLength`], [`DecodeError::StringTooLong`] and those of the number.
+    /// [`DecodeError::BadLength`], [`DecodeError::StringTooLong`] and the errors of reading the integer.
     pub fn length16(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         let at = self.pos;
         let length = if flexible { i64::from(self.uvarint()?) - 1 } else { i64::from(self.i16()?) };

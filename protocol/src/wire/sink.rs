@@ -132,8 +132,8 @@ pub fn put_nullable_string(w: &mut dyn Sink, flexible: bool, value: Option<&str>
     Ok(())
 }
 
-/// Writes the length of a list, `None` for a null list. The elements follow by the caller's hand, so a response
-/// can be encoded element by element.
+/// Writes the length of a list, `None` for a null list. The caller writes the elements, so a response can be
+/// encoded element by element.
 ///
 /// # Errors
 /// More than 2^31-2 elements.
@@ -148,7 +148,7 @@ pub fn put_array_len(w: &mut dyn Sink, flexible: bool, count: Option<usize>) -> 
     Ok(())
 }
 
-/// Writes the length of a byte field (or of `records`), `None` for null; the bytes follow by the caller's hand.
+/// Writes the length of a byte field (or of `records`), `None` for null; the caller writes the bytes.
 ///
 /// # Errors
 /// More than 2^31-2 bytes.

@@ -6,12 +6,12 @@ use super::{Counter, DecodeError, EncodeError, Reader, Sink};
 /// Most tagged fields that one struct may have, as in Kafka 4.4.
 const MAX_TAGS: usize = 10_000;
 
-/// A tagged field that this version of ours does not know, kept as it came.
+/// A tagged field that weir does not know, preserved as raw bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawTag {
     /// The tag's number.
     pub tag: u32,
-    /// Its value, not decoded.
+    /// The field's value, not decoded.
     pub data: Vec<u8>,
 }
 
@@ -20,7 +20,7 @@ pub struct RawTag {
 pub struct UnknownTags(Option<Box<[RawTag]>>);
 
 impl UnknownTags {
-    /// None.
+    /// The empty set of tagged fields.
     pub const NONE: Self = Self(None);
 
     /// The tags, ascending.
@@ -29,7 +29,7 @@ impl UnknownTags {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Whether there are none.
+    /// Whether there are no unknown tagged fields.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -117,9 +117,9 @@ impl<'a> Reader<'a> {
 
 /// A tagged field that may be written.
 pub struct KnownTag<'a> {
-    /// Its number; a slice of these is ascending.
+    /// The tag's number. A slice of known tags must be in ascending order.
     pub tag: u32,
-    /// Whether it is written: it is part of the version and does not have its default value.
+    /// Whether the field is written, because it is part of the version and does not have its default value.
     pub present: bool,
     /// Writes the value. Called twice: for its size, then for its bytes.
     pub write: &'a dyn Fn(&mut dyn Sink) -> Result<(), EncodeError>,

@@ -49,7 +49,7 @@ fn varints_that_are_too_long_or_too_wide_are_refused() {
 
 #[test]
 fn lengths_are_checked_before_anything_is_built() {
-    // Classic: -2 is no null; a length beyond the frame; one above Kafka's limit.
+    // Classic: -2 is not null; a length beyond the frame; one above Kafka's limit.
     assert_eq!(
         reader(&[0xff, 0xfe]).nullable_string(false, true),
         Err(DecodeError::BadLength { at: 0, length: -2 })

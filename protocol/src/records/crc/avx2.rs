@@ -12,13 +12,13 @@ use std::arch::x86_64::{
 
 use super::x_to_the;
 
-/// 32 bytes, as words.
+/// Half of a 64-byte block, as four words.
 type Half = [[u8; 8]; 4];
-/// Pairs of halves in a row: so many multiplications are under way at once.
+/// The pairs of halves in one row, which is the number of multiplications in flight.
 const PAIRS: usize = 4;
 const ROW_BYTES: usize = PAIRS * 2 * size_of::<Half>();
-/// What moves the first and the second word of 16 bytes one row on. With reversed bits a product of 64 and 32 bits comes
-/// to lie 33 bits ahead, which is taken off.
+/// The multipliers that move the first and the second word of 16 bytes forward by one row. With reversed bits, the product
+/// of 64 and 32 bits lands 33 bits ahead, so 33 is subtracted.
 const FOLD: [i64; 2] =
     [x_to_the(8 * ROW_BYTES as u64 + 64 - 33) as i64, x_to_the(8 * ROW_BYTES as u64 - 33) as i64];
 

@@ -14,7 +14,7 @@ use super::header::{BatchHeader, CRC_COVERED_HEADER_BYTES};
 pub struct Crc32c(u32);
 
 impl Crc32c {
-    /// A checksum over nothing yet.
+    /// Starts a checksum over no bytes.
     #[must_use]
     pub fn new() -> Self {
         Self(u32::MAX)
@@ -117,7 +117,7 @@ const POWERS: [u32; 64] = {
     powers
 };
 
-/// x^bits: what moving a CRC up by that many bits multiplies it with.
+/// Computes x^bits, the factor that shifts a CRC by that many bits.
 const fn x_to_the(mut bits: u64) -> u32 {
     let mut product = 1 << 31;
     while bits != 0 {

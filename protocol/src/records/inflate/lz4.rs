@@ -12,7 +12,7 @@ use crate::records::{BatchError, Codec};
 
 /// Largest block size that the format knows.
 pub(super) const MAX_BLOCK_BYTES: usize = 4 << 20;
-/// The library allocates its error message.
+/// The memory for the error message that the library allocates.
 pub(super) const ERROR_BYTES: usize = 256;
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const FLAG_DICTIONARY: u8 = 0x01;
@@ -30,7 +30,7 @@ fn corrupt(detail: &'static str) -> BatchError {
     BatchError::Decompress { codec: Codec::Lz4, detail }
 }
 
-/// What a body of `body_bytes` takes, of which `input` may be the beginning alone.
+/// The memory needed to decompress a body of `body_bytes`. `input` may hold only the body's beginning.
 pub(super) fn memory_bytes(input: &mut Input<'_>, body_bytes: usize) -> Result<usize, BatchError> {
     let frame = Frame::read(input)?;
     Ok(max_memory_bytes(body_bytes, frame.block_bytes))

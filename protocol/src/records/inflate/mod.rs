@@ -60,7 +60,7 @@ impl Body<'_> {
     /// [`working_memory_bytes`] for any body.
     ///
     /// # Errors
-    /// As there, or a failed read.
+    /// As the function `working_memory_bytes`, or a failed read.
     pub fn working_memory_bytes(
         self,
         header: &BatchHeader,
@@ -134,7 +134,7 @@ impl State {
 pub(super) struct Source<'a, 's> {
     input: Input<'a>,
     scratch: &'s mut Scratch,
-    /// `None`: the body is not compressed.
+    /// The decompressor's state, or `None` if the body is not compressed.
     state: Option<State>,
     /// The part of `scratch.out` that is decompressed and not yet consumed.
     ready: Range<usize>,

@@ -13,7 +13,8 @@ pub struct Decompressor {
 }
 
 impl Decompressor {
-    /// Holds at most `limit_bytes`, as [`Scratch::with_limit`] does. Allocates nothing yet.
+    /// Creates a decompressor that holds at most `limit_bytes`, as [`Scratch::with_limit`] does. Allocates nothing
+    /// yet.
     #[must_use]
     pub fn new(limit_bytes: usize) -> Self {
         Self { scratch: Scratch::with_limit(limit_bytes), state: None, ready: 0..0 }

@@ -13,7 +13,7 @@ use crate::records::{BatchError, Codec, InflateLimits};
 /// First bytes of the xerial framing; two big-endian i32 versions follow.
 const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
-/// Copies of 16 bytes may write this far behind the end of a block.
+/// Copies of 16 bytes may write this far past the end of a block.
 const SLACK_BYTES: usize = 32;
 /// A copy of 64 bytes takes 3 compressed ones; no element does better.
 const MAX_RATIO: usize = 22;
@@ -45,7 +45,7 @@ pub(super) fn max_memory_bytes(body_bytes: usize, limits: &InflateLimits) -> usi
     buffer_bytes(body_bytes.saturating_mul(MAX_RATIO) as u64, history).min(buffer_bytes(u64::MAX, history))
 }
 
-/// The largest block decides; block headers are read, their content is skipped.
+/// The memory needed for the largest block. Only block headers are read; their content is skipped.
 pub(super) fn memory_bytes(input: &mut Input<'_>, limits: &InflateLimits) -> Result<usize, BatchError> {
     let history = history_limit(limits);
     let mut state = Snappy::new(limits);
@@ -77,7 +77,7 @@ pub(super) struct Snappy {
     history: usize,
     discarded: usize,
     framing: Framing,
-    /// Decompressed bytes that the block still owes.
+    /// The bytes that the block has yet to decompress to.
     block_left: u64,
     /// Compressed bytes of the block that are left.
     compressed_left: usize,
@@ -247,7 +247,7 @@ impl Snappy {
             self.compressed_left -= used;
             if self.block_left > 0 && self.at < self.capacity && self.literal_left == 0 && self.copy_left == 0
             {
-                // An element whose tag spans two slices, or none is left at all.
+                // The next element's tag spans two slices, or the input has ended.
                 self.tag_across(input)?;
             }
         }

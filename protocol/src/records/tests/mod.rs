@@ -116,7 +116,7 @@ pub(super) fn parts(batch: &[u8]) -> (BatchHeader, &[u8]) {
     (BatchHeader::parse(front).unwrap(), body)
 }
 
-/// Cuts anywhere, with empty and one-byte slices among them.
+/// Splits `body` at random positions, with empty and one-byte slices among them.
 pub(super) fn split<'a>(rng: &mut Rng, mut body: &'a [u8]) -> Vec<IoSlice<'a>> {
     let longest = [1, 5, 100, 20_000][rng.usize(..4)];
     let mut slices = Vec::new();
@@ -144,7 +144,7 @@ pub(super) fn read_all(header: &BatchHeader, body: &[IoSlice<'_>]) -> Result<Vec
     Ok(out)
 }
 
-/// As it stands in a log.
+/// The options that validate a batch as it is stored in a log.
 pub(super) fn log_options() -> ValidateOptions {
     ValidateOptions { origin: Origin::Log, ..ValidateOptions::default() }
 }
@@ -154,7 +154,7 @@ pub(super) fn check(batch: &[u8], options: &ValidateOptions) -> Result<BatchSumm
     validate(&header, &[IoSlice::new(body)], options, &mut Scratch::new(0))
 }
 
-/// Makes length and CRC right after a test has changed the bytes.
+/// Corrects the length and the CRC after a test has changed the bytes.
 pub(super) fn seal(batch: &mut [u8]) {
     let length = (batch.len() - LOG_OVERHEAD_BYTES) as i32;
     batch[8..12].copy_from_slice(&length.to_be_bytes());
@@ -162,7 +162,7 @@ pub(super) fn seal(batch: &mut [u8]) {
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// A sealed batch of one record count around any body.
+/// A sealed batch that declares `record_count` records and has an arbitrary body.
 pub(super) fn around(codec: Codec, record_count: i32, body: &[u8]) -> Vec<u8> {
     let mut header =
         BatchHeader { record_count, last_offset_delta: record_count - 1, ..BatchHeader::default() };

@@ -111,7 +111,7 @@ fn recompression_keeps_the_records_and_makes_a_valid_header() {
             let body = [IoSlice::new(&out)];
             validate(&again, &body, &log_options(), &mut scratch).unwrap();
             assert_eq!(read_all(&again, &body).unwrap(), records, "{from} to {to}");
-            // These give in pieces what they give at once.
+            // These codecs give the same output however their input is split.
             if matches!(to, Codec::None | Codec::Snappy | Codec::Lz4) {
                 assert!(out == build(to, &records)[HEADER_SIZE_BYTES..], "{from} to {to}");
             }

@@ -1,4 +1,4 @@
-//! Runs of records get the verdict that the walk gives them byte by byte, where no run is passed.
+//! The fast path for runs gives the same verdict as the byte-by-byte walk, which never uses it.
 
 use super::super::run::Run;
 use super::super::walk::RecordMeta;
@@ -26,7 +26,7 @@ fn assert_judged_as_bytewise(batch: &[u8], what: std::fmt::Arguments<'_>) {
     let bytes: Vec<_> = body.chunks(1).map(IoSlice::new).collect();
     for options in [client, strict, log_options()] {
         match (check(batch, &options), validate(&header, &bytes, &options, &mut Scratch::new(0))) {
-            // Their count is that of the piece.
+            // The count of trailing bytes depends on the size of the piece.
             (Err(BatchError::TrailingBytes { .. }), Err(BatchError::TrailingBytes { .. })) => {}
             (whole, bytewise) => assert_eq!(whole, bytewise, "{what}, {options:?}"),
         }
@@ -57,7 +57,7 @@ fn no_flipped_bit_hides_in_a_run() {
     for key in [None, Some(&b""[..]), Some(b"key")] {
         for (first, later_ms) in [(1, 0), (1, 200), (1, -1), (60, 0), (8188, 9000)] {
             let good = run(first, 9, later_ms, key);
-            // From the last offset delta on.
+            // Flip each bit from the header's last offset delta on.
             for bit in 8 * 23..8 * good.len() {
                 let mut batch = good.clone();
                 batch[bit / 8] ^= 1 << (bit % 8);

@@ -5,7 +5,7 @@ use crate::records::BatchError;
 use crate::records::body::Input;
 
 const FRAME_MAGIC: u32 = 0xfd2f_b528;
-/// The low four bits are free.
+/// The magic number of skippable frames, whose low four bits may have any value.
 const SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
 const FLAG_SINGLE_SEGMENT: u64 = 0x20;
 const FLAG_CHECKSUM: u64 = 0x04;

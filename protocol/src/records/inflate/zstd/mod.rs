@@ -91,7 +91,8 @@ impl Ring {
         Layout { older, recent_bytes, output }
     }
 
-    /// The library reports a match beyond the history as corruption, so corruption is certain only with full history.
+    /// Classifies a decoding error. The library reports a match beyond the history as corruption, so corruption is
+    /// certain only with full history.
     fn failure(&self, layout: &Layout, detail: &'static str) -> BatchError {
         let kept = (layout.older.len() + layout.recent_bytes) as u64;
         if kept < self.produced_bytes.min(self.frame.window_bytes) {
@@ -105,7 +106,7 @@ impl Ring {
 pub(super) struct Zstd {
     max_window_bytes: usize,
     rules: Rules,
-    /// `None` between frames.
+    /// The current frame's ring buffer, or `None` between frames.
     ring: Option<Ring>,
 }
 
