@@ -1,14 +1,16 @@
 //! Heap costs of state, rounded up: the figures for [`crate::Shard::memory_bytes`].
 //!
-//! Each is an upper bound of what the collections and the allocator take, including slack and half-filled nodes, but not the
-//! transient copy while a collection grows. A test compares them with real allocations.
+//! Each figure is an upper bound of what the collections and the allocator take, including slack and
+//! half-filled nodes, but not the transient copy while a collection grows. A test compares them with real
+//! allocations.
 
-/// One heap block of `size_bytes`: an allocator's size classes lose up to an eighth and a bit.
+/// The cost of one heap block of `size_bytes`. An allocator's size classes waste up to an eighth, plus a few
+/// bytes.
 pub(crate) const fn block(size_bytes: usize) -> usize {
     size_bytes + size_bytes / 8 + 16
 }
 
-/// A shared string or byte string: two counts stand before its bytes.
+/// The cost of an `Arc` string or byte string, including its two reference counts.
 pub(crate) const fn shared(size_bytes: usize) -> usize {
     block(16 + size_bytes)
 }
@@ -18,12 +20,12 @@ pub(crate) const fn hash_entry(size_bytes: usize) -> usize {
     (size_bytes + 1) * 5 / 2
 }
 
-/// An entry of a B-tree whose nodes are as empty as they may be, with its part of the nodes above.
+/// The cost of an entry in a B-tree with minimally filled nodes, including its share of the inner nodes.
 pub(crate) const fn tree_entry(size_bytes: usize) -> usize {
     size_bytes * 5 / 2 + 8
 }
 
-/// The first node of a B-tree with such entries: as large for one entry as for eleven.
+/// The cost of a B-tree's first node, which is as large for one entry of `size_bytes` as for eleven.
 pub(crate) const fn tree_node(size_bytes: usize) -> usize {
     block(11 * size_bytes + 16)
 }

@@ -8,22 +8,23 @@ use std::sync::Arc;
 
 use crate::error::{AppendError, GroupError, Unavailable};
 
-/// The broker's name for one request that waits for its response. Never reused while the request waits.
+/// Identifies a request that waits for its response. The broker never reuses a token while its request waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Names one append of one shard; they grow by one.
+/// Identifies an append within its shard. Ids are consecutive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
 /// A request that can change the state of a group. Input is untrusted; sizes are bounded by the frame it came in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// JoinGroup v0-9. Responds at once, or parked until the rebalance completes.
+    /// JoinGroup v0-9. The shard responds at once, or parks the request until the rebalance completes.
     JoinGroup(JoinGroup),
-    /// SyncGroup v0-5. Responds at once, or parked until the leader's assignment is in the log.
+    /// SyncGroup v0-5. The shard responds at once, or parks the request until the leader's assignment is in
+    /// the log.
     SyncGroup(SyncGroup),
-    /// Heartbeat v0-4. Always responds at once.
+    /// Heartbeat v0-4. The shard always responds at once.
     Heartbeat(Heartbeat),
     /// LeaveGroup v0-5.
     LeaveGroup(LeaveGroup),
@@ -31,7 +32,7 @@ pub enum Command {
     OffsetCommit(OffsetCommit),
     /// OffsetDelete v0.
     OffsetDelete(OffsetDelete),
-    /// DeleteGroups v0-3, those groups of the request that live in this shard.
+    /// DeleteGroups v0-3, restricted to the groups that belong to this shard.
     DeleteGroups(DeleteGroups),
 }
 
@@ -43,7 +44,7 @@ pub struct JoinGroup {
     pub api_version: i16,
     /// Group id; empty is INVALID_GROUP_ID.
     pub group_id: String,
-    /// Empty for a member without an id.
+    /// The member id; empty if the member has none yet.
     pub member_id: String,
     /// `group.instance.id` of a static member (KIP-345).
     pub group_instance_id: Option<String>,
@@ -55,9 +56,10 @@ pub struct JoinGroup {
     pub session_timeout_ms: i32,
     /// Rebalance timeout; below 0 (v0 has none) it is the session timeout.
     pub rebalance_timeout_ms: i32,
-    /// For instance `consumer` or `connect`.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// Protocols in the member's order of preference. Later ones of the same name are dropped.
+    /// The name and metadata of each protocol, in the member's order of preference. Repeated names are
+    /// dropped.
     pub protocols: Vec<(String, Vec<u8>)>,
     /// Why the client joins (KIP-800).
     pub reason: Option<String>,
@@ -76,11 +78,12 @@ pub struct SyncGroup {
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Must equal the group's if given; v5 must give it (the broker returns INCONSISTENT_GROUP_PROTOCOL if it does not).
+    /// The protocol type, which must equal the group's if given. v5 requires it; without it the broker
+    /// returns INCONSISTENT_GROUP_PROTOCOL.
     pub protocol_type: Option<String>,
-    /// Must equal the group's if given; as `protocol_type`.
+    /// The protocol name, which must equal the group's if given. v5 requires it, like `protocol_type`.
     pub protocol_name: Option<String>,
-    /// (member id, assignment), from the leader only.
+    /// Pairs of member id and assignment. Only the leader sends them.
     pub assignments: Vec<(String, Vec<u8>)>,
 }
 
@@ -102,18 +105,18 @@ pub struct Heartbeat {
 pub struct LeaveGroup {
     /// Group id.
     pub group_id: String,
-    /// Who leaves.
+    /// The members that leave the group.
     pub members: Vec<LeavingMember>,
 }
 
 /// One member of a LeaveGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// Empty when a static member is removed by its instance id alone (by an administrator).
+    /// The member id; empty when an administrator removes a static member by its instance id alone.
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
-    /// Why it leaves (KIP-800).
+    /// The client's reason for leaving (KIP-800).
     pub reason: Option<String>,
 }
 
@@ -124,7 +127,8 @@ pub struct OffsetCommit {
     pub api_version: i16,
     /// Group id; may be empty.
     pub group_id: String,
-    /// -1 from a consumer that does not use group membership, or from an administrator.
+    /// The member's generation; -1 from an administrator or from a consumer that does not use group
+    /// membership.
     pub generation_id: i32,
     /// Member id; may be empty.
     pub member_id: String,
@@ -132,7 +136,7 @@ pub struct OffsetCommit {
     pub group_instance_id: Option<String>,
     /// Retention of these offsets (v2-4); -1 for the broker's.
     pub retention_time_ms: i64,
-    /// What to commit.
+    /// The offsets to commit, by topic.
     pub topics: Vec<OffsetCommitTopic>,
 }
 
@@ -141,7 +145,7 @@ pub struct OffsetCommit {
 pub struct OffsetCommitTopic {
     /// Topic name.
     pub topic: String,
-    /// Its partitions.
+    /// The offsets to commit for this topic.
     pub partitions: Vec<OffsetCommitPartition>,
 }
 
@@ -154,7 +158,7 @@ pub struct OffsetCommitPartition {
     pub offset: i64,
     /// Leader epoch of the last consumed record, -1 if unknown.
     pub leader_epoch: i32,
-    /// The client's own note.
+    /// The metadata string that the client stores with the offset.
     pub metadata: Option<String>,
 }
 
@@ -163,43 +167,44 @@ pub struct OffsetCommitPartition {
 pub struct OffsetDelete {
     /// Group id; empty is INVALID_GROUP_ID.
     pub group_id: String,
-    /// (topic, partitions) whose offsets go.
+    /// The topics and partitions whose offsets are to be deleted.
     pub topics: Vec<(String, Vec<i32>)>,
 }
 
 /// A DeleteGroups request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteGroups {
-    /// Groups of this shard; duplicates get one result.
+    /// The groups to delete, all of this shard. A repeated id gets one result.
     pub group_ids: Vec<String>,
 }
 
 /// The response to one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// To JoinGroup.
+    /// The response to JoinGroup.
     JoinGroup(JoinGroupReply),
-    /// To SyncGroup.
+    /// The response to SyncGroup.
     SyncGroup(SyncGroupReply),
-    /// To Heartbeat.
+    /// The response to Heartbeat.
     Heartbeat(Result<(), GroupError>),
-    /// To LeaveGroup: an error for the whole request, or one result per member in the order of the request. In v0-2
-    /// the one member's error is the error of the response.
+    /// The response to LeaveGroup: an error for the whole request, or one result per member in the order of
+    /// the request. In v0-2 the one member's error is the error of the response.
     LeaveGroup(Result<Vec<LeaveGroupMemberReply>, GroupError>),
-    /// To OffsetCommit: topics and partitions in the order of the request.
+    /// The response to OffsetCommit: topics and partitions in the order of the request.
     OffsetCommit(Vec<OffsetTopicReply>),
-    /// To OffsetDelete: an error for the whole request, or topics and partitions in the order of the request.
+    /// The response to OffsetDelete: an error for the whole request, or topics and partitions in the order of
+    /// the request.
     OffsetDelete(Result<Vec<OffsetTopicReply>, GroupError>),
-    /// To DeleteGroups, in the order of the request.
+    /// The response to DeleteGroups: a result for each group, in the order of the request.
     DeleteGroups(Vec<(String, Result<(), GroupError>)>),
 }
 
 /// Response to JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinGroupReply {
-    /// `None` if the member is in the generation below.
+    /// The error; `None` if the member has joined generation `generation_id`.
     pub error: Option<GroupError>,
-    /// -1 with an error.
+    /// The generation that the member joined; -1 on error.
     pub generation_id: i32,
     /// Protocol type of the group; from v7 on.
     pub protocol_type: Option<Arc<str>>,
@@ -209,7 +214,7 @@ pub struct JoinGroupReply {
     pub leader: Arc<str>,
     /// The leader must not compute an assignment (v9).
     pub skip_assignment: bool,
-    /// The member's id; with MEMBER_ID_REQUIRED the one to join with.
+    /// The member's id. With MEMBER_ID_REQUIRED it is the id to rejoin with.
     pub member_id: Arc<str>,
     /// All members, for the leader only.
     pub members: Vec<JoinedMember>,
@@ -244,11 +249,11 @@ pub struct JoinedMember {
 /// Response to SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroupReply {
-    /// `None` if the assignment is valid.
+    /// The error; `None` if the assignment is valid.
     pub error: Option<GroupError>,
-    /// Protocol type of the group (v5), without an error.
+    /// The group's protocol type (v5); `None` on error.
     pub protocol_type: Option<Arc<str>>,
-    /// Protocol of the group (v5), without an error.
+    /// The group's protocol (v5); `None` on error.
     pub protocol_name: Option<Arc<str>>,
     /// The member's assignment; empty with an error.
     pub assignment: Arc<[u8]>,
@@ -268,11 +273,11 @@ impl SyncGroupReply {
 /// One member of a response to LeaveGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaveGroupMemberReply {
-    /// As in the request.
+    /// The member id given in the request.
     pub member_id: String,
-    /// As in the request.
+    /// The `group.instance.id` given in the request.
     pub group_instance_id: Option<String>,
-    /// `None` if it has left.
+    /// The error; `None` if the member has left.
     pub error: Option<GroupError>,
 }
 
@@ -281,16 +286,16 @@ pub struct LeaveGroupMemberReply {
 pub struct OffsetTopicReply {
     /// Topic name.
     pub topic: String,
-    /// (partition, error), in the order of the request.
+    /// Pairs of partition index and error, in the order of the request.
     pub partitions: Vec<(i32, Option<GroupError>)>,
 }
 
 /// One record for `__consumer_offsets`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CoordinatorRecord {
-    /// Type and key.
+    /// The encoded key, which begins with the record type.
     pub key: Vec<u8>,
-    /// Version and value; `None` is a tombstone.
+    /// The encoded value, which begins with its version; `None` for a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
@@ -306,94 +311,94 @@ impl CoordinatorRecord {
 /// The broker appends them in the order in which it received them and reports each with [`crate::Shard::append_done`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Append {
-    /// To be given back with the result.
+    /// The id with which the broker reports the result of this append.
     pub id: AppendId,
     /// The records, in order; together at most [`crate::GroupConfig::max_append_bytes`].
     pub records: Vec<CoordinatorRecord>,
 }
 
-/// What one call to a shard leads to. A token that is in no `replies` of any call yet waits.
+/// The results of one call to a shard. A request waits until its token appears in the `replies` of some call.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 #[must_use = "replies must be sent and appends written"]
 pub struct Effects {
-    /// Responses to send now, of this command or of others that waited.
+    /// Responses to send now, to this command or to earlier ones that waited.
     pub replies: Vec<(Token, Reply)>,
     /// Batches to append, in this order.
     pub appends: Vec<Append>,
-    /// What an operator may want to see in the log.
+    /// Events for the broker's log.
     pub notices: Vec<Notice>,
 }
 
 impl Effects {
-    /// Nothing to do.
+    /// Whether there are no responses, appends or notices.
     pub fn is_empty(&self) -> bool {
         self.replies.is_empty() && self.appends.is_empty() && self.notices.is_empty()
     }
 }
 
-/// Something worth a line in the log or a metric.
+/// An event to log or to count in a metric.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// A rebalance begins.
     PreparingRebalance {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
         /// The generation that ends.
         generation_id: i32,
-        /// Who caused it and the client's reason.
+        /// The member that caused the rebalance, and the client's reason.
         reason: String,
     },
     /// All members are in the new generation; the leader's assignment is awaited.
     GenerationFormed {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
         /// The new generation.
         generation_id: i32,
-        /// Members in it.
+        /// The number of members in the generation.
         members: usize,
     },
     /// The assignment is in the log.
     Stable {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
-        /// Its generation.
+        /// The generation that became stable.
         generation_id: i32,
     },
     /// The last member is gone.
     Empty {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
-        /// Its generation.
+        /// The generation of the empty group.
         generation_id: i32,
     },
-    /// A member was removed that did not ask for it.
+    /// A member was removed because it missed a deadline.
     MemberExpired {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
-        /// Which member.
+        /// The id of the removed member.
         member_id: Arc<str>,
-        /// What it did not do in time.
+        /// The deadline that the member missed.
         missed: Missed,
     },
-    /// Offsets or groups went because their retention passed.
+    /// Offsets or groups were deleted because their retention passed.
     Expired {
-        /// Tombstones of offsets.
+        /// The number of offset tombstones.
         offsets: usize,
-        /// Tombstones of groups.
+        /// The number of group tombstones.
         groups: usize,
     },
-    /// A limit refused a request.
+    /// A request was refused because a limit was reached.
     LimitReached {
-        /// Which group.
+        /// The group id.
         group_id: Arc<str>,
-        /// Which limit.
+        /// The limit that was reached.
         limit: Unavailable,
     },
     /// An append failed; its requests got an error.
     AppendFailed {
-        /// Which append.
+        /// The id of the failed append.
         id: AppendId,
-        /// Why.
+        /// The cause of the failure.
         error: AppendError,
     },
 }
@@ -401,13 +406,13 @@ pub enum Notice {
 /// What a removed member failed to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missed {
-    /// No heartbeat within the session timeout.
+    /// The member sent no heartbeat within the session timeout.
     Heartbeat,
-    /// It was given a member id and did not join with it.
+    /// The member was given a member id and did not join with it.
     JoinWithItsId,
-    /// It did not rejoin within the rebalance timeout.
+    /// The member did not rejoin within the rebalance timeout.
     Rejoin,
-    /// It did not send SyncGroup within the rebalance timeout.
+    /// The member did not send SyncGroup within the rebalance timeout.
     Sync,
 }
 
@@ -422,7 +427,7 @@ impl fmt::Display for Missed {
     }
 }
 
-/// A name that a client chose, fit for a line of the log: nothing that ends the line, and not longer than it need be.
+/// Displays a client-chosen name safely in the log: without line breaks, and truncated if it is long.
 struct Shown<'a>(&'a str);
 
 impl fmt::Display for Shown<'_> {

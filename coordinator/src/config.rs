@@ -12,7 +12,7 @@ pub struct GroupConfig {
     pub max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long the first rebalance of an empty group waits for more members.
     pub initial_rebalance_delay_ms: i32,
-    /// `group.max.size`: members in one group.
+    /// `group.max.size`: the maximum number of members in one group.
     pub group_max_size: usize,
     /// How long a new member may wait in its first JoinGroup before it is dropped; Kafka's fixed five minutes.
     pub new_member_join_timeout_ms: i32,
@@ -46,18 +46,18 @@ impl Default for GroupConfig {
 /// Counts and bytes that bound the state of all shards together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Groups in all.
+    /// The maximum number of groups.
     pub groups: usize,
-    /// Members in all groups.
+    /// The maximum number of members in all groups together.
     pub members: usize,
-    /// Members in all groups that were given an id and have not joined with it yet (KIP-394). Each group may have a few
-    /// beyond this, so that one group cannot lock out the others.
+    /// The maximum number of members, in all groups, that were given an id and have not joined with it yet
+    /// (KIP-394). Each group may have a few beyond this, so that one group cannot lock out the others.
     pub pending_members: usize,
-    /// Committed offsets in all.
+    /// The maximum number of committed offsets in all groups together.
     pub offsets: usize,
-    /// Bytes of one member: its protocols with their metadata, its names. An assignment may be as large again.
+    /// The maximum bytes of one member's protocols, metadata and names. Its assignment may be as large again.
     pub member_bytes: usize,
-    /// Bytes of all state together, as [`crate::Shard::memory_bytes`] counts them.
+    /// The maximum bytes of all state together, as [`crate::Shard::memory_bytes`] counts them.
     pub state_bytes: usize,
 }
 
@@ -74,9 +74,10 @@ impl Default for Limits {
     }
 }
 
-/// What all shards of a broker hold together. Each shard adds and subtracts its own part; limits are tested against it.
+/// The combined usage of all shards of a broker. Each shard adds and subtracts its own part, and limits are
+/// checked against the total.
 ///
-/// Two shards may test a limit at the same instant, so it can be passed by at most one request per shard.
+/// Two shards may check a limit at the same instant, so it can be exceeded by at most one request per shard.
 #[derive(Debug, Default)]
 pub struct Usage {
     pub(crate) groups: AtomicUsize,
@@ -85,7 +86,7 @@ pub struct Usage {
     pub(crate) offsets: AtomicUsize,
     pub(crate) bytes: AtomicUsize,
     pub(crate) reserved_bytes: AtomicUsize,
-    /// Groups that have reserved bytes.
+    /// The number of groups that have bytes reserved for absent members.
     pub(crate) absences: AtomicUsize,
     wall_ahead_ms: AtomicI64,
     memory: Option<Arc<dyn GroupMemory>>,
@@ -107,22 +108,23 @@ pub enum Growth {
     Return,
 }
 
-/// Pays for the growth of group state.
+/// The memory budget from which group state is reserved as it grows.
 pub trait GroupMemory: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe {
     /// Reserves memory for `total_bytes` of state in all shards.
     ///
     /// # Errors
-    /// The total that is available for this kind of growth now.
+    /// The total bytes that are available for this kind of growth now.
     fn reserve(&self, total_bytes: usize, growth: Growth) -> Result<(), usize>;
 
-    /// The most that all state could have now.
+    /// The maximum size that the state of all shards could reach now.
     fn capacity_bytes(&self) -> usize {
         usize::MAX
     }
 }
 
 impl Usage {
-    /// No usage yet. State grows only within [`Limits::state_bytes`] and when `memory` agrees.
+    /// Creates an empty account. State grows only within [`Limits::state_bytes`] and if `memory` grants the
+    /// reservation.
     pub fn with_memory(memory: Arc<dyn GroupMemory>) -> Self {
         Usage { memory: Some(memory), ..Usage::default() }
     }
@@ -142,7 +144,7 @@ impl Usage {
         self.memory.as_ref().map_or(usize::MAX, |memory| memory.capacity_bytes())
     }
 
-    /// Bytes beside [`Self::bytes`] that are kept for members which have left their groups recently.
+    /// Bytes reserved, in addition to [`Self::bytes`], for members that have left their groups recently.
     pub fn reserved_bytes(&self) -> usize {
         self.reserved_bytes.load(Ordering::Relaxed)
     }
@@ -167,14 +169,14 @@ impl Usage {
         self.offsets.load(Ordering::Relaxed)
     }
 
-    /// Bytes of state in all shards, what waits for its append included.
+    /// Bytes of state in all shards, including pending appends.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// How much the wall clock is ahead of the one whose time shards are called with, which must not be set while they
-    /// live: a step of the wall clock neither ends sessions nor lets a rebalance wait for hours. What is stored and read
-    /// by a later process has the wall clock's time.
+    /// Sets how far the wall clock is ahead of the monotonic clock with which shards are called. Timers use
+    /// the monotonic clock, so a step of the wall clock neither ends sessions nor delays a rebalance for
+    /// hours. Stored timestamps, which a later process reads, use the wall clock.
     pub fn set_wall_ahead_ms(&self, ahead_ms: i64) {
         self.wall_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }

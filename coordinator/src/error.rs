@@ -16,7 +16,7 @@ pub enum GroupError {
     /// A limit is reached or an append failed for now. Retriable.
     #[error("the coordinator is not available: {reason}")]
     CoordinatorNotAvailable {
-        /// What stands in the way.
+        /// The limit or condition that makes the coordinator unavailable.
         reason: Unavailable,
     },
     /// The group id is empty where Kafka demands one.
@@ -25,7 +25,7 @@ pub enum GroupError {
     /// The session timeout lies outside `group.min.session.timeout.ms` to `group.max.session.timeout.ms`.
     #[error("session timeout {timeout_ms} ms is not between {min_ms} and {max_ms} ms")]
     InvalidSessionTimeout {
-        /// What the member asked for.
+        /// The session timeout that the member requested.
         timeout_ms: i32,
         /// `group.min.session.timeout.ms`.
         min_ms: i32,
@@ -41,7 +41,7 @@ pub enum GroupError {
     /// The generation is not the group's current one.
     #[error("generation {given} is not the group's current generation {current}")]
     IllegalGeneration {
-        /// What the member sent.
+        /// The generation that the member sent.
         given: i32,
         /// The group's generation, or -1 if the group does not exist.
         current: i32,
@@ -61,12 +61,12 @@ pub enum GroupError {
         /// `group.max.size`.
         limit: usize,
     },
-    /// A member's own bytes are more than any group record may hold.
+    /// A member's metadata or a group record exceeds its size limit.
     #[error("{size_bytes} bytes of group metadata exceed the limit of {limit_bytes} bytes")]
     MessageTooLarge {
-        /// What would have to be stored.
+        /// The size of the data to be stored.
         size_bytes: usize,
-        /// What may be stored.
+        /// The maximum size that may be stored.
         limit_bytes: usize,
     },
     /// The metadata string of a committed offset is longer than `offset.metadata.max.bytes`.
@@ -131,31 +131,31 @@ pub enum Unavailable {
     /// [`crate::Limits::groups`] is reached.
     #[error("limit of {limit} groups reached")]
     Groups {
-        /// The limit.
+        /// The maximum number of groups.
         limit: usize,
     },
     /// [`crate::Limits::members`] is reached.
     #[error("limit of {limit} members in all groups reached")]
     Members {
-        /// The limit.
+        /// The maximum number of members.
         limit: usize,
     },
     /// [`crate::Limits::pending_members`] is reached.
     #[error("limit of {limit} pending members reached")]
     PendingMembers {
-        /// The limit.
+        /// The maximum number of pending members.
         limit: usize,
     },
     /// [`crate::Limits::offsets`] is reached.
     #[error("limit of {limit} committed offsets reached")]
     Offsets {
-        /// The limit.
+        /// The maximum number of committed offsets.
         limit: usize,
     },
     /// [`crate::Limits::state_bytes`] is reached.
     #[error("limit of {limit} bytes of group state reached")]
     StateBytes {
-        /// The limit.
+        /// The maximum bytes of group state.
         limit: usize,
     },
 }
@@ -166,7 +166,7 @@ pub enum Unavailable {
 /// again from the log, because the state here would no longer equal a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum AppendError {
-    /// Too few replicas, a timeout, the disk is full for now: clients retry.
+    /// A temporary failure, such as too few replicas, a timeout or a full disk. Clients retry.
     #[error("the log is temporarily not writable")]
     NotAvailable,
     /// The partition is no longer led here or its storage failed: clients look for another coordinator.
@@ -175,7 +175,7 @@ pub enum AppendError {
     /// The batch is larger than the topic allows.
     #[error("the batch exceeds the topic's max.message.bytes")]
     TooLarge,
-    /// Anything else.
+    /// Any other failure.
     #[error("the append failed")]
     Other,
 }
@@ -193,13 +193,13 @@ impl AppendError {
 /// Why a record of `__consumer_offsets` could not be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReplayError {
-    /// The shard serves requests already, or is unloaded.
+    /// The shard is already serving requests, or has been unloaded.
     #[error("the shard is not loading")]
     NotLoading,
     /// The key or the value does not match its type.
     #[error("{what} cannot be decoded: {reason}")]
     Malformed {
-        /// Which message.
+        /// The name of the key or value type.
         what: &'static str,
         /// The decoder's error.
         reason: String,
@@ -207,7 +207,7 @@ pub enum ReplayError {
     /// The value has a version that this coordinator does not know.
     #[error("{what} has version {version}, newer than {newest}")]
     UnknownValueVersion {
-        /// Which message.
+        /// The name of the value type.
         what: &'static str,
         /// The version found.
         version: i16,
@@ -219,13 +219,13 @@ pub enum ReplayError {
     StateFull {
         /// Bytes held by all shards.
         used: usize,
-        /// The limit.
+        /// The maximum bytes of state.
         limit: usize,
     },
 }
 
 impl ReplayError {
-    /// Only a full state can heal, when groups of other shards go away.
+    /// Whether the replay may succeed later. Only `StateFull` can clear, when other shards free memory.
     pub fn is_retriable(&self) -> bool {
         matches!(self, ReplayError::StateFull { .. })
     }

@@ -21,7 +21,7 @@ use crate::uncommitted::hash_of;
 struct Sample {
     hash: u64,
     bytes: u32,
-    /// It can be evicted once the limit for idle ids has passed this time, in seconds since 1970.
+    /// The time from which the key counts as idle for eviction, in seconds since 1970.
     idle_since_s: u32,
 }
 
@@ -29,7 +29,7 @@ struct Sample {
 /// keys; beyond that, its relative error is about `1 / sqrt(capacity)`.
 #[derive(Debug)]
 pub struct StateEstimate {
-    /// Ascending by hash.
+    /// The sampled keys, ascending by hash.
     samples: Vec<Sample>,
     capacity: usize,
     /// A key with at least this charge is always kept.
@@ -37,7 +37,7 @@ pub struct StateEstimate {
 }
 
 impl StateEstimate {
-    /// No state yet.
+    /// Creates an empty estimate that samples at most `capacity` keys.
     pub fn new(capacity: usize) -> Self {
         StateEstimate { samples: Vec::with_capacity(capacity + 1), capacity, threshold_bytes: 1 }
     }
@@ -93,7 +93,7 @@ impl StateEstimate {
         }
     }
 
-    /// Bytes of all state.
+    /// The estimated bytes of all state.
     pub fn bytes(&self) -> u64 {
         self.samples.iter().map(|it| self.weight(it)).sum()
     }
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
     use crate::{CommittedOffset, Limits};
 
-    /// The estimate over what a shard is charged for the same records.
+    /// The ratio of the estimate to a shard's charge for the same records.
     fn ratio(seed: u64, groups: usize, capacity: usize) -> f64 {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);

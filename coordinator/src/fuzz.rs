@@ -1,4 +1,5 @@
-//! Fuzz entries: each takes bytes from outside and must neither panic nor allocate beyond what they can justify.
+//! Fuzz targets. Each takes untrusted bytes, and must neither panic nor allocate out of proportion to its
+//! input.
 
 use std::sync::Arc;
 
@@ -135,7 +136,7 @@ impl TopicCatalog for NoTopics {
     }
 }
 
-/// The regular expression of a subscription.
+/// Compiles and matches the regular expression of a subscription.
 pub fn fuzz_topic_pattern(data: &[u8]) {
     if let Ok(pattern) = TopicPattern::compile(&String::from_utf8_lossy(data)) {
         pattern.matches("orders-eu.2024_a");
@@ -147,7 +148,7 @@ fn take_prefixed(data: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
 }
 
-/// Metadata that a member of a consumer group joined with.
+/// Parses the subscription metadata that a consumer joins with.
 pub fn fuzz_subscription(data: &[u8]) {
     let mut bytes = 0;
     visit_subscription_topics(data, |topic| bytes += topic.len());

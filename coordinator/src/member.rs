@@ -12,24 +12,25 @@ pub(crate) struct Protocol {
     pub(crate) metadata: Arc<[u8]>,
 }
 
-/// What a shard's caller may hold for one waiting request. It is part of what a member is charged with, so that
-/// a member that was let in can always wait: there is never more than one request of it that does.
+/// The memory that a shard's caller may hold for one waiting request. It is part of every member's charge, so
+/// an admitted member can always wait. A member never has more than one waiting request.
 pub const WAITING_REQUEST_BYTES: usize = 2560;
 
-/// Lists of a group's members on their way to its leader that there may be at once: one in the response to a rebalance, and
-/// those that handlers encode now.
+/// How many copies of a group's member list may exist at once for its leader: one in the response to a
+/// rebalance, and those that handlers are encoding.
 const LISTS_OF_MEMBERS: usize = 4;
 
-/// What a member is charged with besides its strings and byte strings: itself, its entries in the group's maps and in the
-/// lists that its leader is sent, two tokens, a waiting request.
+/// The bytes charged per member besides its strings and byte strings: the struct, its entries in the group's
+/// maps and in the leader's member lists, two tokens and a waiting request.
 const MEMBER_CHARGE_BYTES: usize = WAITING_REQUEST_BYTES
     + LISTS_OF_MEMBERS * size_of::<JoinedMember>()
     + charge::block(size_of::<Member>())
     + charge::tree_entry(size_of::<(Arc<str>, Box<Member>)>())
     + 2 * charge::hash_entry(size_of::<(Token, Arc<str>)>());
-/// What the entry of a static member is charged with besides its name.
+/// The bytes charged for a static member's map entry, besides its instance id.
 const STATIC_CHARGE_BYTES: usize = charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>());
-/// What a protocol is charged with besides its name and metadata: itself and the group's count of it.
+/// The bytes charged per protocol besides its name and metadata: the struct and the group's count of its
+/// supporters.
 const PROTOCOL_CHARGE_BYTES: usize =
     charge::vector_entry(size_of::<Protocol>()) + charge::tree_entry(size_of::<(Arc<str>, usize)>());
 
@@ -41,20 +42,20 @@ pub(crate) struct Member {
     pub(crate) client_host: Arc<str>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// In the member's order of preference.
+    /// The supported protocols, in the member's order of preference.
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Arc<[u8]>,
     /// The JoinGroup request that waits for the rebalance.
     pub(crate) awaiting_join: Option<Token>,
     /// The SyncGroup request that waits for the assignment.
     pub(crate) awaiting_sync: Option<Token>,
-    /// It has not been in a generation yet, so it can expire while it waits for its first one.
+    /// The member has not been in a generation yet, so it can expire while it waits for its first one.
     pub(crate) is_new: bool,
     /// The client never received this id (JoinGroup before v4), so it cannot rejoin with it.
     pub(crate) is_anonymous: bool,
-    /// It has received the generation and has not sent SyncGroup.
+    /// The member has received the generation and has not sent SyncGroup.
     pub(crate) pending_sync: bool,
-    /// When its session ends; none while a parked request stands for it.
+    /// When the session expires; `None` while a parked request keeps the member alive.
     pub(crate) session_deadline_ms: Option<i64>,
 }
 
@@ -79,7 +80,7 @@ impl Member {
         self.supported(protocol).map_or_else(Arc::default, |found| Arc::clone(&found.metadata))
     }
 
-    /// The member's side of a protocol, if it supports it.
+    /// The member's entry for a protocol, if it supports that protocol.
     pub(crate) fn supported(&self, protocol: Option<&str>) -> Option<&Protocol> {
         self.protocols.iter().find(|candidate| Some(&*candidate.name) == protocol)
     }
@@ -92,13 +93,12 @@ impl Member {
         }
     }
 
-    /// A parked request stands for the heartbeats of a member that has been in a generation.
+    /// Whether a parked request counts as a heartbeat. It does once the member has been in a generation.
     pub(crate) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
 
-/// What the protocols of a member are charged with.
 pub(crate) fn protocols_charge_bytes(protocols: &[Protocol]) -> usize {
     let each = |protocol: &Protocol| {
         PROTOCOL_CHARGE_BYTES + charge::shared(protocol.name.len()) + charge::shared(protocol.metadata.len())
@@ -106,12 +106,11 @@ pub(crate) fn protocols_charge_bytes(protocols: &[Protocol]) -> usize {
     protocols.iter().map(each).sum()
 }
 
-/// What an assignment is charged with.
 pub(crate) fn assignment_charge_bytes(assignment: &[u8]) -> usize {
     charge::shared(assignment.len())
 }
 
-/// What a member that is not made yet would be charged with.
+/// The bytes that would be charged for a new member with these names and protocols.
 pub(crate) fn new_member_charge_bytes(names_bytes: usize, protocols: &[Protocol]) -> usize {
     let names = STATIC_CHARGE_BYTES + 4 * charge::shared(0) + charge::block(names_bytes);
     MEMBER_CHARGE_BYTES + names + protocols_charge_bytes(protocols) + assignment_charge_bytes(&[])

@@ -1,4 +1,4 @@
-//! The committed offsets of one group, with the bytes that they take counted as they come and go.
+//! The committed offsets of one group, with a running count of their memory.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ pub struct CommittedOffset {
     pub offset: i64,
     /// Leader epoch of the last consumed record, -1 if unknown.
     pub leader_epoch: i32,
-    /// When it was committed, in milliseconds since the epoch.
+    /// When the offset was committed, in milliseconds since the epoch.
     pub commit_timestamp_ms: i64,
-    /// When it goes, in milliseconds since the epoch; -1 if `offsets.retention.minutes` decides.
+    /// When the offset expires, in milliseconds since the epoch; -1 if `offsets.retention.minutes` decides.
     pub expire_timestamp_ms: i64,
-    /// The client's own note.
+    /// The metadata string that the client stored with the offset.
     pub metadata: Box<str>,
 }
 
@@ -25,14 +25,12 @@ pub(crate) type Entry = (i32, CommittedOffset);
 pub(crate) type Topic = (Arc<str>, Vec<Entry>);
 
 impl CommittedOffset {
-    /// What this offset is charged with.
     pub(crate) fn charge_bytes(&self) -> usize {
         let metadata = if self.metadata.is_empty() { 0 } else { charge::block(self.metadata.len()) };
         charge::vector_entry(size_of::<Entry>()) + metadata
     }
 }
 
-/// What a topic's entry is charged with.
 pub(crate) fn topic_charge_bytes(topic: &str) -> usize {
     charge::vector_entry(size_of::<Topic>()) + charge::shared(topic.len()) + charge::block(0)
 }
@@ -157,7 +155,7 @@ impl GroupOffsets {
         true
     }
 
-    /// Recomputes the bytes, to compare the running count with.
+    /// Recomputes the bytes from scratch, to check the running count.
     pub(crate) fn recount_bytes(&self) -> usize {
         let topics: usize = self.topics().map(|topic| topic_charge_bytes(topic)).sum();
         topics + self.iter().map(|(_, _, offset)| offset.charge_bytes()).sum::<usize>()

@@ -23,9 +23,9 @@ const LEGACY_OFFSET_COMMIT: i16 = 0;
 const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
 
-/// Version of the values written.
+/// The value version that the coordinator writes.
 const VALUE_VERSION: i16 = 3;
-/// Version of an offset with a retention of its own.
+/// The value version for an offset that has its own expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 
 /// Longest string that a record can hold, in bytes.
@@ -36,18 +36,18 @@ pub(crate) const MAX_STRING_BYTES: usize = i16::MAX as usize;
 pub enum Decoded {
     /// An offset was committed, or removed.
     Offset {
-        /// Which group.
+        /// The group id.
         group: Arc<str>,
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// Which partition.
+        /// The partition index.
         partition: i32,
         /// The offset; `None` for a tombstone.
         value: Option<CommittedOffset>,
     },
-    /// The state of a classic group, or its end.
+    /// The state of a classic group, or its tombstone.
     Group {
-        /// Which group.
+        /// The group id.
         group: Arc<str>,
         /// The state; `None` for a tombstone.
         value: Option<GroupMetadataValue>,
@@ -177,7 +177,7 @@ pub(crate) fn group_tombstone(group: &str) -> Result<CoordinatorRecord, GroupErr
     Ok(CoordinatorRecord { key: group_key(group)?, value: None })
 }
 
-/// The largest size of the group's record without assignments, before it is made.
+/// An upper bound of the size of the group's record without assignments, computed without encoding it.
 pub(crate) fn group_metadata_size(group: &Group) -> usize {
     let text = |text: Option<&Arc<str>>| 2 + text.map_or(0, |text| text.len());
     let protocol = group.protocol_name().map(|name| &**name);
@@ -195,7 +195,7 @@ pub(crate) fn group_metadata_size(group: &Group) -> usize {
     key + 18 + text(group.protocol_type()) + text(group.protocol_name()) + text(group.leader()) + members
 }
 
-/// The group as it is, with the assignments that `assignment_of` gives.
+/// Encodes the group's current state as a record, with the assignments that `assignment_of` returns.
 pub(crate) fn group_metadata(
     group: &Group,
     assignment_of: impl Fn(&Member) -> Arc<[u8]>,

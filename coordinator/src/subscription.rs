@@ -27,13 +27,13 @@ pub fn visit_subscription_topics<'a>(metadata: &'a [u8], mut visit: impl FnMut(&
     walk().is_some()
 }
 
-/// Those of some topics that a group consumes. Only they are held: members may subscribe to very many others, of very
-/// short names.
+/// The requested topics to which a group subscribes. Only those are stored, because members may subscribe to
+/// very many other topics with very short names.
 #[derive(Debug)]
 pub(crate) enum SubscribedTopics<'a> {
-    /// Exactly these.
+    /// The group subscribes to exactly these of the requested topics.
     These(HashSet<&'a str>),
-    /// Not known: nothing may be taken for unused.
+    /// The subscription is unknown, so every topic counts as in use.
     Unknown,
 }
 
@@ -42,7 +42,7 @@ impl<'a> SubscribedTopics<'a> {
         SubscribedTopics::These(HashSet::new())
     }
 
-    /// Of the topics that are asked for.
+    /// Collects the topics in the members' subscription metadata for which `is_asked_for` returns true.
     pub(crate) fn of(
         metadata: impl Iterator<Item = &'a [u8]>,
         is_asked_for: impl Fn(&str) -> bool,

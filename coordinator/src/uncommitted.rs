@@ -38,7 +38,7 @@ fn bits(id: &[u8]) -> impl Iterator<Item = (usize, u64)> {
     (0..PROBES).map(move |probe| hash >> (16 * probe)).map(|it| ((it >> 6) as usize % WORDS, 1 << (it & 63)))
 }
 
-/// The same in every call, because this crate has no randomness.
+/// A deterministic hash, because this crate uses no randomness.
 pub(crate) fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

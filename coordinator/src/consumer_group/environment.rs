@@ -10,10 +10,10 @@ use crate::typed_group::{ShareSettings, StreamsSettings};
 
 /// Supplies a shard with settings and topics. It is called under the shard's lock and must not block.
 pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
-    /// The settings of one group, its group configs applied.
+    /// The settings of a consumer group, with its group configs applied.
     fn settings(&self, group_id: &str) -> ConsumerSettings<'_>;
 
-    /// The topics as of now.
+    /// A snapshot of the cluster's current topics.
     fn topics(&self) -> Box<dyn TopicCatalog>;
 
     /// The settings of one share group.
@@ -29,7 +29,7 @@ pub trait ConsumerEnvironment: Debug + Send + Sync + RefUnwindSafe {
 
 /// An immutable view of the cluster's topics.
 pub trait TopicCatalog {
-    /// Differs between two views whose topics differ.
+    /// A number that differs between any two views whose topics differ.
     fn version(&self) -> i64;
 
     /// Id and partition count of a topic.

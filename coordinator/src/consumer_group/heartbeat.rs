@@ -12,7 +12,7 @@ use crate::records::MAX_STRING_BYTES;
 pub(crate) const JOIN_EPOCH: i32 = 0;
 /// The epoch of a member that leaves.
 pub(crate) const LEAVE_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves and will be back.
+/// The epoch of a static member that leaves temporarily.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 /// From this version on clients generate their member ids (KIP-1082).
 const CLIENT_GENERATED_ID_VERSION: i16 = 1;
@@ -23,7 +23,7 @@ const CLIENT_GENERATED_ID_VERSION: i16 = 1;
 pub struct ConsumerHeartbeat {
     /// The request.
     pub request: ConsumerGroupHeartbeatRequest,
-    /// Its version.
+    /// The API version of the request.
     pub api_version: i16,
     /// `client.id` of the request header.
     pub client_id: String,
@@ -45,7 +45,7 @@ pub struct ConsumerHeartbeatReply {
     pub member_epoch: i32,
     /// When the next heartbeat is due; 0 for a member that left.
     pub heartbeat_interval_ms: i32,
-    /// The partitions that the member may consume, unless it knows them already.
+    /// The partitions that the member may consume; `None` if it already knows them.
     pub assignment: Option<Assignment>,
 }
 
@@ -56,7 +56,7 @@ pub enum ConsumerError {
     /// An error that classic groups have too.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// An error of the protocol, in Kafka's words: clients show the message to their users.
+    /// A protocol error with Kafka's message text, which clients show to their users.
     #[error("{message}")]
     Protocol {
         /// The error code.
@@ -69,7 +69,7 @@ pub enum ConsumerError {
 impl ConsumerError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
-        // It repeats the client's names, and must still fit in a response.
+        // The message repeats names chosen by the client, and must still fit in a response.
         message.truncate(message.floor_char_boundary(1024));
         ConsumerError::Protocol { code, message }
     }

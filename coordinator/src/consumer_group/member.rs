@@ -8,11 +8,12 @@ use crate::charge;
 use crate::command::Missed;
 use crate::member::{Protocol, WAITING_REQUEST_BYTES, protocols_charge_bytes};
 
-/// What a partition of a member is charged with: its place in the target and in the current assignment, its entry in the
-/// group's set of owned partitions, and its share of a record.
+/// The bytes charged per partition of a member: its place in the target and in the current assignment, its
+/// entry in the group's set of owned partitions, and its share of a record.
 pub(crate) const PARTITION_CHARGE_BYTES: usize =
     3 * size_of::<TopicPartition>() + charge::tree_entry(size_of::<TopicPartition>());
-/// What a member is charged with besides names and partitions: itself, its entries in the group's maps, its lists.
+/// The bytes charged per member besides names and partitions: the struct, its entries in the group's maps,
+/// and its lists.
 const MEMBER_CHARGE_BYTES: usize = charge::block(size_of::<Member>())
     + 2 * charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>())
     + 6 * charge::shared(0);
@@ -25,7 +26,7 @@ pub(crate) struct Metadata {
     pub(crate) client_id: Arc<str>,
     pub(crate) client_host: Arc<str>,
     pub(crate) topics: TopicNames,
-    /// Never empty.
+    /// The subscribed regular expression, never an empty string.
     pub(crate) regex: Option<Arc<str>>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<Arc<str>>,
@@ -33,11 +34,11 @@ pub(crate) struct Metadata {
     pub(crate) classic: Option<Classic>,
 }
 
-/// What only a member of the classic protocol has.
+/// The metadata that only members of the classic protocol have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Classic {
     pub(crate) session_timeout_ms: i32,
-    /// Never empty.
+    /// The protocols that the member supports; never empty.
     pub(crate) protocols: Vec<Protocol>,
 }
 
@@ -65,7 +66,7 @@ impl TopicNames {
             + self.iter().map(|name| charge::block(name.len())).sum::<usize>()
     }
 
-    /// An upper bound of their size in a record.
+    /// An upper bound of the encoded size of these names in a record.
     pub(crate) fn record_bytes(&self) -> usize {
         self.iter().map(|name| 3 + name.len()).sum()
     }
@@ -84,7 +85,7 @@ impl Metadata {
             + self.classic.as_ref().map_or(0, classic)
     }
 
-    /// An upper bound of the size of its record's value.
+    /// An upper bound of the size of the metadata record's value.
     pub(crate) fn record_bytes(&self) -> usize {
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
         64 + self.strings().map(|text| text.len()).sum::<usize>()
@@ -97,15 +98,15 @@ impl Metadata {
     }
 }
 
-/// How far a member has come towards its target; the numbers are those of the record.
+/// A member's reconciliation state. The discriminants are the values stored in the record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has the target assignment of its epoch.
+    /// The member has the target assignment of its epoch.
     #[default]
     Stable = 0,
-    /// It must revoke partitions before it gets the next epoch.
+    /// The member must revoke partitions before it gets the next epoch.
     UnrevokedPartitions = 1,
-    /// It waits for partitions that other members still own.
+    /// The member waits for partitions that other members still own.
     UnreleasedPartitions = 2,
 }
 
@@ -116,7 +117,7 @@ pub(crate) struct Current {
     pub(crate) previous_epoch: i32,
     pub(crate) state: MemberState,
     pub(crate) assigned: Owned,
-    /// It was asked to revoke these and has not confirmed that.
+    /// The partitions that the member was asked to revoke and still owns.
     pub(crate) revoking: Owned,
 }
 
@@ -134,7 +135,7 @@ impl Current {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// What the next incarnation of a static member inherits.
+    /// The assignment that a static member inherits when it rejoins.
     pub(crate) fn inherited(&self, epoch: i32) -> Current {
         Current {
             epoch,
@@ -153,7 +154,7 @@ pub(crate) struct Member {
     pub(crate) target: Assignment,
     pub(crate) current: Current,
     pub(crate) session_deadline_ms: i64,
-    /// When it must have taken the next step of a rebalance, and which.
+    /// The deadline for the member's next rebalance step, and that step.
     pub(crate) rebalance_deadline: Option<(i64, Missed)>,
 }
 
@@ -162,7 +163,7 @@ impl Member {
         self.metadata.classic.is_some()
     }
 
-    /// Whether it has no record.
+    /// Whether the member's metadata, current assignment and target are all unset.
     pub(crate) fn is_blank(&self) -> bool {
         self.metadata == Metadata::default() && self.current == Current::default() && self.target.is_empty()
     }
@@ -173,7 +174,8 @@ impl Member {
             + self.partitions_charge_bytes()
     }
 
-    /// It includes the member's three tombstones, so that a member can always be removed.
+    /// The fixed charge of a member. It includes the member's three tombstones, so that a member can always
+    /// be removed.
     pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
         MEMBER_CHARGE_BYTES
             + charge::shared(id.len())

@@ -1,10 +1,10 @@
 //! One consumer group (KIP-848): its epochs, members and resolved regular expressions.
 //!
-//! Every change goes through a method here that keeps the indexes and the charge true and journals the change's record.
-//! `shard::consumer` decides what changes and takes the journal to the log.
+//! Every change goes through a method here that keeps the indexes and the memory charge up to date and
+//! journals the change's record. `shard::consumer` decides what changes and takes the journal to the log.
 //!
-//! The group changes at once. Its records follow through an ordered outbox, and responses wait for them. Regular
-//! expressions are matched outside the shard's lock.
+//! The group changes at once. Its records follow through an ordered outbox, and responses wait for them.
+//! Regular expressions are matched outside the shard's lock.
 
 mod assignment;
 mod assignor;
@@ -41,7 +41,7 @@ use crate::command::{CoordinatorRecord, Missed};
 /// The epoch of a new group and of its empty target assignment. A member's epoch is never 0, which means "joining".
 pub(crate) const FIRST_EPOCH: i32 = 1;
 
-/// What a group with members is charged with besides them: the first nodes of its maps.
+/// The additional bytes charged for a group that has members: the first nodes of its maps.
 pub(crate) const MAPS_CHARGE_BYTES: usize =
     2 * charge::tree_node(size_of::<(Arc<str>, Arc<str>)>()) + charge::tree_node(size_of::<TopicPartition>());
 
@@ -49,7 +49,7 @@ pub(crate) const MAPS_CHARGE_BYTES: usize =
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     epoch: i32,
-    /// Of the topics that the target assignment was computed from.
+    /// The hash of the topics from which the target assignment was computed.
     metadata_hash: i64,
     assignment_epoch: i32,
     members: BTreeMap<Arc<str>, Box<Member>>,
@@ -58,23 +58,23 @@ pub(crate) struct ConsumerGroup {
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     /// The partitions that a member has been assigned or has yet to revoke.
     owned: BTreeSet<TopicPartition>,
-    /// The [`TopicCatalog::version`] at which `metadata_hash` was last found to hold.
+    /// The [`TopicCatalog::version`] at which `metadata_hash` was last verified.
     pub(crate) topics_version: Option<i64>,
-    /// No target assignment is computed before this.
+    /// The earliest time at which the next target assignment may be computed.
     pub(crate) next_assignment_ms: i64,
-    /// Not after the earliest deadline of a member.
+    /// The next wake-up, no later than the earliest deadline of any member.
     pub(crate) wake_ms: i64,
-    /// Of members and expressions.
+    /// The bytes charged for members and resolved regular expressions.
     bytes: usize,
-    /// Records of the current turn.
+    /// The records of changes that have not been moved to the outbox yet.
     journal: Vec<CoordinatorRecord>,
 }
 
 impl ConsumerGroup {
-    /// The least that a group is charged with.
+    /// The minimum bytes charged for a consumer group.
     pub(crate) const CHARGE_BYTES: usize = charge::block(size_of::<ConsumerGroup>());
 
-    /// A group that no record has been written of.
+    /// Creates a group without journaling any record.
     pub(crate) fn new(id: Arc<str>, epoch: i32) -> Self {
         ConsumerGroup {
             id,
@@ -97,7 +97,7 @@ impl ConsumerGroup {
         Self::CHARGE_BYTES + self.bytes + if self.members.is_empty() { 0 } else { MAPS_CHARGE_BYTES }
     }
 
-    /// Whether the charge equals what it is derived from.
+    /// Whether the running byte count equals a recount and the journal is empty.
     pub(crate) fn is_consistent(&self) -> bool {
         let members: usize = self.members().map(|member| member.charge_bytes(&self.id)).sum();
         let regexes: usize = self.regexes.iter().map(|(regex, it)| it.charge_bytes(&self.id, regex)).sum();
@@ -128,8 +128,8 @@ impl ConsumerGroup {
         self.journal.push(records::target_epoch(&self.id, self.assignment_epoch, 0));
     }
 
-    /// Outdates the target assignment. It comes before the change that causes it, because a crash may keep only the first
-    /// of their records.
+    /// Bumps the group epoch, which outdates the target assignment. Call it before the change that requires
+    /// it, because a crash may keep only the first of the two records.
     pub(crate) fn bump_epoch(&mut self) {
         self.epoch = self.epoch.checked_add(1).unwrap_or(FIRST_EPOCH);
         self.journal.push(records::epoch(&self.id, self.epoch, self.metadata_hash));
@@ -210,7 +210,7 @@ impl ConsumerGroup {
         Some(*member)
     }
 
-    /// Changes a member, or a blank one if there is none.
+    /// Edits a member, creating a blank one if the id is unknown.
     fn edit_member(&mut self, id: &Arc<str>, edit: impl FnOnce(&mut Member)) {
         let mut member =
             self.take_member(id).unwrap_or_else(|| Member { id: Arc::clone(id), ..Member::default() });
@@ -233,7 +233,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Sets a member's own metadata.
+    /// Sets a member's metadata, and journals it if it changed.
     pub(crate) fn set_metadata(&mut self, id: &Arc<str>, metadata: Metadata) {
         if self.member(id).is_some_and(|member| member.metadata != metadata) {
             self.journal.push(records::metadata(&self.id, id, &metadata));
@@ -241,7 +241,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns whether anything changed.
+    /// Sets a member's current assignment, and returns whether it changed.
     pub(crate) fn set_current(&mut self, id: &Arc<str>, current: Current) -> bool {
         let differs = self.member(id).is_some_and(|member| member.current != current);
         if differs {
@@ -251,8 +251,8 @@ impl ConsumerGroup {
         differs
     }
 
-    /// Takes the member's next step towards its target, less the topics that it has unsubscribed from since. Returns whether
-    /// anything changed.
+    /// Moves the member one step towards its target, excluding topics that it has since unsubscribed from.
+    /// Returns whether anything changed.
     pub(crate) fn reconcile(
         &mut self,
         id: &Arc<str>,
@@ -270,7 +270,7 @@ impl ConsumerGroup {
         self.set_current(id, next)
     }
 
-    /// Whether a member has a step to take: what makes a classic member rejoin.
+    /// Whether the member can take a reconciliation step. A classic member must then rejoin.
     pub(crate) fn can_advance(&self, member: &Member) -> bool {
         let current = &member.current;
         let is_blocked = |it: &TopicPartition| self.is_owned(it) && !current.assigned.partitions.has(it);
@@ -293,7 +293,7 @@ impl ConsumerGroup {
         self.wake_ms = self.wake_ms.min(member.session_deadline_ms);
     }
 
-    /// Gives the member its rebalance timeout from now on for `step`, or ends that wait.
+    /// Gives the member one rebalance timeout from now to complete `step`. `None` cancels the deadline.
     pub(crate) fn expect(&mut self, id: &str, now_ms: i64, step: Option<Missed>) {
         let Some(member) = self.members.get_mut(id) else { return };
         let deadline_ms = now_ms.saturating_add(i64::from(member.metadata.rebalance_timeout_ms.max(0)));

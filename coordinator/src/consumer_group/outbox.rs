@@ -13,7 +13,7 @@ const BATCH_BYTES: usize = 128 * 1024;
 /// What a record takes in a batch besides its key and value.
 const FRAMING_BYTES: usize = 16;
 
-/// What a record of `size_bytes` is charged with while it waits.
+/// The bytes charged for a record of `size_bytes` while it waits in the outbox.
 pub(crate) const fn record_charge_bytes(size_bytes: usize) -> usize {
     2 * size_of::<CoordinatorRecord>() + charge::block(size_bytes) + charge::block(0)
 }
@@ -25,9 +25,9 @@ pub(crate) struct Outbox {
     /// How many of the first records are being appended.
     in_flight: usize,
     written: u64,
-    /// Each with the value of `written` that it waits for.
+    /// The held responses, each with the value of `written` that releases it.
     waiting: VecDeque<(u64, Token, Reply)>,
-    /// When the append that failed last is repeated.
+    /// When to retry the last failed append.
     retry_ms: Option<i64>,
 }
 
@@ -82,7 +82,7 @@ impl Outbox {
         Some(self.records.iter().take(self.in_flight).cloned().collect())
     }
 
-    /// The batch is in the log; returns the responses that waited for it.
+    /// Marks the batch in flight as written, and returns the responses that waited for it.
     pub(crate) fn written(&mut self) -> impl Iterator<Item = (Token, Reply)> {
         let count = std::mem::take(&mut self.in_flight);
         self.bytes -=
@@ -93,12 +93,12 @@ impl Outbox {
         self.waiting.drain(..ready).map(|(_, token, response)| (token, response))
     }
 
-    /// Gives up the responses that wait. The records stay.
+    /// Removes and returns the held responses. The records stay queued.
     pub(crate) fn take_waiting(&mut self) -> impl Iterator<Item = (Token, Reply)> + use<> {
         std::mem::take(&mut self.waiting).into_iter().map(|(_, token, response)| (token, response))
     }
 
-    /// The batch is not in the log; returns all responses that wait.
+    /// Marks the batch in flight as failed, to be retried at `retry_ms`, and returns all held responses.
     pub(crate) fn failed(&mut self, retry_ms: i64) -> impl Iterator<Item = (Token, Reply)> {
         self.in_flight = 0;
         self.retry_ms = Some(retry_ms);

@@ -48,7 +48,7 @@ impl TopicPattern {
         if enables_unicode(&text) {
             return Err(invalid("the flag `u` is not supported"));
         }
-        // Alone first: `a)(b` would be valid between the anchors.
+        // Compile without anchors first: `a)(b` would be valid inside the anchored group.
         let compiled = build(&text).map(drop).and_then(|()| build(&format!("^(?:{text})$")));
         compiled.map(TopicPattern).map_err(|error| {
             let text = error.to_string();
@@ -98,17 +98,18 @@ fn unquoted(regex: &str) -> String {
 pub struct ResolvedRegex {
     pub(crate) topics: TopicNames,
     pub(crate) version: i64,
-    /// By the shard's clock.
+    /// When the expression was resolved, on the shard's clock.
     pub(crate) resolved_ms: i64,
 }
 
 impl ResolvedRegex {
-    /// The matching topics that the member may describe, as of [`super::TopicCatalog::version`] `version`.
+    /// Stores the matching topics that the member may describe. `version` is the
+    /// [`super::TopicCatalog::version`] they came from.
     pub fn new(topics: Vec<String>, version: i64) -> Self {
         ResolvedRegex { topics: TopicNames::new(topics), version, resolved_ms: i64::MIN }
     }
 
-    /// It includes the expression's tombstone.
+    /// The bytes charged for the resolved expression, including its tombstone.
     pub(crate) fn charge_bytes(&self, group_id: &str, regex: &str) -> usize {
         charge::tree_node(size_of::<(&str, ResolvedRegex)>())
             + charge::shared(regex.len())

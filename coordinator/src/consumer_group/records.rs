@@ -22,7 +22,7 @@ use crate::member::Protocol;
 use crate::records::{decode_budget, malformed, value_version};
 
 const EPOCH: i16 = 3;
-/// Written by Kafka 4.0 only; it is ignored, and deleted with its group.
+/// Only Kafka 4.0 writes this record type. It is ignored, and deleted with its group.
 const PARTITION_METADATA: i16 = 4;
 const METADATA: i16 = 5;
 const TARGET_EPOCH: i16 = 6;
@@ -148,7 +148,7 @@ fn to_current(value: CurrentValue) -> Current {
         state: match value.state {
             0 => MemberState::Stable,
             1 => MemberState::UnrevokedPartitions,
-            // An unknown state too: the member is reconciled again.
+            // An unknown state maps here too, so that the member is reconciled again.
             _ => MemberState::UnreleasedPartitions,
         },
         assigned: owned(&value.assigned_partitions),
@@ -261,12 +261,13 @@ pub(super) fn regex_tombstone(group_id: &str, regex: &str) -> CoordinatorRecord 
     tombstone(REGEX, &[group_id, regex])
 }
 
-/// In the order that Kafka's replay demands.
+/// The tombstones of a member, in the order that Kafka's replay requires.
 pub(super) fn member_tombstones(group_id: &str, member_id: &str) -> [CoordinatorRecord; 3] {
     [CURRENT, TARGET, METADATA].map(|key_type| tombstone(key_type, &[group_id, member_id]))
 }
 
-/// What deletes a group without members and expressions, in the order that Kafka's replay demands.
+/// The tombstones of a group that has no members or regular expressions left, in the order that Kafka's
+/// replay requires.
 pub(crate) fn group_tombstones(group_id: &str) -> [CoordinatorRecord; 3] {
     [TARGET_EPOCH, PARTITION_METADATA, EPOCH].map(|key_type| tombstone(key_type, &[group_id]))
 }

@@ -38,7 +38,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The log has been read: builds the indexes and starts the timers.
+    /// Builds the indexes and starts the timers once the log has been replayed.
     pub(crate) fn loaded(&mut self, now_ms: i64, session_timeout_ms: i32) {
         let members = || self.members.values();
         self.owned = members().flat_map(|member| member.current.partitions().copied()).collect();

@@ -10,7 +10,7 @@ use crate::error::GroupError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ConsumerGroupState {
-    /// No members; offsets may be there.
+    /// The group has no members, but may have committed offsets.
     Empty,
     /// The target assignment is outdated.
     Assigning,
@@ -36,7 +36,7 @@ impl ConsumerGroupState {
 }
 
 impl ConsumerGroup {
-    /// Takes time in proportion to the members.
+    /// Computes the group's state, in time linear in the number of members.
     pub(crate) fn state(&self) -> ConsumerGroupState {
         if self.members.is_empty() {
             ConsumerGroupState::Empty
@@ -90,7 +90,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A consumer group as it stands in its shard.
+/// A borrowed view of a consumer group in its shard.
 #[derive(Debug, Clone, Copy)]
 pub struct ConsumerGroupView<'a> {
     pub(crate) group: &'a ConsumerGroup,
@@ -102,7 +102,7 @@ impl<'a> ConsumerGroupView<'a> {
         &self.group.id
     }
 
-    /// State; takes time in proportion to the members.
+    /// Computes the group's state, in time linear in the number of members.
     pub fn state(&self) -> ConsumerGroupState {
         self.group.state()
     }
@@ -122,12 +122,12 @@ impl<'a> ConsumerGroupView<'a> {
         self.group.assignor(assignors)
     }
 
-    /// Its members, ordered by id.
+    /// The group's members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = ConsumerMemberView<'a>> + use<'a> {
         self.group.members().map(ConsumerMemberView::of)
     }
 
-    /// One member.
+    /// The member with this id, if the group has one.
     pub fn member(&self, member_id: &str) -> Option<ConsumerMemberView<'a>> {
         self.group.member(member_id).map(ConsumerMemberView::of)
     }
@@ -169,15 +169,15 @@ pub struct ConsumerMemberView<'a> {
     pub client_id: &'a str,
     /// Peer address.
     pub client_host: &'a str,
-    /// The expression that it subscribes with.
+    /// The member's subscribed regular expression.
     pub regex: Option<&'a str>,
-    /// What it may consume.
+    /// The partitions that the member may consume.
     pub assignment: &'a Assignment,
-    /// What it has been asked to revoke, and still owns.
+    /// The partitions that the member was asked to revoke and still owns.
     pub revoking: &'a Assignment,
-    /// What it will consume once the group is stable.
+    /// The member's target assignment, which it will own once the group is stable.
     pub target: &'a Assignment,
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
     member: &'a Member,
 }
@@ -201,7 +201,7 @@ impl<'a> ConsumerMemberView<'a> {
         }
     }
 
-    /// The topics that it subscribes to by name, sorted.
+    /// The topics that the member subscribes to by name, sorted.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &'a str> + use<'a> {
         self.member.metadata.topics.iter()
     }

@@ -44,7 +44,7 @@ impl Group {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| Arc::clone(name))
     }
 
-    /// Makes sure that the leader is one of those who have joined. False if nobody has.
+    /// Ensures that the leader is a member that has rejoined. Returns false if no member has.
     pub(crate) fn elect_joined_leader(&mut self) -> bool {
         let joined = |member: &Member| member.awaiting_join.is_some();
         if self.leader.as_ref().and_then(|leader| self.member(leader)).is_some_and(joined) {
@@ -59,7 +59,7 @@ impl Group {
         }
     }
 
-    /// The next generation: CompletingRebalance, or Empty without members.
+    /// Starts the next generation in state CompletingRebalance, or Empty if there are no members.
     pub(crate) fn init_next_generation(&mut self, now_ms: i64) {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.clear_all_pending_sync();
@@ -74,7 +74,7 @@ impl Group {
         }
     }
 
-    /// The group's state from a record. Members follow with [`Group::add_member`].
+    /// Restores the group's state from a record. Members are then added with [`Group::add_member`].
     pub(crate) fn restore(
         &mut self,
         generation: i32,
@@ -98,14 +98,15 @@ impl Group {
         self.has_records = true;
     }
 
-    /// The leader that a record names, if it is one of the members.
+    /// Restores the leader named in a record, if it is one of the members.
     pub(crate) fn restore_leader(&mut self, leader: Option<Arc<str>>) {
         if leader.as_ref().is_some_and(|leader| self.members.contains_key(leader)) {
             self.leader = leader;
         }
     }
 
-    /// Which of the topics asked for live members consume. Unreadable subscriptions count as a subscription to everything.
+    /// The requested topics to which live members subscribe. An unreadable subscription counts as one to all
+    /// topics.
     pub(crate) fn subscribed_topics(&self, is_asked_for: impl Fn(&str) -> bool) -> SubscribedTopics<'_> {
         if let Some(streams) = self.typed.as_ref().and_then(|typed| typed.as_streams()) {
             return SubscribedTopics::These(

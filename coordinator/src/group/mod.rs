@@ -1,7 +1,8 @@
 //! One classic group: its members, its generation, its timers, its offsets.
 //!
-//! Every change goes through a method here that keeps the derived counts (awaiting, supported protocols, bytes) true.
-//! Nothing here responds to requests or writes records; `shard` decides, and this file keeps the state.
+//! Every change goes through a method here that keeps the derived counts (awaiting, supported protocols,
+//! bytes) up to date. Nothing here responds to requests or writes records; `shard` decides, and this file
+//! keeps the state.
 
 mod generation;
 mod state;
@@ -22,14 +23,14 @@ use crate::member::{Member, Protocol, assignment_charge_bytes};
 use crate::offsets::GroupOffsets;
 use crate::typed_group::TypedGroup;
 
-/// What a group adds to the shared account.
+/// A group's contribution to the usage that all shards share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     pub(crate) bytes: usize,
     pub(crate) members: usize,
     pub(crate) pending_members: usize,
     pub(crate) offsets: usize,
-    /// Of `bytes`.
+    /// The part of `bytes` that committed offsets take.
     pub(crate) offset_bytes: usize,
 }
 
@@ -39,18 +40,17 @@ impl Footprint {
     }
 }
 
-/// What a group is charged with besides its members and offsets: itself, its entry, its wake-up.
+/// The bytes charged per group besides members and offsets: the struct, its map entry and its wake-up entry.
 const GROUP_CHARGE_BYTES: usize = charge::block(size_of::<Group>())
     + charge::hash_entry(size_of::<(Arc<str>, Box<Group>)>())
     + charge::tree_entry(size_of::<(i64, Arc<str>)>());
-/// What a group with members is charged with besides: the first nodes of its maps.
+/// The additional bytes charged for a group that has members: the first nodes of its maps.
 const MEMBERS_CHARGE_BYTES: usize = charge::tree_node(size_of::<(Arc<str>, Box<Member>)>())
     + charge::tree_node(size_of::<(Arc<str>, usize)>())
     + charge::tree_node(size_of::<(Arc<str>, Arc<str>)>());
-/// What a group with pending members is charged with besides: the first node of their map.
+/// The additional bytes charged for a group that has pending members: the first node of their map.
 const PENDING_MAP_CHARGE_BYTES: usize = charge::tree_node(size_of::<(Arc<str>, i64)>());
 
-/// What a pending member is charged with.
 fn pending_charge_bytes(id: &str) -> usize {
     charge::tree_entry(size_of::<(Arc<str>, i64)>()) + charge::shared(id.len())
 }
@@ -60,19 +60,20 @@ pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     state: GroupState,
     previous_state: GroupState,
-    /// When the state was entered; none in records of old versions.
+    /// When the group entered its current state; `None` if loaded from an old record version.
     pub(crate) state_since_ms: Option<i64>,
-    /// When it last got its first member, by the shard's clock; the minimum if that was before the shard was loaded.
+    /// When the group last went from empty to having a member, on the shard's clock; `i64::MIN` if that was
+    /// before the shard was loaded.
     pub(crate) working_since_ms: i64,
     pub(crate) generation: i32,
     protocol_type: Option<Arc<str>>,
     protocol_name: Option<Arc<str>>,
     leader: Option<Arc<str>>,
-    /// Boxed, so that the first node of the tree is small.
+    /// Members are boxed to keep the first node of the tree small.
     members: BTreeMap<Arc<str>, Box<Member>>,
     /// Instance id to member id.
     static_members: BTreeMap<Arc<str>, Arc<str>>,
-    /// Ids that were given out and not joined with yet, with their deadlines.
+    /// Member ids that were issued but not yet used to join, with their deadlines.
     pending_members: BTreeMap<Arc<str>, i64>,
     /// How many members support a protocol.
     supported: BTreeMap<Arc<str>, usize>,
@@ -87,15 +88,16 @@ pub(crate) struct Group {
     pub(crate) replacement_in_flight: bool,
     /// Set while this is a consumer group (KIP-848); the classic state above is then that of an empty group.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
-    /// Set while it is a share or streams group; the classic state is then empty.
+    /// Set while this is a share or streams group; the classic state is then empty.
     pub(crate) typed: Option<Box<TypedGroup>>,
     /// Records of the consumer group, or of a conversion, that are not in the log yet.
     pub(crate) outbox: Option<Box<Outbox>>,
     pub(crate) offsets: GroupOffsets,
-    /// A record of this group is (or is about to be) in the log, so that only a tombstone ends it.
+    /// A record of this group is, or is about to be, in the log, so deleting the group requires a tombstone.
     pub(crate) has_records: bool,
     pub(crate) appends_in_flight: u32,
-    /// Not after the earliest timer; what the shard has registered is `registered_wake_ms`.
+    /// The next wake-up, no later than the earliest timer. `registered_wake_ms` is the one that the shard has
+    /// scheduled.
     pub(crate) wake_ms: i64,
     pub(crate) registered_wake_ms: i64,
     member_bytes: usize,
@@ -141,12 +143,12 @@ impl Group {
         }
     }
 
-    /// The least that a group with this id is charged with.
+    /// The minimum bytes charged for a group with this id.
     pub(crate) fn charge_bytes_of(id: &str) -> usize {
         GROUP_CHARGE_BYTES + charge::shared(id.len())
     }
 
-    /// What the group is charged with besides members and offsets.
+    /// The bytes charged for the group besides its classic members and offsets.
     fn own_charge_bytes(&self) -> usize {
         let name = |name: &Option<Arc<str>>| name.as_ref().map_or(0, |name| charge::shared(name.len()));
         Group::charge_bytes_of(&self.id)
@@ -169,7 +171,7 @@ impl Group {
         }
     }
 
-    /// Recomputes the footprint, to compare the running count with.
+    /// Recomputes the footprint from scratch, to check the running count.
     pub(crate) fn recount(&self) -> Footprint {
         let members: usize = self.members().map(Member::charge_bytes).sum();
         let pending: usize = self.pending_members.keys().map(|id| pending_charge_bytes(id)).sum();
@@ -239,7 +241,7 @@ impl Group {
         self.state = GroupState::Dead;
     }
 
-    /// The deletion failed: the group is as empty as before.
+    /// Returns the group to Empty after a failed deletion.
     pub(crate) fn cancel_delete(&mut self) {
         if self.state == GroupState::Dead {
             self.state = GroupState::Empty;
@@ -247,7 +249,8 @@ impl Group {
         }
     }
 
-    /// What is left of a group after its tombstone if offsets are still there: a group that only holds offsets.
+    /// Turns the group into a simple group, which only holds offsets. Used when offsets outlive the group's
+    /// tombstone.
     pub(crate) fn become_simple(&mut self, now_ms: i64) {
         self.state = GroupState::Empty;
         self.previous_state = GroupState::Dead;
@@ -264,7 +267,7 @@ impl Group {
         self.sync_in_flight = None;
     }
 
-    /// A group that has never been written and has no current or pending member.
+    /// Whether the group can be dropped: it has no records, members, pending members or offsets.
     pub(crate) fn is_vacant(&self) -> bool {
         self.state == GroupState::Empty
             && !self.has_records
@@ -320,7 +323,7 @@ impl Group {
         self.members.len()
     }
 
-    /// Members of the consumer group, if this is one.
+    /// The number of members if this is a consumer, share or streams group, else 0.
     pub(crate) fn consumer_count(&self) -> usize {
         self.consumer.as_ref().map_or(0, |consumer| consumer.member_count())
             + self.typed.as_ref().map_or(0, |typed| typed.member_count())
@@ -359,7 +362,7 @@ impl Group {
         self.protocol_type = protocol_type;
     }
 
-    /// Removes the member; if it led, another member leads.
+    /// Removes the member. If it was the leader, another member becomes the leader.
     pub(crate) fn remove_member(&mut self, id: &str) -> Option<Member> {
         let removed = self.take_member(id)?;
         if self.is_leader(id) {
@@ -380,7 +383,7 @@ impl Group {
         Some(*removed)
     }
 
-    /// Puts a member in the place of another: `replace` gets the old one and makes the new one of it. Leadership passes.
+    /// Replaces a member with the one that `replace` builds from it. The new member inherits leadership.
     pub(crate) fn replace_member(
         &mut self,
         old_id: &str,
@@ -421,7 +424,7 @@ impl Group {
         }
     }
 
-    /// New protocols and timeouts of a member that joins again.
+    /// Updates the protocols and timeouts of a member that rejoins.
     pub(crate) fn update_member(
         &mut self,
         id: &str,
@@ -456,7 +459,7 @@ impl Group {
         replaced
     }
 
-    /// The JoinGroup that waits for the member, which then no longer does.
+    /// Removes and returns the member's parked JoinGroup request.
     pub(crate) fn take_join(&mut self, id: &str) -> Option<Token> {
         let token = self.members.get_mut(id)?.awaiting_join.take()?;
         self.awaiting_join -= 1;
@@ -468,7 +471,7 @@ impl Group {
         self.members.get_mut(id)?.awaiting_sync.replace(token)
     }
 
-    /// The SyncGroup that waits for the member, which then no longer does.
+    /// Removes and returns the member's parked SyncGroup request.
     pub(crate) fn take_sync(&mut self, id: &str) -> Option<Token> {
         self.members.get_mut(id)?.awaiting_sync.take()
     }
@@ -482,7 +485,7 @@ impl Group {
         }
     }
 
-    /// The member has sent its SyncGroup; the wait for the others ends with the last.
+    /// Records that the member has sent SyncGroup. The last such member ends the group's wait.
     pub(crate) fn clear_pending_sync(&mut self, id: &str) {
         if let Some(member) = self.members.get_mut(id)
             && member.pending_sync
@@ -538,7 +541,7 @@ impl Group {
         removed
     }
 
-    /// Known and, if static, the one that holds the instance id.
+    /// Checks that the member is known and, if it is static, that it holds the instance id.
     pub(crate) fn validate_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {

@@ -5,13 +5,13 @@ use std::fmt;
 /// State of a classic group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GroupState {
-    /// No members; offsets may be there.
+    /// The group has no members, but may have committed offsets.
     Empty,
     /// Members are joining.
     PreparingRebalance,
-    /// All have joined; the leader's assignment is awaited.
+    /// All members have joined and wait for the leader's assignment.
     CompletingRebalance,
-    /// Every member can have its assignment.
+    /// The assignment is in the log, and every member can fetch its part.
     Stable,
     /// The group is being deleted.
     Dead,

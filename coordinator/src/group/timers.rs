@@ -11,11 +11,12 @@ use super::Group;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JoinTimer {
     pub(crate) deadline_ms: i64,
-    /// The first rebalance of an empty group may be put off once more: (this delay, what is left for further ones).
+    /// Set during an empty group's first rebalance, which may be extended: the current delay and the time
+    /// left for further delays, in milliseconds.
     pub(crate) initial: Option<(i32, i32)>,
 }
 
-/// Something of a group whose time has come.
+/// A timer of a group that has expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Due {
     Session(Arc<str>),
@@ -25,12 +26,12 @@ pub(crate) enum Due {
 }
 
 impl Group {
-    /// The shard must look at this group at `deadline_ms` at the latest.
+    /// Makes the shard wake this group no later than `deadline_ms`.
     pub(crate) fn note_deadline(&mut self, deadline_ms: i64) {
         self.wake_ms = self.wake_ms.min(deadline_ms);
     }
 
-    /// No pending member id lasts beyond `deadline_ms`.
+    /// Makes every pending member id expire no later than `deadline_ms`.
     pub(crate) fn limit_pending_deadlines(&mut self, deadline_ms: i64) {
         self.pending_members.values_mut().for_each(|it| *it = deadline_ms.min(*it));
         self.note_deadline(deadline_ms);
@@ -50,7 +51,7 @@ impl Group {
         self.sync_deadline_ms = Some(deadline_ms);
     }
 
-    /// Everything whose time has come, the earliest first, and sets `wake_ms` to the earliest of the rest.
+    /// Returns the expired timers, earliest first, and sets `wake_ms` to the earliest remaining deadline.
     pub(crate) fn take_due(&mut self, now_ms: i64) -> Vec<Due> {
         let mut due: Vec<(i64, Due)> = Vec::new();
         let mut wake_ms = i64::MAX;
@@ -80,7 +81,7 @@ impl Group {
         due.into_iter().map(|(_, what)| what).collect()
     }
 
-    /// Whether something found due still is: an earlier one may have removed or moved it.
+    /// Whether a timer is still expired. Handling an earlier timer may have cancelled or postponed it.
     pub(crate) fn is_still_due(&self, due: &Due, now_ms: i64) -> bool {
         let deadline = match due {
             Due::Session(id) => self.members.get(id).and_then(|member| member.session_deadline_ms),

@@ -1,7 +1,9 @@
-//! Keeps the memory of members that have left for their group, so that they can come back whatever other groups take meanwhile.
+//! Reserves the memory of departed members for their group, so that they can rejoin however much other groups
+//! grow meanwhile.
 //!
-//! The reserved bytes count against the growth of all other groups. Their total is limited by how long a group had worked, so
-//! that short-lived groups can neither lock out new ones nor take what a long-running one needs.
+//! The reserved bytes count against the growth of all other groups. Their total is limited by how long a
+//! group had been active, so that short-lived groups can neither lock out new ones nor take what a
+//! long-running one needs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,11 +12,11 @@ use std::sync::atomic::Ordering;
 use crate::config::{Limits, Usage};
 use crate::shard::give_back;
 
-/// How long members may be away.
+/// How long memory stays reserved for members that have left.
 const ABSENCE_MS: i64 = 300_000;
-/// Covers an entry of the table.
+/// An upper bound of the memory of one table entry.
 const ENTRY_BYTES: usize = 256;
-/// What is reserved for a group whose members left before the shard was loaded.
+/// The bytes reserved for a group whose members left before the shard was loaded.
 pub(super) const UNKNOWN_MEMBERS_BYTES: usize = 4096;
 
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +39,8 @@ impl Absence {
 pub(crate) struct Absences(HashMap<Arc<str>, Absence>);
 
 impl Absences {
-    /// Members have left a group that had worked for `worked_ms`, and it has shrunk from `former_bytes` to `current_bytes`.
+    /// Starts a reservation for a group that was active for `worked_ms` and shrank from `former_bytes` to
+    /// `current_bytes` when members left.
     pub(super) fn begin(
         &mut self,
         (usage, limits): (&Usage, &Limits),
@@ -65,7 +68,7 @@ impl Absences {
         self.0.insert(Arc::clone(group_id), absence);
     }
 
-    /// The group has `current_bytes` now, without its offsets.
+    /// Adjusts the reservation to the group's new size, `current_bytes`, which excludes offsets.
     pub(super) fn follow(&mut self, usage: &Usage, group_id: &str, current_bytes: usize) {
         if let Some(absence) = self.0.get_mut(group_id) {
             let before = absence.reserved_bytes();
@@ -74,7 +77,8 @@ impl Absences {
         }
     }
 
-    /// Whether `more_bytes` are for members that come back. Their records and their assignment need a multiple for a moment.
+    /// Whether the group's reservation covers `more_bytes`. Returning members briefly need a multiple of
+    /// their former size for their records and their assignment.
     pub(super) fn covers(&self, group_id: &str, more_bytes: usize) -> bool {
         self.0.get(group_id).is_some_and(|it| {
             it.current_bytes <= it.former_bytes + it.former_bytes / 8 && more_bytes <= 4 * it.former_bytes
@@ -86,7 +90,7 @@ impl Absences {
         self.0.get(group_id).is_some_and(|it| it.since_ms > time_ms)
     }
 
-    /// Frees what a group that is gone had reserved.
+    /// Releases the reservation of a deleted group.
     pub(super) fn forget(&mut self, usage: &Usage, group_id: &str) {
         if self.end(usage, group_id).is_some() {
             give_back(&mut self.0);

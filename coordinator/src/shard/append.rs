@@ -42,19 +42,20 @@ impl Op {
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,
-    /// The assignment of this generation is in the log: hand it out.
+    /// Distributes this generation's assignment, which is now in the log.
     Assign {
         group: Arc<str>,
         generation: i32,
         assignments: Vec<(Arc<str>, Arc<[u8]>)>,
     },
-    /// A static member has a new id in the log: respond to its JoinGroup; or put the old member back.
+    /// Responds to the JoinGroup of a static member whose new id was written, or restores the old member on
+    /// failure.
     Replaced(Box<Replaced>),
-    /// Go on deleting groups.
+    /// Continues deleting groups.
     Delete(DeleteJob),
-    /// Go on removing the offsets of deleted topics.
+    /// Continues removing the offsets of deleted topics.
     Sweep,
-    /// Keep these offsets pending until the producer's marker.
+    /// Keeps these offsets pending until the producer's transaction marker.
     HoldOffsets {
         producer_id: i64,
         ops: Vec<Op>,
@@ -64,7 +65,7 @@ pub(crate) enum Then {
         producer_id: i64,
         commit: bool,
     },
-    /// Go on writing the records in this group's outbox.
+    /// Continues writing the records in this group's outbox.
     Outbox(Arc<str>),
 }
 
@@ -74,16 +75,16 @@ pub(crate) struct Replaced {
     pub(crate) generation: i32,
     pub(crate) old: Member,
     pub(crate) new_id: Arc<str>,
-    /// The leader before; clients before v9 must not see themselves as the leader.
+    /// The previous leader's id. Clients before v9 must not see themselves as the leader.
     pub(crate) old_leader: Arc<str>,
     pub(crate) can_skip_assignment: bool,
 }
 
-/// Groups that are being deleted, some records at a time.
+/// A deletion of groups in progress, which writes one batch of tombstones at a time.
 #[derive(Debug)]
 pub(crate) struct DeleteJob {
     pub(crate) token: Option<Token>,
-    /// Results so far and of those to come, in the order of the request.
+    /// The result for each group, including unfinished ones, in the order of the request.
     pub(crate) results: Vec<(String, Result<(), GroupError>)>,
     /// Groups whose tombstones are not all issued.
     pub(crate) remaining: VecDeque<Arc<str>>,
@@ -96,7 +97,7 @@ pub(crate) struct PendingAppend {
     pub(crate) id: AppendId,
     pub(crate) ops: Vec<Op>,
     pub(crate) then: Then,
-    /// Sent when the append is done, with an error in it if it failed.
+    /// The response to send when the append completes. A failed append turns it into an error.
     pub(crate) response: Option<(Token, Reply)>,
     /// Groups that have this append in flight.
     pub(crate) groups: Vec<Arc<str>>,
@@ -113,12 +114,12 @@ pub(crate) struct AppendQueue {
 }
 
 impl AppendQueue {
-    /// Bytes of everything under way.
+    /// The bytes of all pending appends.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Offsets that are set by appends under way.
+    /// The number of offsets that pending appends set.
     pub(crate) fn offset_ops(&self) -> usize {
         self.offset_ops
     }
@@ -127,7 +128,7 @@ impl AppendQueue {
         self.pending.is_empty()
     }
 
-    /// Issues an append. `groups` are counted as having it in flight by the caller.
+    /// Issues an append. The caller must count it as in flight in each of `groups`.
     pub(crate) fn push(
         &mut self,
         records: Vec<CoordinatorRecord>,
@@ -157,7 +158,7 @@ impl AppendQueue {
         id
     }
 
-    /// The response that waits for the append. False if there is no such append.
+    /// Attaches a response to send when the append completes. Returns false if there is no such append.
     pub(crate) fn attach_response(&mut self, id: AppendId, token: Token, response: Reply) -> bool {
         match self.pending.iter_mut().rev().find(|append| append.id == id) {
             Some(append) => {
@@ -174,8 +175,8 @@ impl AppendQueue {
         }
     }
 
-    /// The oldest append if its result is known, or else one that has failed. That changes nothing, and failures must
-    /// not pile up behind an append that is not being replicated.
+    /// Removes the oldest append if its result is known, or else any failed one. A failed append changes no
+    /// state, and failures must not pile up after an append that is not being replicated.
     pub(crate) fn pop_done(&mut self) -> Option<PendingAppend> {
         let position = match self.pending.front()?.result {
             Some(_) => 0,

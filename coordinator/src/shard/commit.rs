@@ -41,7 +41,8 @@ impl Shard {
         let existing = groups.get_key_value(request.group_id.as_str()).map(|(id, _)| Arc::clone(id));
         let group_id = match existing {
             Some(id) => id,
-            // An administrator, or a consumer without group membership: offsets found a group of their own.
+            // A commit by an administrator, or by a consumer without group membership, creates a simple
+            // group.
             None if request.generation_id < 0 => {
                 let id: Arc<str> = Arc::from(request.group_id.as_str());
                 if let Err(error) = turn.admit_group(&id) {
@@ -164,7 +165,8 @@ impl Turn<'_> {
                 };
                 size_bytes += record.size_bytes();
                 if size_bytes > self.config.max_append_bytes {
-                    // Refused as a whole below: every record repeats the names, so no more of them are built.
+                    // The request is refused as a whole below. Every record repeats the names, so stop
+                    // building records.
                     records = Vec::new();
                     ops = Vec::new();
                     results.push((index, None));
@@ -214,7 +216,7 @@ impl Turn<'_> {
     }
 
     fn allowance(&self, group: &Group) -> Allowance {
-        // What waits for its append will be counted when it is there.
+        // Offsets in pending appends are not in the usage yet, so they are subtracted separately.
         let offsets = self.usage.offsets().saturating_sub(group.settled.offsets) + group.offsets.count();
         Allowance {
             offsets_limit: self.limits.offsets,
@@ -261,7 +263,8 @@ impl Turn<'_> {
                     };
                     size_bytes += record.size_bytes();
                     if size_bytes > limit_bytes {
-                        // Refused as a whole below: a partition may be named very often.
+                        // The request is refused as a whole below. It may repeat a partition many times, so
+                        // stop building records.
                         records = Vec::new();
                         ops = Vec::new();
                         return (partition, None);
@@ -288,7 +291,7 @@ impl Turn<'_> {
     }
 }
 
-/// What may still be committed.
+/// How many more offsets and bytes a request may commit.
 struct Allowance {
     offsets_limit: usize,
     offsets: usize,

@@ -7,7 +7,7 @@ use crate::error::GroupError;
 use crate::shard::{Phase, Shard};
 use crate::uncommitted::UncommittedIds;
 
-/// What a loading shard knows of the records that it waits for.
+/// What a loading shard knows about the records above the high watermark.
 #[derive(Debug)]
 pub(super) struct UncommittedTail {
     groups: UncommittedIds,
@@ -15,8 +15,8 @@ pub(super) struct UncommittedTail {
 }
 
 impl Shard {
-    /// While loading: everything below the high watermark is replayed, and can be read from now on. `uncommitted` are
-    /// the groups with records above it. The replay may continue, and ends with [`Shard::loaded`].
+    /// Lets a loading shard serve reads, once everything below the high watermark is replayed. `uncommitted`
+    /// holds the groups with records above it. The replay may continue, and ends with [`Shard::loaded`].
     pub fn serve_committed(&mut self, uncommitted: UncommittedIds) {
         if self.phase == Phase::Loading {
             self.tail = Some(UncommittedTail { groups: uncommitted, is_stalled: false });
@@ -24,8 +24,9 @@ impl Shard {
         }
     }
 
-    /// The high watermark is not about to move, so the groups that wait for it get their committed offsets too, as in
-    /// Kafka. Those are unstable for a client that asks for stable ones.
+    /// Reports that the high watermark is not about to advance. Groups with records above it are then served
+    /// their committed offsets too, as in Kafka. Those offsets are unstable for a client that requires stable
+    /// ones.
     pub fn replication_stalled(&mut self) {
         if let Some(tail) = &mut self.tail {
             tail.is_stalled = true;

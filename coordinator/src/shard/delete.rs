@@ -1,7 +1,7 @@
 //! Deletes state: DeleteGroups, retention and deleted topics.
 //!
-//! Tombstones are written some at a time, so that a group with very many offsets needs no buffer of that size. The next
-//! ones are made when the last are in the log.
+//! Tombstones are written in bounded batches, so that a group with very many offsets needs no buffer of that
+//! size. The next batch is built once the previous one is in the log.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::records;
 use crate::shard::Shard;
 use crate::shard::append::{DeleteJob, Op, Then};
 
-/// Most tombstones in one append.
+/// The maximum number of tombstones in one append.
 const MAX_TOMBSTONES: usize = 4_096;
-/// How soon work that was cut short, or whose append failed, goes on.
+/// The delay before work resumes that was cut short or whose append failed.
 const GO_ON_AFTER_MS: i64 = 1_000;
 /// Memory counts as short for this long after [`Shard::reclaim`].
 const SHORTAGE_MS: i64 = 60_000;
@@ -81,7 +81,7 @@ impl Tombstones {
     }
 }
 
-/// A topic that is gone, and since when.
+/// A deleted topic and the time of its deletion.
 #[derive(Debug)]
 pub(crate) struct DeletedTopic {
     pub(crate) name: String,
@@ -114,7 +114,7 @@ impl Shard {
                 Some(group) => match group.state() {
                     GroupState::Dead => Err(GroupError::GroupIdNotFound { group_id: group_id.clone() }),
                     _ if group.consumer_count() > 0 => Err(GroupError::NonEmptyGroup),
-                    // Its state in the share coordinator must be deleted first.
+                    // The group's state in the share coordinator must be deleted first.
                     _ if group.typed.as_ref().is_some_and(|it| it.has_share_state()) => {
                         Err(GroupError::NonEmptyGroup)
                     }
@@ -151,7 +151,8 @@ impl Shard {
             if !tombstones.push_group(group) {
                 break;
             }
-            // An offset that was on its way to the log before comes to light when this append is done: then again.
+            // An earlier commit that is still in flight becomes visible when this append completes, so check
+            // the group again then.
             if group.appends_in_flight > 0 {
                 break;
             }
@@ -167,7 +168,7 @@ impl Shard {
         self.append_tombstones(tombstones, Then::Delete(job), effects);
     }
 
-    /// The last tombstones of the job are in the log, or could not be written.
+    /// Handles the result of appending the job's latest tombstones.
     pub(crate) fn deletion_done(
         &mut self,
         mut job: DeleteJob,
@@ -205,7 +206,7 @@ impl Shard {
         self.account_queue();
     }
 
-    /// Offsets whose retention has passed, and groups that hold nothing any more.
+    /// Deletes the offsets whose retention has passed, and the groups that hold nothing any more.
     pub(crate) fn expire(&mut self, now_ms: i64, effects: &mut Effects) {
         let wall_ms = self.usage.wall_ms(now_ms);
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
@@ -214,11 +215,12 @@ impl Shard {
         let mut is_cut_short = false;
         let interval_ms = self.config.offsets_retention_check_interval_ms.max(1);
         self.absences.expire(&self.usage, now_ms);
-        // A group that may come back outlasts one check, and all checks while a new group might be refused.
+        // A group whose members may return survives one check, and every check while memory is so short that
+        // a new group might be refused.
         let is_short = now_ms.saturating_sub(self.reclaimed_ms) < SHORTAGE_MS;
         let kept_after_ms = if is_short { i64::MIN } else { now_ms.saturating_sub(interval_ms) };
         for group in self.groups.values_mut() {
-            // What is under way is left for the next check.
+            // Groups with a change in progress are left for the next check.
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
                 continue;
             }
@@ -274,8 +276,9 @@ impl Shard {
         self.append_tombstones(tombstones, Then::Delete(job), effects);
     }
 
-    /// These topics are gone: their offsets, committed until now, go too. A shard whose replay is paused leaves that to
-    /// [`Shard::retain_topics`]. Before the pause it cannot tell whether the log has offsets of a newer topic of that name.
+    /// Deletes the offsets committed so far for these deleted topics. A shard whose replay is paused leaves
+    /// that to [`Shard::retain_topics`]. Before the pause it cannot tell whether the log has offsets of a
+    /// newer topic of that name.
     pub fn topics_deleted(&mut self, now_ms: i64, topics: impl IntoIterator<Item = String>) -> Effects {
         let mut effects = Effects::default();
         let deleted_at_ms = self.usage.wall_ms(now_ms);
@@ -292,7 +295,7 @@ impl Shard {
         effects
     }
 
-    /// Drops the offsets of topics that are not there (any more): to be called once after loading, because a shutdown may
+    /// Deletes the offsets of topics that do not exist. Call it once after loading, because a shutdown may
     /// have come between the deletion of a topic and the tombstones of its offsets.
     pub fn retain_topics(&mut self, now_ms: i64, exists: impl Fn(&str) -> bool) -> Effects {
         let mut gone: BTreeSet<String> = BTreeSet::new();
@@ -306,7 +309,7 @@ impl Shard {
 
     /// Writes tombstones for the offsets of deleted topics, as many as fit in one append.
     pub(crate) fn sweep(&mut self, effects: &mut Effects) {
-        // After a failure it is not tried again before its time, whatever else is appended.
+        // After a failure the sweep waits for its retry time, even if other appends complete.
         let is_resting = self.resume_sweep_ms != i64::MAX;
         if self.deleted_topics.is_empty() || self.is_sweeping || is_resting || !self.is_active() {
             return;
@@ -314,7 +317,8 @@ impl Shard {
         let deleted: HashMap<&str, i64> =
             self.deleted_topics.iter().map(|topic| (&*topic.name, topic.deleted_at_ms)).collect();
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
-        // A tombstone must not follow a newer commit that is still on its way: such groups come next time.
+        // A tombstone must not follow a newer commit that is still in flight, so such groups wait for the
+        // next sweep.
         let settled = self.groups.values().filter(|group| group.appends_in_flight == 0);
         'groups: for group in settled {
             for topic in group.offsets.topics() {
@@ -333,7 +337,7 @@ impl Shard {
             self.counters.offset_deletions += tombstones.records.len() as u64;
             self.append_tombstones(tombstones, Then::Sweep, effects);
         } else if self.queue.is_empty() {
-            // Commits that were under way when the topic went are there by now.
+            // Commits that were in flight when the topics were deleted have been applied by now.
             self.deleted_topics.clear();
         }
     }

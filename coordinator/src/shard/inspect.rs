@@ -21,7 +21,7 @@ pub struct ListedGroup {
     pub group_id: Arc<str>,
     /// Protocol type; empty for a group that only holds offsets.
     pub protocol_type: Arc<str>,
-    /// State.
+    /// The group's state.
     pub state: GroupState,
     /// Type of the group: always `classic` here.
     pub group_type: &'static str,
@@ -30,7 +30,7 @@ pub struct ListedGroup {
 /// A group in DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedGroup {
-    /// Set for an unknown group from v6 on; its text is the response's error message.
+    /// The error for an unknown group from v6 on; its text is the response's error message.
     pub error: Option<GroupError>,
     /// Group id.
     pub group_id: Arc<str>,
@@ -40,7 +40,7 @@ pub struct DescribedGroup {
     pub protocol_type: Arc<str>,
     /// The chosen protocol in a stable group, else empty.
     pub protocol: Arc<str>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<DescribedMember>,
 }
 
@@ -57,11 +57,11 @@ pub struct DescribedMember {
     pub client_host: Arc<str>,
     /// Metadata of the chosen protocol in a stable group, else empty.
     pub metadata: Arc<[u8]>,
-    /// Its assignment.
+    /// The member's assignment, as the leader encoded it.
     pub assignment: Arc<[u8]>,
 }
 
-/// A group in DescribeGroups, as it stands in its shard.
+/// A borrowed view of a group for DescribeGroups.
 #[derive(Debug, Clone, Copy)]
 pub struct GroupView<'a> {
     group_id: &'a str,
@@ -83,13 +83,13 @@ pub struct MemberView<'a> {
 }
 
 impl<'a> GroupView<'a> {
-    /// Set for an unknown group from v6 on; its text is the response's error message.
+    /// The error for an unknown group from v6 on; its text is the response's error message.
     pub fn error(&self) -> Option<GroupError> {
         let is_reported = self.group.is_none() && self.api_version >= DESCRIBE_NOT_FOUND_VERSION;
         is_reported.then(|| GroupError::GroupIdNotFound { group_id: self.group_id.to_owned() })
     }
 
-    /// Whether it is not found because it is a consumer group (KIP-848).
+    /// Whether the group is reported as not found because it is a consumer group (KIP-848).
     pub fn is_consumer_group(&self) -> bool {
         self.is_consumer_group
     }
@@ -114,7 +114,7 @@ impl<'a> GroupView<'a> {
         self.chosen().unwrap_or_default()
     }
 
-    /// Its members.
+    /// The group's members.
     pub fn members(&self) -> impl Iterator<Item = MemberView<'a>> + use<'a> {
         let protocol = self.chosen();
         self.group.into_iter().flat_map(Group::members).map(move |member| MemberView {
@@ -127,7 +127,7 @@ impl<'a> GroupView<'a> {
         })
     }
 
-    /// How many they are.
+    /// The number of members.
     pub fn member_count(&self) -> usize {
         self.group.map_or(0, Group::member_count)
     }
@@ -163,18 +163,18 @@ impl<'a> OffsetsView<'a> {
             .map(|(topic, all)| (topic, &all[..]))
     }
 
-    /// How many there are.
+    /// The number of committed offsets.
     pub fn len(&self) -> usize {
         self.group.map_or(0, |group| group.offsets.count())
     }
 
-    /// Whether there are none.
+    /// Whether the group has no committed offsets.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Counts for metrics, each since the shard was made, or current.
+/// A shard's metrics: current gauges, and counters since the shard was created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShardStats {
     /// Classic groups by state.
@@ -198,7 +198,8 @@ pub struct ShardStats {
 /// The type of a classic group.
 const GROUP_TYPE: &str = "classic";
 
-/// Which groups are listed. However long the lists are that it is made of, it is small, and made once for all groups.
+/// The state and type filter of ListGroups. It is built once for all groups, and stays small however long the
+/// request's lists are.
 #[derive(Clone, Debug)]
 pub struct GroupFilter {
     states: Vec<GroupState>,
@@ -208,7 +209,7 @@ pub struct GroupFilter {
 }
 
 impl GroupFilter {
-    /// By the names of states and types; an empty list passes all. Letters' case does not matter.
+    /// Builds the filter from state and type names, ignoring case. An empty list matches everything.
     #[must_use]
     pub fn new(names: &[String], types: &[String]) -> Self {
         let passes = |filter: &[String], name: &str| {
@@ -242,14 +243,15 @@ impl Shard {
         Ok(OffsetsView { group: self.groups.get(group_id).map(|group| &**group) })
     }
 
-    /// The classic groups whose state and type pass the filters; an empty filter passes all. Letters' case does not matter.
+    /// Lists the classic groups whose state and type match the filters, ignoring case. An empty filter
+    /// matches everything.
     pub fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, GroupError> {
         let mut groups = Vec::new();
         self.visit_groups(&GroupFilter::new(states, types), |group| groups.push(group))?;
         Ok(groups)
     }
 
-    /// As [`Shard::list_groups`], one by one, so that no list of them is held.
+    /// Like [`Shard::list_groups`], but visits the groups one by one without building a list.
     pub fn visit_groups(
         &self,
         filter: &GroupFilter,
@@ -285,7 +287,8 @@ impl Shard {
         Some(group.members().map(|member| member.as_joined(protocol)).collect())
     }
 
-    /// What the member was assigned in this generation, once more; `None` if the group has moved on.
+    /// The member's assignment in this generation; `None` unless the group is still stable in that
+    /// generation.
     pub fn assignment_of(&self, group_id: &str, generation_id: i32, member_id: &str) -> Option<Arc<[u8]>> {
         let group = self.groups.get(group_id).filter(|group| group.generation == generation_id)?;
         if !group.is_in(GroupState::Stable) {
@@ -294,7 +297,7 @@ impl Shard {
         group.member(member_id).map(|member| Arc::clone(&member.assignment))
     }
 
-    /// One group for DescribeGroups of `api_version`, as it stands here: nothing of it is copied.
+    /// Borrows a group for DescribeGroups of `api_version`, without copying it.
     pub fn view_group<'a>(
         &'a self,
         group_id: &'a str,
@@ -311,7 +314,7 @@ impl Shard {
         })
     }
 
-    /// As [`Shard::view_group`], to be kept.
+    /// Like [`Shard::view_group`], but returns an owned copy.
     pub fn describe_group(&self, group_id: &str, api_version: i16) -> Result<DescribedGroup, GroupError> {
         let view = self.view_group(group_id, api_version)?;
         let members = view.members().map(|member| DescribedMember {
@@ -332,7 +335,7 @@ impl Shard {
         })
     }
 
-    /// Counts for metrics; takes time in proportion to the groups.
+    /// Collects the shard's metrics, in time linear in the number of groups.
     pub fn stats(&self) -> ShardStats {
         let mut groups = BTreeMap::new();
         let (mut members, mut offsets) = (0, 0);

@@ -18,7 +18,8 @@ use crate::shard::turn::Turn;
 pub(super) const KNOWN_MEMBER_ID_VERSION: i16 = 4;
 /// From this version on a static leader that rejoins can be instructed to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
-/// Most of a client or instance id that a member id begins with, so that it still fits in a record.
+/// The longest prefix of a client or instance id that goes into a member id, so that the id still fits in a
+/// record.
 const MAX_ID_PREFIX_BYTES: usize = 1_024;
 /// Pending members that a group may have even when other groups have used up the limit.
 const OWN_PENDING_MEMBERS: usize = 16;
@@ -40,7 +41,7 @@ mod uuid_text {
     }
 }
 
-/// A JoinGroup whose lists have been brought into the form that members keep.
+/// A JoinGroup request, converted to the types that a member stores.
 struct Joining {
     token: Token,
     member_id: String,
@@ -88,7 +89,7 @@ impl Joining {
         }
     }
 
-    /// A member id of our making: the instance id or the client id, then random bits.
+    /// Generates a member id: the instance id or the client id, followed by a random UUID.
     fn new_member_id(&self) -> Arc<str> {
         let prefix = self.instance_id.as_deref().unwrap_or(&self.client_id);
         let end = prefix.floor_char_boundary(MAX_ID_PREFIX_BYTES);
@@ -133,7 +134,7 @@ impl Shard {
         }
         let group_id: Arc<str> = match groups.get_key_value(request.group_id.as_str()) {
             Some((id, _)) => Arc::clone(id),
-            // Only a member without an id founds a group.
+            // Only a member without an id creates a group.
             None if !request.member_id.is_empty() => {
                 return turn.respond_to_join(
                     token,
@@ -208,7 +209,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The limits on bytes and members that are ours, not Kafka's.
+    /// Checks weir's own limits on bytes and members, which Kafka does not have.
     fn admit_member(&mut self, group: &Group, joining: &Joining) -> Result<(), GroupError> {
         let size_bytes = joining.charge_bytes();
         let limit_bytes = self.limits.member_bytes;
@@ -238,7 +239,7 @@ impl Turn<'_> {
     fn join_without_id(&mut self, group: &mut Group, joining: Joining) {
         let new_id = joining.new_member_id();
         if group.has_member(&new_id) {
-            // The random bits are not random.
+            // The generated id is already in use, so the caller's bits were not random.
             return self
                 .respond_to_join(joining.token, JoinGroupReply::refused("", GroupError::UnknownServerError));
         }
@@ -269,7 +270,7 @@ impl Turn<'_> {
     fn join_with_id(&mut self, group: &mut Group, joining: Joining) {
         let member_id: Arc<str> = Arc::from(joining.member_id.as_str());
         if group.is_pending_member(&member_id) {
-            // An id that was given out belongs to a dynamic member.
+            // Pending ids are issued only to dynamic members.
             if joining.instance_id.is_some() {
                 let error = GroupError::UnknownMemberId;
                 return self.respond_to_join(joining.token, JoinGroupReply::refused(member_id, error));
@@ -283,7 +284,7 @@ impl Turn<'_> {
         let is_leader = group.is_leader(&member_id);
         match group.state() {
             GroupState::PreparingRebalance => self.rejoin(group, joining, &member_id, "is joining"),
-            // It may have missed the response: send it again.
+            // The member may have missed the response, so send it again.
             GroupState::CompletingRebalance if is_same => {
                 let response = self.current_generation(group, &member_id, is_leader);
                 self.respond_to_join(joining.token, response);
@@ -307,7 +308,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The generation as it is, for a member of it.
+    /// The JoinGroup response for a member of the current generation.
     pub(crate) fn current_generation(
         &self,
         group: &Group,
@@ -376,7 +377,8 @@ impl Turn<'_> {
         self.rebalance_or_complete_join(group, &reason);
     }
 
-    /// A static member comes back without an id: it takes the place of its former self, which is fenced (KIP-345).
+    /// Handles a static member that rejoins without a member id. It replaces the previous member, which is
+    /// fenced (KIP-345).
     fn replace_static_member(
         &mut self,
         group: &mut Group,
@@ -429,8 +431,8 @@ impl Turn<'_> {
                     Err(error) => self.static_member_replaced(group, replaced, Some(error)),
                 }
             }
-            // The leader may be assigning to the old id now; or another id is on its way to the log, and what
-            // the log will have is not known.
+            // Rebalance, because the leader may be assigning to the old id now, or another id is being
+            // appended and the log's final content is unknown.
             GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(group, &reason),
             _ => {
                 self.maybe_complete_join(group);
@@ -438,7 +440,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The new id of a static member is in the log, or could not be written.
+    /// Handles the result of appending a static member's new id.
     pub(crate) fn static_member_replaced(
         &mut self,
         group: &mut Group,
@@ -447,7 +449,7 @@ impl Turn<'_> {
     ) {
         let new_id = &replaced.new_id;
         group.replacement_in_flight = false;
-        // A rebalance that began meanwhile takes the waiting member along and writes its id.
+        // A rebalance that began meanwhile includes the waiting member and writes its id.
         if !group.has_member(new_id)
             || !group.is_in(GroupState::Stable)
             || group.generation != replaced.generation

@@ -72,10 +72,10 @@ impl Shard {
         self.settle(&group_id);
     }
 
-    /// The connection of a waiting request is gone. Nothing happens if the token does not wait.
+    /// Cancels a waiting request whose connection has closed. Nothing happens if the token is not waiting.
     ///
-    /// A member that never learnt its id leaves the group with its connection. Others keep their place for one session
-    /// timeout, in which the client can come back.
+    /// A member that never learnt its id leaves the group with its connection. Others keep their place for
+    /// one session timeout, in which the client can come back.
     pub fn cancel(&mut self, now_ms: i64, token: Token) -> Effects {
         let mut effects = Effects::default();
         let (groups, mut turn) = self.turn(now_ms, &mut effects);
@@ -141,7 +141,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Members that the leader left out get nothing; ids that it made up are ignored.
+    /// Appends the leader's assignment. Members that it omits get an empty assignment, and unknown member ids
+    /// are ignored.
     fn store_assignment(&mut self, group: &mut Group, assignments: Vec<(String, Vec<u8>)>) {
         let generation = group.generation;
         let mut by_member: HashMap<String, Vec<u8>> =
@@ -215,7 +216,7 @@ impl Turn<'_> {
         let response = Reply::LeaveGroup(Ok(results));
         match append {
             Some(id) => {
-                // The response waits until the log knows that the group is empty.
+                // The response waits until the record of the empty group is in the log.
                 self.queue.attach_response(id, token, response);
             }
             None => self.respond_now(token, response),

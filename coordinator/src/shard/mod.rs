@@ -1,19 +1,21 @@
 //! The coordinator of all groups in one partition of `__consumer_offsets`.
 //!
-//! A [`Shard`] is a pure state machine: time, random bits and the results of appends come in, responses and batches to
-//! append go out. Two kinds of state live in it. What records carry (offsets, the end of a group) changes when the log
-//! has the record, by the same step that a replay takes. What no record carries (who is joining, whose heartbeat is due)
-//! changes at once; after a restart every stable group is back with its members and each has a fresh session.
+//! A [`Shard`] is a pure state machine: time, random bits and the results of appends come in, responses and
+//! batches to append go out. Two kinds of state live in it. Durable state (offsets, the deletion of a group)
+//! changes when the log has the record, by the same step that a replay takes. Volatile state (who is joining,
+//! whose heartbeat is due) changes at once; after a restart every stable group is back with its members and
+//! each has a fresh session.
 //!
-//! The life of a shard: [`Shard::new`], [`Shard::replay`] of every record of the partition, [`Shard::loaded`]; then
-//! [`Shard::handle`] for requests, [`Shard::append_done`] for each append it asked for, [`Shard::tick`] at
-//! [`Shard::next_deadline_ms`], [`Shard::cancel`] for connections that vanish; at last [`Shard::unload`].
+//! The lifecycle of a shard: [`Shard::new`], [`Shard::replay`] of every record of the partition,
+//! [`Shard::loaded`]; then [`Shard::handle`] for requests, [`Shard::append_done`] for each append it asked
+//! for, [`Shard::tick`] at [`Shard::next_deadline_ms`], [`Shard::cancel`] for connections that vanish; at
+//! last [`Shard::unload`].
 //!
-//! `now_ms` everywhere is a clock that runs evenly ([`Usage::set_wall_ahead_ms`] relates it to the wall clock).
+//! `now_ms` everywhere is a monotonic clock ([`Usage::set_wall_ahead_ms`] relates it to the wall clock).
 //!
-//! The holder of the shard's lock appends the effects of a call before it releases the lock, or queues them in that
-//! order: the order of appends in the log must be the order in which the shard issued them. Their results may come later
-//! and in any order.
+//! The holder of the shard's lock appends the effects of a call before it releases the lock, or queues them
+//! in that order: the order of appends in the log must be the order in which the shard issued them. Their
+//! results may come later and in any order.
 
 mod absence;
 mod append;
@@ -73,19 +75,19 @@ pub(crate) struct Counters {
     pub(crate) consumer_rebalances: u64,
 }
 
-/// What became of a replayed record.
+/// The outcome of replaying a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replayed {
-    /// It is part of the state now.
+    /// The record was applied to the state.
     Applied,
-    /// It belongs to a kind of group that is not served here.
+    /// The record belongs to a group type that this shard does not support.
     Ignored {
-        /// Type of its key.
+        /// The record type in the key.
         key_type: i16,
     },
 }
 
-/// The coordinator of one partition's groups. See the module's text for its life.
+/// The coordinator of one partition's groups. The module documentation describes its lifecycle.
 #[derive(Debug)]
 pub struct Shard {
     config: Arc<GroupConfig>,
@@ -93,11 +95,12 @@ pub struct Shard {
     usage: Arc<Usage>,
     consumers: Option<Arc<dyn ConsumerEnvironment>>,
     phase: Phase,
-    /// Set while it is loading and its committed state can be read.
+    /// Set while the shard is loading and its committed state can be read.
     tail: Option<UncommittedTail>,
-    /// Boxed, so that free places of the table are small.
+    /// Groups are boxed to keep the table's empty slots small.
     groups: HashMap<Arc<str>, Box<Group>>,
-    /// One entry per group with a timer, not after its earliest. Heartbeats only move timers back and touch nothing here.
+    /// One wake-up per group that has a timer, no later than its earliest deadline. Heartbeats only postpone
+    /// timers and leave this set unchanged.
     wakes: BTreeSet<(i64, Arc<str>)>,
     parked: HashMap<Token, Arc<str>>,
     queue: AppendQueue,
@@ -174,7 +177,7 @@ impl Shard {
         Ok(Replayed::Applied)
     }
 
-    /// Everything is replayed: members get a fresh session, requests are served from now on.
+    /// Ends the replay. Members get a fresh session, and the shard starts serving requests.
     pub fn loaded(&mut self, now_ms: i64) -> Effects {
         let mut effects = Effects::default();
         if self.phase != Phase::Loading {
@@ -202,7 +205,7 @@ impl Shard {
                 }
             }
             self.settle(&id);
-            // Its members may have left a moment ago, and nothing else would keep it from being deleted.
+            // The group's members may have just left, and nothing else would keep it from being deleted.
             if let Some(Footprint { members: 0, offsets: 0, bytes, .. }) =
                 self.groups.get(&id).map(|it| it.settled)
             {
@@ -240,8 +243,8 @@ impl Shard {
         effects
     }
 
-    /// The result of an append: its base offset, or why it is not in the log. Results may come in any order.
-    /// Written appends are applied in their own order, and a failure at once. Unknown ids are ignored.
+    /// Reports the result of an append: its base offset, or why it is not in the log. Results may come in any
+    /// order. Written appends are applied in their own order, and a failure at once. Unknown ids are ignored.
     pub fn append_done(&mut self, now_ms: i64, id: AppendId, result: Result<i64, AppendError>) -> Effects {
         let mut effects = Effects::default();
         self.queue.set_result(id, result);
@@ -253,7 +256,7 @@ impl Shard {
         effects
     }
 
-    /// Does what is due: sessions, rebalances, retention.
+    /// Fires the expired timers: sessions, rebalances and retention.
     pub fn tick(&mut self, now_ms: i64) -> Effects {
         let mut effects = Effects::default();
         if self.phase != Phase::Active {
@@ -291,7 +294,8 @@ impl Shard {
             .filter(|next_ms| *next_ms != i64::MAX)
     }
 
-    /// The partition is no longer led here: every waiting request gets NOT_COORDINATOR and all state is dropped.
+    /// Unloads the shard when this broker stops leading the partition. Every waiting request gets
+    /// NOT_COORDINATOR, and all state is dropped.
     pub fn unload(&mut self) -> Effects {
         let mut effects = Effects::default();
         self.phase = Phase::Unloaded;
@@ -337,8 +341,8 @@ impl Shard {
         self.group_bytes + self.accounted_queue_bytes
     }
 
-    /// The bytes counted again from the state itself, which takes time in proportion to it. For tests and checks:
-    /// [`Shard::memory_bytes`] must equal it after every call.
+    /// Recounts the bytes from the state itself, in linear time. For tests and checks:
+    /// [`Shard::memory_bytes`] must equal the result after every call.
     pub fn recount_memory_bytes(&self) -> usize {
         self.groups.values().map(|group| group.recount().bytes).sum::<usize>()
             + self.queue.bytes()
@@ -377,7 +381,7 @@ impl Shard {
         }
     }
 
-    /// The groups, and everything else that changes with them.
+    /// Splits the shard into its groups and the context in which they are changed.
     fn turn<'a>(
         &'a mut self,
         now_ms: i64,
@@ -399,8 +403,8 @@ impl Shard {
         (&mut self.groups, turn)
     }
 
-    /// Brings the shared account and the timers up to date with a group that may have changed; drops it if nothing is
-    /// left of it. To be called after every change.
+    /// Updates the shared usage and the timers for a group that may have changed, and drops the group if
+    /// nothing is left of it. Call it after every change.
     fn settle(&mut self, group_id: &Arc<str>) {
         self.account_queue();
         let Some(group) = self.groups.get_mut(group_id) else { return };
@@ -445,7 +449,7 @@ impl Shard {
         Usage::shift(&self.usage.members, before.members, now.members);
         Usage::shift(&self.usage.pending_members, before.pending_members, now.pending_members);
         Usage::shift(&self.usage.offsets, before.offsets, now.offsets);
-        // A group that is held has bytes.
+        // A group exists exactly when its charge is above zero.
         Usage::shift(&self.usage.groups, usize::from(before.bytes > 0), usize::from(now.bytes > 0));
     }
 
@@ -469,7 +473,7 @@ impl Shard {
         self.account_queue();
     }
 
-    /// The one step that changes what records carry.
+    /// Applies one record's change. This is the only step that changes durable state.
     fn apply(&mut self, op: Op, wall_ms: i64) {
         self.pending_offsets.supersede(&op);
         let group_id = Arc::clone(op.group());
@@ -497,7 +501,7 @@ impl Shard {
         self.settle(&group_id);
     }
 
-    /// What a classic group with this record is charged, without its offsets.
+    /// The bytes charged for a classic group restored from this record, without its offsets.
     pub(crate) fn restored_bytes(group_id: Arc<str>, value: GroupMetadataValue) -> usize {
         let mut shard = Shard::new(Arc::default(), Arc::default(), Arc::default());
         shard.restore_group(group_id, value);
@@ -554,7 +558,7 @@ impl Shard {
         self.settle(&group_id);
     }
 
-    /// The append is in the log, or is not: applies its changes, responds, and continues.
+    /// Completes a written or failed append: applies its changes, responds, and runs its follow-up step.
     fn finish(&mut self, now_ms: i64, append: PendingAppend, effects: &mut Effects) {
         let error = append.result.and_then(Result::err);
         if let Some(error) = error {
@@ -625,7 +629,7 @@ impl Drop for Shard {
     }
 }
 
-/// A table that has become nearly empty is made smaller; charges count on tables of a fitting size.
+/// Shrinks a nearly empty table, because the memory charges assume that capacity is close to length.
 fn give_back<K: Eq + Hash, V>(table: &mut HashMap<K, V>) {
     if table.capacity() > 64 && table.len() < table.capacity() / 4 {
         table.shrink_to(table.len() * 2);

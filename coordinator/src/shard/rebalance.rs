@@ -9,7 +9,7 @@ use crate::records;
 use crate::shard::append::Then;
 use crate::shard::turn::Turn;
 
-/// Shortest pause between two looks at a group in which nobody has joined.
+/// The shortest delay between two checks of a group in which no member has rejoined.
 const MIN_PAUSE_MS: i32 = 1_000;
 
 impl Turn<'_> {
@@ -25,7 +25,7 @@ impl Turn<'_> {
         self.begin_rebalance(group, reason);
     }
 
-    /// The append, if the group turned out to be empty.
+    /// Starts a rebalance. Returns the append of the group's record if the group turned out to be empty.
     pub(crate) fn begin_rebalance(&mut self, group: &mut Group, reason: &str) -> Option<AppendId> {
         if group.is_in(GroupState::CompletingRebalance) {
             self.refuse_assignment(group, &GroupError::RebalanceInProgress);
@@ -61,7 +61,8 @@ impl Turn<'_> {
         group.set_join_timer(JoinTimer { deadline_ms, initial: None });
     }
 
-    /// Ends the join phase if everybody is there. The first one of an empty group ends by its timer only.
+    /// Ends the join phase if all members have joined. An empty group's first join phase ends only by its
+    /// timer.
     pub(crate) fn maybe_complete_join(&mut self, group: &mut Group) -> Option<AppendId> {
         if !group.is_in(GroupState::PreparingRebalance)
             || group.is_initial_rebalance()
@@ -85,8 +86,8 @@ impl Turn<'_> {
             self.expired(group, &id, Missed::Rejoin);
         }
         if group.member_count() > 0 && !group.elect_joined_leader() {
-            // Only static members that have not rejoined are left: their sessions decide. The pause keeps a group that
-            // asked for no rebalance timeout at all from being looked at without end.
+            // Only static members that have not rejoined are left, so their session timeouts decide. The
+            // minimum delay prevents a busy loop in a group whose rebalance timeout is zero.
             let deadline_ms = self.after(group.rebalance_timeout_ms().max(MIN_PAUSE_MS));
             group.set_join_timer(JoinTimer { deadline_ms, initial: None });
             return None;
@@ -116,7 +117,7 @@ impl Turn<'_> {
         None
     }
 
-    /// No member gets an assignment of this generation; those that wait for one get the error.
+    /// Clears this generation's assignments, and responds to the waiting SyncGroup requests with `error`.
     pub(crate) fn refuse_assignment(&mut self, group: &mut Group, error: &GroupError) {
         for id in group.member_ids() {
             group.set_assignment(&id, Arc::from([]));
@@ -126,7 +127,8 @@ impl Turn<'_> {
         }
     }
 
-    /// The assignment of a generation is in the log, or could not be written. Of no concern if the group has moved on.
+    /// Handles the result of appending a generation's assignment. The result is ignored if the group has left
+    /// that generation.
     pub(crate) fn assignment_written(
         &mut self,
         group: &mut Group,
@@ -173,7 +175,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Takes a member out and lets the group go on without it.
+    /// Removes a member and lets the group rebalance without it.
     pub(crate) fn remove_member(
         &mut self,
         group: &mut Group,
@@ -212,7 +214,7 @@ impl Turn<'_> {
         self.maybe_complete_join(group)
     }
 
-    /// Does what is due in the group.
+    /// Fires the group's expired timers.
     pub(crate) fn fire(&mut self, group: &mut Group) {
         if self.fire_consumer_group(group) {
             return;
@@ -236,7 +238,7 @@ impl Turn<'_> {
 
     fn session_ended(&mut self, group: &mut Group, id: &Arc<str>) {
         if group.member(id).is_some_and(|member| member.has_satisfied_heartbeat()) {
-            // The response to its parked request restarts the session.
+            // The response to the member's parked request restarts the session.
             return group.set_session_deadline(id, None);
         }
         self.expired(group, id, Missed::Heartbeat);

@@ -1,7 +1,8 @@
-//! Frees early what only time would free and no client needs: unused member ids, and groups that hold nothing.
+//! Frees state early that would otherwise expire and that no client needs: unused member ids, and groups that
+//! hold nothing.
 //!
-//! Committed offsets stay for their retention, because their owner could not recover them. A group whose members have just
-//! left stays too, because it could not be created again.
+//! Committed offsets stay for their retention, because their owner could not recover them. A group whose
+//! members have just left stays too, because it could not be created again.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::shard::Shard;
 const PENDING_MEMBER_GRACE_MS: i64 = 2_000;
 
 impl Shard {
-    /// Call it while memory or a limit is short. It takes time in proportion to the shard's state.
+    /// Frees unneeded state early. Call it while memory is short or a limit is reached. It takes time linear
+    /// in the shard's state.
     pub fn reclaim(&mut self, now_ms: i64) -> Effects {
         let mut effects = Effects::default();
         if !self.is_active() {

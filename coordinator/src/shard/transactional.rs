@@ -22,9 +22,9 @@ type Key = (Arc<str>, Arc<str>, i32);
 #[derive(Debug)]
 struct Pending {
     producer_id: i64,
-    /// `None` once it is superseded.
+    /// The pending offset; `None` once a later record has superseded it.
     value: Option<CommittedOffset>,
-    /// The offset of its batch if it was replayed, else -1.
+    /// The log offset of the record's batch if it was replayed, else -1.
     log_offset: i64,
     bytes: usize,
 }
@@ -41,7 +41,7 @@ fn pending_bytes(group: &str, topic: &str, metadata_bytes: usize) -> usize {
 /// The pending offsets of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct PendingOffsets {
-    /// In the order of the log, one per producer.
+    /// The pending offsets of each key, one per producer, in log order.
     by_key: BTreeMap<Key, Vec<Pending>>,
     by_producer: BTreeSet<(i64, Key)>,
     bytes: usize,
@@ -219,7 +219,8 @@ impl Shard {
                 continue;
             }
             self.pending_offsets.by_producer.remove(&entry);
-            // Taken out while the offset is applied, which would supersede the later ones too.
+            // Remove the key's entries while the offset is applied, because applying it would supersede the
+            // later ones too.
             let Some((key, mut all)) = self.pending_offsets.by_key.remove_entry(&entry.1) else { continue };
             if let Some(at) = all.iter().position(|pending| pending.producer_id == producer_id) {
                 let own = all.remove(at);

@@ -31,7 +31,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// The wall clock, for what is stored.
+    /// The wall clock time, for stored timestamps.
     pub(crate) fn wall_ms(&self) -> i64 {
         self.usage.wall_ms(self.now_ms)
     }
@@ -111,13 +111,13 @@ impl Turn<'_> {
         });
     }
 
-    /// Refuses because of a limit, and reports that to the operator.
+    /// Reports a reached limit to the operator, and returns the error for the client.
     pub(crate) fn limit(&mut self, group_id: &Arc<str>, limit: Unavailable) -> GroupError {
         self.effects.notices.push(Notice::LimitReached { group_id: Arc::clone(group_id), limit });
         GroupError::unavailable(limit)
     }
 
-    /// Whether this much more state may be held.
+    /// Checks that the group's state may grow by `more` bytes.
     pub(crate) fn admit_bytes(&mut self, group_id: &Arc<str>, more: usize) -> Result<(), GroupError> {
         let growth =
             if self.absences.covers(group_id, more) { Growth::Return } else { Growth::ExistingGroup };

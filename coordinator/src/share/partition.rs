@@ -11,9 +11,11 @@ use weir_protocol::messages::ErrorCode;
 use super::state::combine;
 use super::{ShareState, StateBatch};
 
-/// More than `share.partition.max.record.locks` can be. Only a larger batch with mixed acknowledgements reaches it.
+/// The maximum number of runs, which exceeds any `share.partition.max.record.locks`. Only a larger batch with
+/// mixed acknowledgements reaches it.
 const MAX_RUNS: usize = 16_384;
-/// A run in a vector that may be half empty, and in an update on its way to the share coordinator.
+/// The bytes charged per run: its slot in a vector that may be half empty, and its copy in an update for the
+/// share coordinator.
 const RUN_BYTES: usize = 2 * size_of::<Run>() + 96;
 /// The most runs that acquiring from one batch adds.
 const RUNS_PER_BATCH: usize = 4;
@@ -66,13 +68,13 @@ impl Default for DeliverySettings {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Acquisition {
-    /// Stands for the member.
+    /// Identifies the member that acquires the records.
     pub owner: u64,
-    /// The last batch may exceed it, unless `is_strict`.
+    /// The maximum number of records to acquire. The last batch may exceed it unless `is_strict` is set.
     pub max_records: i64,
     /// `share.acquire.mode=record_limit` (KIP-1206).
     pub is_strict: bool,
-    /// The most ranges in the result.
+    /// The maximum number of offset ranges in the result.
     pub max_ranges: usize,
 }
 
@@ -84,7 +86,8 @@ enum State {
         deadline_ms: i64,
     },
     Acknowledged,
-    /// Waits for its dead letter. Whether a member has rejected it is not stored, and so unknown after a read.
+    /// The records wait to be written to the dead-letter topic. `is_rejected` is not stored, so it is `None`
+    /// after the state is read back.
     Archiving {
         is_rejected: Option<bool>,
     },
@@ -94,13 +97,13 @@ enum State {
 #[derive(Debug, Clone, Copy)]
 struct Run {
     first: i64,
-    /// Exclusive.
+    /// The offset after the run's last record.
     end: i64,
     state: State,
     deliveries: i16,
-    /// How many records its first delivery had; 0 once it is done.
+    /// The number of records in the run's first delivery; 0 once the run is done.
     delivered_with: i32,
-    /// The version of its last change until that is written, then 0.
+    /// The version of the run's last change until that is written, then 0.
     unwritten: u64,
 }
 
@@ -170,7 +173,7 @@ impl Run {
     }
 }
 
-/// The in-flight records of one share partition. See the module's text.
+/// The in-flight records of one share partition. See the module documentation.
 #[derive(Debug)]
 pub struct SharePartition {
     start_offset: i64,
@@ -203,7 +206,7 @@ impl SharePartition {
         partition
     }
 
-    /// The memory that it needs now. It changes in steps.
+    /// The memory that the partition needs now. It grows and shrinks in steps.
     pub fn memory_bytes(&self) -> usize {
         self.bytes_with(0)
     }
@@ -308,7 +311,7 @@ impl SharePartition {
         acquired
     }
 
-    /// Whether acknowledgements are well-formed. Only a request that says so may renew locks.
+    /// Whether the acknowledgements are well-formed. Renewals are valid only if `may_renew` is set.
     pub fn are_valid<'a>(
         mut acknowledgements: impl Iterator<Item = Acknowledgement<'a>>,
         may_renew: bool,
@@ -432,8 +435,8 @@ impl SharePartition {
             .map(|run| run.to_batch())
     }
 
-    /// Whether a member has rejected the record at `offset`, which is due for the dead-letter topic. If an earlier leader
-    /// has decided that, only the delivery count tells.
+    /// Whether a member has rejected the record at `offset`, which is due for the dead-letter topic. If an
+    /// earlier leader made that decision, it is inferred from the delivery count.
     pub fn is_rejected(&self, offset: i64, settings: &DeliverySettings) -> bool {
         self.runs.get(self.index_of(offset)).is_some_and(|run| match run.state {
             State::Archiving { is_rejected } => {
@@ -443,7 +446,7 @@ impl SharePartition {
         })
     }
 
-    /// The dead letters from offset `first` to `last` are written, or given up.
+    /// Archives the offsets from `first` to `last` once their dead letters are written or abandoned.
     pub fn archive(&mut self, first: i64, last: i64) {
         for index in self.split(first, last.saturating_add(1)) {
             if matches!(self.runs[index].state, State::Archiving { .. }) {
@@ -453,7 +456,7 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// All records before it are done.
+    /// The share partition's start offset. All records before it are done.
     pub fn start_offset(&self) -> i64 {
         self.start_offset
     }
@@ -468,7 +471,7 @@ impl SharePartition {
         self.written >= version
     }
 
-    /// Whether dropping it loses nothing.
+    /// Whether the partition can be dropped from memory without losing state.
     pub fn is_idle(&self) -> bool {
         self.is_written(self.version) && self.runs.iter().all(|run| run.is_done() || run.is_available())
     }
@@ -486,7 +489,7 @@ impl SharePartition {
         })
     }
 
-    /// The update of this version is committed.
+    /// Records that the share coordinator has committed the update of `version`.
     pub fn written(&mut self, version: u64) {
         self.written = version;
         self.runs.iter_mut().filter(|run| run.unwritten <= version).for_each(|run| run.unwritten = 0);
@@ -513,7 +516,7 @@ impl SharePartition {
         index + 1
     }
 
-    /// The runs of exactly the offsets `first..end`, as far as they are in flight.
+    /// Splits runs at `first` and `end`, and returns the indexes of the in-flight runs between them.
     fn split(&mut self, first: i64, end: i64) -> std::ops::Range<usize> {
         if first < end { self.split_at(first)..self.split_at(end) } else { 0..0 }
     }
@@ -534,7 +537,7 @@ impl SharePartition {
     }
 }
 
-/// A valid acknowledgement as first offset, end offset and type of each stretch with one type.
+/// Splits a valid acknowledgement into ranges of one type: first offset, exclusive end offset and type.
 fn spans((mut first, last, kinds): Acknowledgement<'_>) -> impl Iterator<Item = (i64, i64, i8)> {
     kinds.chunk_by(|a, b| a == b).map(move |same| {
         let end = if kinds.len() == 1 { last + 1 } else { first + same.len() as i64 };

@@ -13,13 +13,13 @@ const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
 pub(super) enum Change {
-    /// With its snapshot epoch.
+    /// A snapshot of the state, with its snapshot epoch.
     Snapshot(ShareState, i32),
     Update(ShareState),
     Delete,
 }
 
-/// `None` for a record of an unknown type. Input is untrusted.
+/// Decodes a record; returns `None` if its type is unknown. Input is untrusted.
 pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(ShareKey, Change)>, ReplayError> {
     let mut reader = Reader::new(key, decode_budget(key.len()));
     let change = match reader.i16().map_err(malformed("record key"))? {

@@ -19,7 +19,7 @@ use crate::config::{Growth, Usage};
 use crate::error::{AppendError, ReplayError};
 use crate::records::MAX_STRING_BYTES;
 
-/// A maintenance pass has at most this many bytes under way.
+/// The maximum bytes that a maintenance pass has in flight.
 const PASS_BYTES: usize = 16 * 1024;
 const PASS_STEP_MS: i64 = 50;
 
@@ -39,14 +39,14 @@ pub enum StateCommand {
     Summarize,
 }
 
-/// What one call to a [`ShareShard`] leads to.
+/// The results of one call to a [`ShareShard`].
 #[derive(Debug, Default)]
 #[must_use = "replies must be sent and appends written"]
 #[non_exhaustive]
 pub struct ShareEffects {
-    /// Only the reads return a state other than the default.
+    /// Responses to send now. Only `Read` and `Summarize` return a state other than the default.
     pub replies: Vec<(Token, Result<ShareState, ErrorCode>)>,
-    /// To be written in this order.
+    /// Batches to append, in this order.
     pub appends: Vec<Append>,
     /// A command was refused for lack of memory.
     pub lacked_memory: bool,
@@ -56,7 +56,7 @@ pub struct ShareEffects {
 struct Entry {
     state: ShareState,
     snapshot_epoch: i32,
-    /// The key needs no record before this offset.
+    /// The offset of the key's latest snapshot. The key needs no earlier record.
     snapshot_offset: i64,
     updates: u32,
     needs_snapshot: bool,
@@ -77,7 +77,7 @@ fn entry_bytes(key: &ShareKey, state: &ShareState) -> usize {
         + charge::block(size_of_val(&*state.batches))
 }
 
-/// What a key is charged after this snapshot or tombstone; `None` for any other record.
+/// The bytes charged for a key after this snapshot or tombstone; `None` for any other record.
 pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<usize> {
     match records::decode(key, value).ok()?? {
         (key, Change::Snapshot(state, _)) => Some(entry_bytes(&key, &state)),
@@ -86,18 +86,19 @@ pub(crate) fn snapshot_charge_bytes(key: &[u8], value: Option<&[u8]>) -> Option<
     }
 }
 
-/// The state of the share partitions whose keys belong to one partition. Its life is that of a [`crate::Shard`].
+/// The state of the share partitions whose keys belong to one partition. Its lifecycle is that of a
+/// [`crate::Shard`].
 #[derive(Debug)]
 pub struct ShareShard {
     usage: Arc<Usage>,
     updates_per_snapshot: u32,
     snapshot_interval_ms: i64,
-    /// Why it does not serve.
+    /// The error for all requests while the shard is not serving.
     refusal: Option<ErrorCode>,
     entries: BTreeMap<ShareKey, Box<Entry>>,
     pending: BTreeMap<AppendId, Box<Pending>>,
     next_append: u64,
-    /// Of the last committed batch.
+    /// The offset of the last committed batch.
     last_offset: i64,
     /// Commands have written since the last maintenance pass began.
     has_grown: bool,
@@ -152,7 +153,7 @@ impl ShareShard {
         admitted.map(|()| true).map_err(|limit| ReplayError::StateFull { used: self.usage.bytes(), limit })
     }
 
-    /// Everything is replayed.
+    /// Ends the replay and starts serving requests.
     pub fn loaded(&mut self, now_ms: i64) {
         (self.refusal, self.next_tick_ms) = (None, now_ms.saturating_add(self.snapshot_interval_ms));
     }
@@ -215,7 +216,7 @@ impl ShareShard {
             }
             (StateCommand::Write(sent), Some(known)) => {
                 check_epochs(known, sent.leader_epoch, sent.state_epoch)?;
-                // Its leader has the state of a deleted group of the same name.
+                // The sending leader has the state of a deleted group of the same name.
                 if sent.state_epoch > known.state_epoch {
                     return Err(ErrorCode::FENCED_STATE_EPOCH);
                 }
@@ -248,7 +249,7 @@ impl ShareShard {
         Ok(())
     }
 
-    /// The result of an append: its offset, or why it is not in the log.
+    /// Reports the result of an append: its offset, or why it is not in the log.
     pub fn append_done(&mut self, id: AppendId, result: Result<i64, AppendError>) -> ShareEffects {
         let mut effects = ShareEffects::default();
         let Some(pending) = self.pending.remove(&id) else { return effects };
@@ -313,7 +314,8 @@ impl ShareShard {
             .then(|| self.entries.values().map(|it| it.snapshot_offset).fold(self.last_offset, i64::min))
     }
 
-    /// The partition is no longer led here: every waiting request gets NOT_COORDINATOR and all state is dropped.
+    /// Unloads the shard when this broker stops leading the partition. Every waiting request gets
+    /// NOT_COORDINATOR, and all state is dropped.
     pub fn unload(&mut self) -> ShareEffects {
         self.refusal = Some(ErrorCode::NOT_COORDINATOR);
         self.entries.clear();
@@ -359,7 +361,8 @@ impl ShareShard {
         let id = AppendId(self.next_append);
         self.next_append += 1;
         self.has_grown |= reply.is_some();
-        // With the runtime's queue entry, and the record as a batch and in the response.
+        // The charge includes the runtime's queue entry, and the record's copies in the batch and in the
+        // response.
         let bytes = 3 * charge::block(size_of::<Pending>() + record.size_bytes());
         self.account(0, bytes);
         self.pending.insert(id, Box::new(Pending { key: key.clone(), is_snapshot, reply, bytes }));
@@ -381,7 +384,7 @@ impl Entry {
     }
 }
 
-/// -1 skips a check.
+/// Checks that neither epoch is fenced. An epoch of -1 skips its check.
 fn check_epochs(known: &ShareState, leader_epoch: i32, state_epoch: i32) -> Result<(), ErrorCode> {
     if leader_epoch != -1 && leader_epoch < known.leader_epoch {
         Err(ErrorCode::FENCED_LEADER_EPOCH)

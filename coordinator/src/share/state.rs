@@ -46,7 +46,7 @@ pub struct StateBatch {
     pub delivery_count: i16,
 }
 
-/// Kafka's messages have one struct each for the same four fields.
+/// Implements conversions for the structs in which Kafka's messages repeat the same four fields.
 macro_rules! convert_batches {
     ($($message:ident),*) => {$(
         impl From<&weir_protocol::messages::$message> for StateBatch {
@@ -74,11 +74,11 @@ pub struct ShareState {
     pub state_epoch: i32,
     /// The epoch of the last partition leader that read the state.
     pub leader_epoch: i32,
-    /// All records before it are done; -1 until `share.auto.offset.reset` was applied.
+    /// The start offset, before which all records are done; -1 until `share.auto.offset.reset` is applied.
     pub start_offset: i64,
-    /// The records from the start offset on that are done, or -1.
+    /// The number of records at or after the start offset that are done, or -1.
     pub delivery_complete_count: i32,
-    /// Offsets that no batch covers were never delivered.
+    /// The delivery state by offset range. Offsets that no batch covers were never delivered.
     pub batches: Vec<StateBatch>,
 }
 

@@ -49,23 +49,23 @@ pub enum TransactionCommand {
     Init {
         /// `transaction.timeout.ms`.
         timeout_ms: i32,
-        /// What the producer had before, if it wants to continue (KIP-360).
+        /// The producer's previous id and epoch, if it wants to continue with them (KIP-360).
         expected: Option<Producer>,
     },
     /// AddPartitionsToTxn, AddOffsetsToTxn, or the implicit add of KIP-890.
     Add {
-        /// Who asks.
+        /// The producer that sent the request.
         producer: Producer,
-        /// Partitions that exist.
+        /// The partitions to add, all of which exist.
         partitions: Partitions,
         /// The client uses transaction version 2.
         bumps_epoch: bool,
     },
     /// EndTxn.
     End {
-        /// Who asks.
+        /// The producer that sent the request.
         producer: Producer,
-        /// Commit or abort.
+        /// True to commit, false to abort.
         commit: bool,
         /// The client uses transaction version 2.
         bumps_epoch: bool,
@@ -77,13 +77,13 @@ pub enum TransactionCommand {
 pub enum TransactionReply {
     /// The producer id and epoch with which the client continues.
     Done(Producer),
-    /// Nothing changed.
+    /// The command was refused and changed nothing.
     Refused(ErrorCode),
     /// Nothing changed; repeat the command with an unused producer id.
     NeedsProducerId,
 }
 
-/// What one call to a shard leads to.
+/// The results of one call to a transaction shard.
 #[derive(Debug, Default)]
 #[must_use = "replies must be sent and appends written"]
 #[non_exhaustive]
@@ -94,7 +94,7 @@ pub struct TransactionEffects {
     pub appends: Vec<Append>,
     /// Events for the log.
     pub notices: Vec<TransactionNotice>,
-    /// Markers became due that no request is going to take.
+    /// Whether transaction markers are due that no request handler is going to write.
     pub has_markers: bool,
 }
 
@@ -104,16 +104,16 @@ pub struct TransactionEffects {
 pub enum TransactionNotice {
     /// A transaction is aborted because it exceeded its timeout.
     TimedOut {
-        /// Whose transaction.
+        /// The transactional id.
         transactional_id: Arc<str>,
-        /// Its `transaction.timeout.ms`.
+        /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
     },
     /// The state log and the partitions disagree, as after a power failure.
     Repaired {
-        /// Whose transaction.
+        /// The transactional id.
         transactional_id: Arc<str>,
-        /// Partitions that get a marker.
+        /// The number of partitions that get a marker.
         partitions: usize,
     },
     /// A request was refused for lack of memory.

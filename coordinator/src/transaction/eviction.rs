@@ -14,7 +14,7 @@ use super::shard::{Entry, entry_bytes};
 use super::{Partitions, Producer, TransactionEffects, TransactionMetadata, TransactionShard};
 use crate::error::ReplayError;
 
-/// An id's last update and the id.
+/// The time of a transactional id's last update, and the id.
 pub(super) type IdleKey = (i64, Arc<str>);
 
 /// The ids that are idle and have no append under way.
@@ -100,7 +100,8 @@ impl EvictedFences {
         }
     }
 
-    /// Whether the id had another owner. An id whose last update is at or before `expired_ms` has expired.
+    /// Whether `producer` was fenced before the id was evicted. An id whose last update is at or before
+    /// `expired_ms` has expired.
     pub(super) fn has_fenced(&self, id: &str, producer: Producer, expired_ms: i64) -> bool {
         let id_hash = hash(id);
         self.owners.iter().flatten().find(|it| it.id_hash == id_hash).is_some_and(|it| {

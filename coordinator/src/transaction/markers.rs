@@ -9,9 +9,9 @@ use super::{Partitions, Producer, TransactionEffects, TransactionShard, Transact
 /// The control record that ends a producer's transaction in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction.
+    /// The producer whose transaction ends.
     pub producer: Producer,
-    /// Commit or abort.
+    /// True to commit, false to abort.
     pub commit: bool,
     /// The epoch is above that of the transaction's records, so the marker cannot end a later transaction (KIP-890).
     pub bumps_epoch: bool,
@@ -20,9 +20,9 @@ pub struct Marker {
 /// One marker for several partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Markers {
-    /// What to write.
+    /// The marker to write.
     pub marker: Marker,
-    /// Where to write it.
+    /// The partitions to write the marker to.
     pub partitions: Arc<Partitions>,
 }
 

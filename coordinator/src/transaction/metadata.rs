@@ -17,21 +17,21 @@ pub(super) const EPOCH_BUMP_VERSION: i16 = 2;
 /// Kafka's states, numbered as in its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionState {
-    /// Initialized; no transaction yet.
+    /// The producer is initialized and has not begun a transaction.
     Empty = 0,
     /// A transaction is open.
     Ongoing = 1,
-    /// Committed; markers are being written.
+    /// The transaction is committed, and its markers are being written.
     PrepareCommit = 2,
-    /// Aborted; markers are being written.
+    /// The transaction is aborted, and its markers are being written.
     PrepareAbort = 3,
     /// The last transaction was committed.
     CompleteCommit = 4,
     /// The last transaction was aborted.
     CompleteAbort = 5,
-    /// Expired. No id is ever in this state here.
+    /// The id has expired. weir never keeps an id in this state.
     Dead = 6,
-    /// About to be fenced. No id is ever in this state here.
+    /// The producer is about to be fenced. weir never keeps an id in this state.
     PrepareEpochFence = 7,
 }
 
@@ -74,20 +74,20 @@ impl TransactionState {
 /// The state of one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionMetadata {
-    /// Its producer id and epoch.
+    /// The current producer id and epoch.
     pub producer: Producer,
-    /// Its state.
+    /// The state of the current or last transaction.
     pub state: TransactionState,
     /// `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// When its last transaction began, in milliseconds since 1970; -1 for none.
+    /// When the last transaction began, in milliseconds since 1970; -1 for none.
     pub start_ms: i64,
-    /// The partitions of its transaction that have no marker yet.
+    /// The partitions of the transaction that have no marker yet.
     pub partitions: Arc<Partitions>,
     pub(super) update_ms: i64,
-    /// The id before the epochs were exhausted, or -1.
+    /// The producer id before its epochs were exhausted, or -1.
     pub(super) previous_producer_id: i64,
-    /// The id after this transaction if the epochs are exhausted, or -1.
+    /// The producer id to use after this transaction if the epochs are exhausted, or -1.
     pub(super) next_producer_id: i64,
     /// The epoch from which a retried InitProducerId may continue, or -1. Not stored.
     pub(super) last_epoch: i16,
@@ -110,7 +110,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// The last epoch is kept for fencing, and never given to a client.
+    /// Whether the epochs are exhausted. The last epoch is kept for fencing, and never given to a client.
     pub(super) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= i16::MAX - 1
     }

@@ -1,8 +1,10 @@
-//! The transaction coordinator of one partition of `__transaction_state`, as a pure state machine (KIP-98, KIP-360, KIP-890).
+//! The transaction coordinator of one partition of `__transaction_state`, as a pure state machine (KIP-98,
+//! KIP-360, KIP-890).
 //!
-//! A [`TransactionShard`] lives like a group [`crate::Shard`]: replay, `loaded`, then commands, append results and ticks.
-//! An id changes only when its record is committed, and is busy (CONCURRENT_TRANSACTIONS) until then. Once an outcome is
-//! committed, the broker takes the markers ([`TransactionShard::take_markers`]), writes them and reports back.
+//! A [`TransactionShard`] has the lifecycle of a group [`crate::Shard`]: replay, `loaded`, then commands,
+//! append results and ticks. An id changes only when its record is committed, and is busy
+//! (CONCURRENT_TRANSACTIONS) until then. Once an outcome is committed, the broker takes the markers
+//! ([`TransactionShard::take_markers`]), writes them and reports back.
 
 mod command;
 mod eviction;

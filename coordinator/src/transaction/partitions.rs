@@ -38,7 +38,7 @@ impl Partitions {
         Partitions { topics }
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }

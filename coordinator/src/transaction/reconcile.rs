@@ -19,12 +19,12 @@ pub struct OpenTransaction {
     pub topic: Arc<str>,
     /// The partition's index.
     pub index: i32,
-    /// The producer's epoch there.
+    /// The producer's epoch in that partition.
     pub epoch: i16,
 }
 
 impl OpenTransaction {
-    /// The marker that ends it, under the next epoch.
+    /// The marker that ends this transaction, with the next epoch.
     pub fn markers(&self, producer_id: i64, commit: bool) -> Markers {
         let producer = Producer { id: producer_id, epoch: self.epoch.saturating_add(1) };
         Markers {
@@ -37,9 +37,9 @@ impl OpenTransaction {
 /// What the partitions know of one producer id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProducerTraces {
-    /// Its highest epoch in any partition.
+    /// The producer's highest epoch in any partition.
     pub max_epoch: i16,
-    /// Its open transactions.
+    /// The producer's open transactions.
     pub open: Vec<OpenTransaction>,
 }
 
@@ -53,7 +53,7 @@ impl TransactionMetadata {
             Ongoing => is_listed && behind == 0,
             PrepareCommit => is_listed && behind == i32::from(was_bumped),
             PrepareAbort => is_listed && behind >= i32::from(was_bumped),
-            // With one epoch for all transactions, it could as well be the next one.
+            // Without an epoch bump per transaction, `open` could as well belong to the next transaction.
             CompleteCommit => was_bumped && behind == 1,
             _ => false,
         }
@@ -70,7 +70,8 @@ impl TransactionMetadata {
             .map(|open| open.markers(self.producer.id, is_committed && self.accounts_for(open)))
             .collect();
         if is_stale {
-            // Not written: the markers carry a higher epoch, so the next startup decides the same.
+            // This change is not written: the markers carry a higher epoch, so the next startup reaches the
+            // same decision.
             self.last_epoch = traces.max_epoch.max(self.producer.epoch);
             self.producer.epoch = self.last_epoch.saturating_add(1);
             self.state = CompleteAbort;
@@ -82,7 +83,8 @@ impl TransactionMetadata {
 }
 
 impl TransactionShard {
-    /// Call it between the replay and [`Self::loaded`]. `traces` is asked once for each producer id of this shard.
+    /// Repairs the transactions on which the state log and the partitions disagree. Call it between the
+    /// replay and [`Self::loaded`]. `traces` is called once for each producer id of this shard.
     pub fn reconcile(
         &mut self,
         mut traces: impl FnMut(i64) -> Option<ProducerTraces>,

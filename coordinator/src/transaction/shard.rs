@@ -18,9 +18,9 @@ use crate::config::{Growth, Usage};
 use crate::error::{AppendError, ReplayError};
 use crate::uncommitted::UncommittedIds;
 
-/// Most ids that one tick aborts or expires; the rest follow at once.
+/// The maximum number of ids that one tick aborts or expires. The next tick then follows within 50 ms.
 const IDS_PER_TICK: usize = 128;
-/// Most bytes of ids in one batch of tombstones.
+/// The maximum bytes of ids in one batch of tombstones.
 const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
 
 /// Counts since the shard was loaded.
@@ -41,13 +41,13 @@ pub struct TransactionCounters {
 
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// `None` until the first record is committed.
+    /// The committed state; `None` until the first record is committed.
     pub(super) metadata: Option<TransactionMetadata>,
     /// When the open transaction times out, on the shard's clock.
     deadline_ms: i64,
-    /// Its key among the idle ids, if it is there.
+    /// The time under which the id is filed among the idle ids, if it is idle.
     pub(super) idle_since_ms: i64,
-    /// It has begun a transaction after another one.
+    /// Whether the id has begun more than one transaction.
     pub(super) is_reused: bool,
     pub(super) is_appending: bool,
     pub(super) is_delivering: bool,
@@ -84,7 +84,7 @@ struct PendingAppend {
     changes: Vec<Change>,
     response: Option<(Token, TransactionReply)>,
     bytes: usize,
-    /// The memory of the ids that it evicts.
+    /// The memory of the ids that this append evicts.
     evicted_bytes: usize,
 }
 
@@ -95,7 +95,7 @@ pub struct TransactionShard {
     pub(super) usage: Arc<Usage>,
     /// Why requests are refused, unless the shard is active.
     unavailable: Option<ErrorCode>,
-    /// Set while it is loading and its committed state can be read.
+    /// Set while the shard is loading and its committed state can be read.
     uncommitted: Option<UncommittedIds>,
     transaction_version: i16,
     pub(super) entries: BTreeMap<Arc<str>, Box<Entry>>,
@@ -157,15 +157,16 @@ impl TransactionShard {
         Ok(true)
     }
 
-    /// While loading: everything below the high watermark is replayed. From now on the ids without records above it
-    /// (`uncommitted`) are described and verified, and get their markers. The replay may continue.
+    /// Lets a loading shard describe, verify and send markers for the ids that have no records above the high
+    /// watermark. Call it once everything below is replayed; `uncommitted` holds the other ids. The replay
+    /// may continue.
     pub fn serve_committed(&mut self, uncommitted: UncommittedIds) {
         if self.is_loading() && self.uncommitted.replace(uncommitted).is_none() {
             self.account(0, UncommittedIds::CHARGE_BYTES);
         }
     }
 
-    /// Everything is replayed. Prepared transactions are completed; open ones get the rest of their timeout.
+    /// Ends the replay. Prepared transactions are completed; open ones get the rest of their timeout.
     pub fn loaded(&mut self, now_ms: i64) -> TransactionEffects {
         if self.is_loading() {
             self.unavailable = None;
@@ -181,7 +182,7 @@ impl TransactionShard {
                 }
             }
             self.next_timeout_check_ms = now_ms;
-            // At once too, or a broker that restarts more often than the interval would expire nothing.
+            // Check at once, or a broker that restarts more often than the interval would never expire an id.
             self.next_expiration_check_ms = now_ms;
         }
         TransactionEffects { has_markers: !self.unfinished.is_empty(), ..TransactionEffects::default() }
@@ -281,7 +282,7 @@ impl TransactionShard {
         }
     }
 
-    /// The result of an append, once it is committed or has failed. Unknown ids are ignored.
+    /// Reports the result of an append, once it is committed or has failed. Unknown ids are ignored.
     pub fn append_done(
         &mut self,
         now_ms: i64,
@@ -418,7 +419,8 @@ impl TransactionShard {
         self.unavailable.is_none().then(|| self.next_timeout_check_ms.min(self.next_expiration_check_ms))
     }
 
-    /// The partition is no longer led here: waiting requests get NOT_COORDINATOR, and all state is dropped.
+    /// Unloads the shard when this broker stops leading the partition. Waiting requests get NOT_COORDINATOR,
+    /// and all state is dropped.
     pub fn unload(&mut self) -> TransactionEffects {
         self.unavailable = Some(ErrorCode::NOT_COORDINATOR);
         self.entries.clear();

@@ -19,7 +19,7 @@ enum Batch {
     Marker(Marker),
 }
 
-/// What follows from a partition's batches.
+/// The producer epochs and transaction outcomes derived from a partition's batches.
 #[derive(Default)]
 struct View {
     epochs: BTreeMap<i64, i16>,
@@ -46,9 +46,9 @@ fn view(log: &[Batch]) -> View {
 #[derive(Default)]
 struct Client {
     producer: Option<Producer>,
-    /// Numbers its current transaction.
+    /// The number of the client's current transaction.
     number: u64,
-    /// The outcome that it has asked for.
+    /// The outcome that the client has requested; true for a commit.
     ending: Option<bool>,
     waiting: Option<Token>,
 }

@@ -1,4 +1,5 @@
-//! The rules: which state follows from a command, or which error. Nothing here changes anything.
+//! The state transitions of a transactional id, as pure functions from a command to the next state or an
+//! error.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::{Partitions, Producer, TransactionMetadata, TransactionReply};
 
 /// The state to write, and the response once it is committed.
 pub(super) type Transition = (TransactionMetadata, TransactionReply);
-/// `Err` is a response that needs no record.
+/// A transition, or as `Err` a response that needs no record.
 pub(super) type Decision = Result<Transition, TransactionReply>;
 
 const FENCED: TransactionReply = TransactionReply::Refused(ErrorCode::PRODUCER_FENCED);
@@ -181,7 +182,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// Every marker of the prepared transaction is committed.
+    /// The state after every marker of the prepared transaction is committed.
     pub(super) fn completed(&self, wall_ms: i64) -> Self {
         let rotates = self.next_producer_id >= 0;
         Self {

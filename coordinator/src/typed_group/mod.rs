@@ -147,13 +147,13 @@ pub(crate) struct TypedRecord<'a> {
     pub(crate) kind: Kind,
     key_type: i16,
     pub(crate) group_id: Arc<str>,
-    /// Empty in a record of the whole group.
+    /// The member id; empty in a record of the whole group.
     member_id: String,
     value: Option<&'a [u8]>,
 }
 
 impl<'a> TypedRecord<'a> {
-    /// `None` for a record of another type. Input is untrusted.
+    /// Decodes a record's key; returns `None` for a record of another type. Input is untrusted.
     pub(crate) fn parse(key: &[u8], value: Option<&'a [u8]>) -> Result<Option<Self>, ReplayError> {
         let mut reader = Reader::new(key, decode_budget(key.len()));
         let key_type = reader.i16().map_err(malformed("record key"))?;
@@ -195,7 +195,8 @@ impl<'a> TypedRecord<'a> {
     }
 }
 
-/// FNV-1a of what an assignment depends on. Kafka's hash differs, so a group that moves is assigned once more.
+/// The FNV-1a hash of an assignment's inputs. Kafka's hash differs, so a group that moves between Kafka and
+/// weir is assigned once more.
 fn metadata_hash(bytes: impl Iterator<Item = u8>) -> i64 {
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
         as i64

@@ -19,12 +19,12 @@ use crate::error::ReplayError;
 pub(crate) trait Part: Debug + Default + PartialEq {
     const KEY_TYPE: i16;
 
-    /// Input is untrusted.
+    /// Decodes the record's value. Input is untrusted.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
     fn encode(&self, sink: &mut dyn Sink) -> Result<(), EncodeError>;
 
-    /// Its heap memory.
+    /// The heap memory of this part.
     fn charge_bytes(&self) -> usize;
 
     fn record_bytes(&self) -> usize {
@@ -38,7 +38,7 @@ pub(crate) trait Protocol: Debug + Default {
     type Target: Part;
     type Current: Part;
 
-    /// Both protocols have the same value under this key type.
+    /// The record type of the target assignment epoch, whose value has the same format in both protocols.
     const TARGET_EPOCH: i16;
 }
 
@@ -52,7 +52,8 @@ pub(crate) struct Member<P: Protocol> {
 }
 
 impl<P: Protocol> Member<P> {
-    /// Includes its tombstones, so that it can always be removed.
+    /// The fixed charge of a member. It includes the member's tombstones, so that a member can always be
+    /// removed.
     pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
         charge::block(size_of::<Self>())
             + charge::tree_entry(size_of::<(Arc<str>, Box<Self>)>())
@@ -60,7 +61,8 @@ impl<P: Protocol> Member<P> {
             + 3 * record_charge_bytes(6 + group_id.len() + id.len())
     }
 
-    /// The target's size is held for the current assignment too, so that the member can always reach it.
+    /// The member's whole charge. The current assignment counts as at least the target's size, so that the
+    /// member can always reach its target.
     fn charge_bytes(&self, group_id: &str, id: &str) -> usize {
         let target_bytes = self.target.charge_bytes();
         Self::base_charge_bytes(group_id, id)
@@ -84,7 +86,7 @@ pub(crate) struct Roster<P: Protocol> {
     /// The version of the topics that the group was last compared with.
     pub(crate) topics_version: Option<i64>,
     pub(crate) next_assignment_ms: i64,
-    /// Not after the earliest deadline of a member.
+    /// The next wake-up, no later than the earliest deadline of any member.
     pub(crate) wake_ms: i64,
     pub(super) journal: Vec<CoordinatorRecord>,
     members: BTreeMap<Arc<str>, Box<Member<P>>>,
@@ -151,7 +153,7 @@ impl<P: Protocol> Roster<P> {
         Some((id, member))
     }
 
-    /// Changes or adds a member without a record.
+    /// Changes or adds a member without journaling a record.
     pub(crate) fn edit(&mut self, id: &str, edit: impl FnOnce(&mut Member<P>)) {
         let (id, mut member) = self.take(id).unwrap_or_else(|| (id.into(), Box::default()));
         edit(&mut member);
@@ -159,7 +161,7 @@ impl<P: Protocol> Roster<P> {
         self.members.insert(id, member);
     }
 
-    /// Returns whether the part has changed.
+    /// Sets one part of a member, and returns whether it changed. A change is journaled.
     fn set<T: Part>(&mut self, id: &str, value: T, part: fn(&mut Member<P>) -> &mut T) -> bool {
         let differs = self.members.get_mut(id).is_none_or(|member| *part(member) != value);
         if differs {

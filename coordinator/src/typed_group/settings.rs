@@ -29,7 +29,7 @@ impl Default for MembershipSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareSettings {
-    /// Sessions and size.
+    /// The session, heartbeat, assignment and size settings.
     pub membership: MembershipSettings,
     /// `group.share.initialize.retry.interval.ms`: when a state change that never reported its result is given up.
     pub initialize_retry_ms: i32,
@@ -48,7 +48,7 @@ impl Default for ShareSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSettings {
-    /// Sessions and size.
+    /// The session, heartbeat, assignment and size settings.
     pub membership: MembershipSettings,
     /// `group.streams.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay_ms: i32,

@@ -36,12 +36,12 @@ impl<'a> TypedGroupView<'a> {
         self.0.id()
     }
 
-    /// `share` or `streams`, which is also its protocol type.
+    /// The group type, `share` or `streams`, which is also the protocol type.
     pub fn group_type(&self) -> &'static str {
         self.0.kind().name()
     }
 
-    /// Kafka's name of its state.
+    /// Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
         match self.0 {
             TypedGroup::Share(group) => group.state(),
@@ -49,7 +49,7 @@ impl<'a> TypedGroupView<'a> {
         }
     }
 
-    /// The number of its members.
+    /// The number of members.
     pub fn member_count(&self) -> usize {
         self.0.member_count()
     }
@@ -84,12 +84,12 @@ impl<'a> TypedGroupView<'a> {
         self.0.as_share().map(|group| group.partitions.initialized.clone()).unwrap_or_default()
     }
 
-    /// Its entry of ShareGroupDescribe; the default for a streams group.
+    /// The group's entry in a ShareGroupDescribe response; the default for a streams group.
     pub fn describe_share(&self, topics: &dyn TopicCatalog) -> ShareDescribedGroup {
         self.0.as_share().map(|group| group.describe(topics)).unwrap_or_default()
     }
 
-    /// Its entry of StreamsGroupDescribe; the default for a share group.
+    /// The group's entry in a StreamsGroupDescribe response; the default for a share group.
     pub fn describe_streams(&self, topics: &dyn TopicCatalog) -> DescribedStreamsGroup {
         self.0.as_streams().map(|group| group.describe(topics)).unwrap_or_default()
     }

@@ -34,7 +34,7 @@ impl Assignor {
         }
     }
 
-    /// The next target of each member, in the group's order.
+    /// Computes the next target assignment of each member, in the order of the group's members.
     pub(crate) fn assign(self, input: &Input<'_>) -> Vec<Assignment> {
         let shares = match self {
             Assignor::Uniform => uniform::assign(input),
@@ -53,15 +53,15 @@ type Share = Vec<(usize, i32)>;
 struct Topic {
     id: Uuid,
     partitions: i32,
-    /// The classes that subscribe to it, ascending.
+    /// The subscription classes that include this topic, ascending.
     classes: Vec<usize>,
 }
 
 /// The members of a group in classes of equal subscriptions.
 pub(crate) struct Subscriptions<'a> {
-    /// Each with its class.
+    /// Each member with the index of its subscription class.
     members: Vec<(&'a Member, usize)>,
-    /// The names that a class lists, and those that its expression matched.
+    /// For each class, the topics subscribed to by name and those that its regular expression matched.
     classes: Vec<[Option<&'a TopicNames>; 2]>,
 }
 
@@ -110,10 +110,10 @@ impl<'a> Subscriptions<'a> {
 
 /// What an assignor works on.
 pub(crate) struct Input<'a> {
-    /// Each with its class.
+    /// Each member with the index of its subscription class.
     members: Vec<(&'a Member, usize)>,
     class_count: usize,
-    /// Ordered by id.
+    /// The subscribed topics, ordered by id.
     topics: Vec<Topic>,
 }
 
@@ -124,8 +124,8 @@ impl Input<'_> {
         64 * partitions + 64 * self.topics.len() + 256 * self.members.len() + 256 * self.class_count
     }
 
-    /// Changes when a subscribed topic is created, is deleted or gains partitions (FNV-1a). Kafka's hash differs, which
-    /// costs one group epoch when the other takes over.
+    /// An FNV-1a hash that changes when a subscribed topic is created, is deleted or gains partitions.
+    /// Kafka's hash differs, so moving a group between Kafka and weir costs one group epoch.
     pub(crate) fn metadata_hash(&self) -> i64 {
         let bytes =
             self.topics.iter().flat_map(|topic| topic.id.0.into_iter().chain(topic.partitions.to_be_bytes()));

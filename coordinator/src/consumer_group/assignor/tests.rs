@@ -7,7 +7,7 @@ use fastrand::Rng;
 use super::*;
 use crate::consumer_group::member::Metadata;
 
-/// Topic `tN` has the Nth count.
+/// A topic catalog in which topic `tN` has the Nth partition count.
 struct Counts(Vec<i32>);
 
 fn id(topic: usize) -> Uuid {

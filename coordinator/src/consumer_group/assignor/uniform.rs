@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use super::{Input, Share};
 
-/// How often balancing may look at a partition in vain. Only many different subscriptions reach it; the result is then valid
-/// but less even, and the shard is not stalled.
+/// The maximum number of unsuccessful partition probes while balancing, so that the shard does not stall.
+/// Only groups with many different subscriptions reach it; the assignment is then valid but less even.
 const MAX_PROBES: usize = 2_000_000;
 
 /// Members ordered by their partition count.
@@ -81,7 +81,7 @@ fn balance(input: &Input<'_>, shares: &mut [Share]) {
     let mut probes = 0;
     let mut has_moved = true;
     while std::mem::take(&mut has_moved) {
-        // A member that cannot give is not asked again in this round.
+        // A member with no partition to give is not tried again in this round.
         let mut donors = all.clone();
         while let Some((load, donor)) = donors.pop_last() {
             let mut receivers = all.iter().take_while(|(other, _)| other + 2 <= load);
@@ -90,7 +90,7 @@ fn balance(input: &Input<'_>, shares: &mut [Share]) {
                 if probes > MAX_PROBES {
                     return Some(None);
                 }
-                // From the end, where the partitions are that the donor did not have before.
+                // Search from the end, which holds the partitions that are new to the donor.
                 let at = shares[donor].iter().rposition(|(topic, _)| subscribes(input, class, *topic));
                 probes += load - at.map_or(0, |at| at + 1);
                 at.map(|at| Some((*receiver, at)))

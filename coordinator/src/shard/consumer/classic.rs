@@ -25,7 +25,8 @@ use crate::shard::turn::Turn;
 use crate::shard::{Shard, refusal};
 
 impl Shard {
-    /// Handles a command of the classic protocol if its group is a consumer group; gives any other back.
+    /// Handles a command of the classic protocol if its group is a consumer group; otherwise returns the
+    /// command.
     pub(in crate::shard) fn route_classic(
         &mut self,
         now_ms: i64,

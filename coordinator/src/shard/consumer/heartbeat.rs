@@ -27,8 +27,9 @@ const RESOLVE_INTERVAL_MS: i64 = 1_000;
 type Outcome = Result<ConsumerHeartbeatReply, ConsumerError>;
 
 impl Shard {
-    /// The member's regular expression, if the caller must match it against the topics of `topics_version` before the
-    /// heartbeat ([`ConsumerHeartbeat::resolved_regex`]). That takes time and authorization, so no shard does it.
+    /// The member's regular expression, if the caller must match it against the topics of `topics_version`
+    /// before the heartbeat ([`ConsumerHeartbeat::resolved_regex`]). Matching is slow and needs
+    /// authorization, so the shard leaves it to the caller.
     pub fn regex_to_resolve(&self, now_ms: i64, request: &Request, topics_version: i64) -> Option<Arc<str>> {
         let consumer = self.groups.get(request.group_id.as_str()).and_then(|group| group.consumer.as_deref());
         let regex = match &request.subscribed_topic_regex {
@@ -125,7 +126,7 @@ impl<'a> Turn<'a> {
         let member = identify(consumer, request)?;
         let id = Arc::clone(&member.id);
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            // Its partitions wait for it until its session ends.
+            // The static member's partitions stay reserved for it until its session expires.
             consumer.set_current(&id, member.current.inherited(STATIC_LEAVE_EPOCH));
             consumer.expect(&id, self.now_ms, None);
         } else {
@@ -160,7 +161,7 @@ impl<'a> Turn<'a> {
             check_epoch(member, sent_epoch, reported.as_ref())?;
             (Arc::clone(&member.id), None)
         };
-        // Even if its update is refused.
+        // Restart the session even if the member's update is refused.
         consumer.touch(&id, self.now_ms, context.settings.session_timeout_ms);
         let before = consumer.member(replaces.as_ref().unwrap_or(&id));
         let assigned_before = before.map(|member| member.current.assigned.partitions.clone());
@@ -230,7 +231,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// The member that sent a request other than a join.
+/// Finds the member that sent a heartbeat other than a join.
 fn identify<'a>(consumer: &'a ConsumerGroup, request: &Request) -> Result<&'a Member, ConsumerError> {
     let member_id = &request.member_id;
     let Some(instance_id) = &request.instance_id else {
@@ -303,7 +304,8 @@ fn check_epoch(member: &Member, epoch: i32, reported: Option<&Assignment>) -> Re
     ))
 }
 
-/// A field that the request leaves out has not changed. A join states the whole subscription.
+/// Merges a heartbeat into the member's metadata. An omitted field is unchanged, but a join states the whole
+/// subscription.
 fn updated(before: Metadata, heartbeat: ConsumerHeartbeat) -> Metadata {
     let request = heartbeat.request;
     let (topics, regex) = match request.member_epoch {

@@ -13,12 +13,12 @@ use crate::error::{GroupError, Unavailable};
 use crate::group::Group;
 use crate::shard::turn::Turn;
 
-/// A member id of the coordinator's making, in Kafka's form.
+/// Generates a member id in Kafka's format.
 pub(super) fn new_member_id(random: u128) -> Arc<str> {
     Uuid(random.to_be_bytes()).to_string().into()
 }
 
-/// A member as it is about to be.
+/// A member's new metadata, before it is applied.
 pub(super) struct Update {
     pub(super) id: Arc<str>,
     pub(super) metadata: Metadata,

@@ -25,7 +25,7 @@ use crate::shard::turn::Turn;
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
 /// The newest version of the embedded protocol; later ones only add fields at the end.
 const EMBEDDED_VERSION: i16 = ConsumerProtocolSubscription::MAX_VERSION;
-/// What decoding an embedded message may allocate, per byte.
+/// The bytes that decoding an embedded consumer protocol message may allocate per input byte.
 pub(super) const DECODE_FACTOR: usize = 16;
 
 fn decode_embedded<T>(bytes: &[u8], decode: fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>) -> Option<T> {
@@ -39,7 +39,7 @@ pub(super) fn decode_subscription(bytes: &[u8]) -> Option<ConsumerProtocolSubscr
     decode_embedded(bytes, ConsumerProtocolSubscription::decode)
 }
 
-/// Partitions by topic id; those of unknown topics are left out.
+/// Resolves topic names to ids, and omits the partitions of unknown topics.
 pub(super) fn to_partitions<'a>(
     named: impl Iterator<Item = (&'a str, &'a [i32])>,
     topics: &dyn TopicCatalog,
@@ -80,8 +80,8 @@ pub(super) fn common_protocol<'a>(
 }
 
 impl<'a> Turn<'a> {
-    /// Makes a consumer group of a group that is new, empty, or has classic consumers. The result holds its memory until the
-    /// group is settled.
+    /// Converts a new, empty or classic group into a consumer group. The result holds the memory for the
+    /// conversion until the group's usage is updated.
     pub(super) fn upgrade(
         &mut self,
         group: &mut Group,
@@ -132,8 +132,9 @@ impl<'a> Turn<'a> {
         Ok(held)
     }
 
-    /// Makes a classic group in `generation` of a consumer group that has only classic members, if the policy, the memory and
-    /// the size of its record allow that. Otherwise they are served by the consumer group.
+    /// Converts a consumer group that has only classic members into a classic group in `generation`, if the
+    /// migration policy, the memory and the record size allow it. Otherwise the consumer group keeps serving
+    /// those members.
     pub(super) fn maybe_downgrade(&mut self, group: &mut Group, generation: i32, context: &Context<'_>) {
         let Some(consumer) = &mut group.consumer else { return };
         let is_allowed = context.settings.allows_downgrade
@@ -188,7 +189,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// A classic member as a member of `consumer`, or why it cannot be one.
+/// Converts a classic member into a member of `consumer`, or returns why that is impossible.
 fn upgraded(
     classic: &ClassicMember,
     group: &Group,

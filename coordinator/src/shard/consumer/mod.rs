@@ -21,7 +21,7 @@ use crate::consumer_group::{
 use crate::error::{GroupError, ReplayError, Unavailable};
 use crate::group::{Group, GroupState};
 
-/// How soon a failed append is repeated.
+/// The delay before a failed append is retried.
 const RETRY_AFTER_MS: i32 = 1_000;
 
 impl Shard {
@@ -32,7 +32,7 @@ impl Shard {
         self
     }
 
-    /// One consumer group.
+    /// Looks up a consumer group.
     ///
     /// # Errors
     /// The shard is not serving, or GROUP_ID_NOT_FOUND, also for a classic group.
@@ -57,8 +57,8 @@ impl Shard {
         groups.filter_map(|group| group.consumer.as_deref()).map(|group| ConsumerGroupView { group })
     }
 
-    /// Replication has stalled: fails the responses that wait for the records of consumer groups, which would otherwise
-    /// pile up with every heartbeat. The records are still written.
+    /// Call this when replication has stalled. It fails the responses that wait for the records of consumer
+    /// groups, which would otherwise pile up with every heartbeat. The records are still written.
     pub fn fail_held_responses(&mut self) -> Effects {
         let (mut effects, error) = (Effects::default(), GroupError::unavailable(Unavailable::LogNotWritable));
         let mut changed = Vec::new();
@@ -73,7 +73,7 @@ impl Shard {
         effects
     }
 
-    /// Target assignments computed so far.
+    /// The number of target assignments computed so far.
     pub fn consumer_rebalances(&self) -> u64 {
         self.counters.consumer_rebalances
     }
@@ -152,7 +152,7 @@ impl<'a> Turn<'a> {
         self.consumers.map(|environment| Context::of(environment, group_id))
     }
 
-    /// Takes the group's changes to the log and registers its timers. To be called after every change.
+    /// Queues the group's changes for the log and registers its timers. Call it after every change.
     pub(super) fn publish(&mut self, group: &mut Group) {
         queue_records(group, None);
         if let Some(wake_ms) = group.consumer.as_ref().map(|consumer| consumer.wake_ms) {
@@ -169,7 +169,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Publishes, and responds once the log has everything that the response may depend on.
+    /// Publishes the group's changes, and responds once the log has every record that the response may depend
+    /// on.
     pub(super) fn respond(&mut self, group: &mut Group, token: Token, response: Reply) {
         self.publish(group);
         match &mut group.outbox {
@@ -178,7 +179,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// A batch of the group's outbox is in the log, or could not be written.
+    /// Handles the result of appending a batch from the group's outbox.
     pub(super) fn outbox_written(&mut self, group: &mut Group, error: Option<GroupError>) {
         if let Some(error) = error {
             let retry_ms = self.after(RETRY_AFTER_MS);
@@ -189,12 +190,12 @@ impl<'a> Turn<'a> {
         }
         self.publish(group);
         if group.consumer.is_none() && group.typed.is_none() && group.outbox.is_none() {
-            // The timers of a classic group have waited for this.
+            // The timers of a classic group were held until its outbox was written.
             group.note_deadline(self.now_ms);
         }
     }
 
-    /// The shard has been loaded: every member gets a fresh session.
+    /// Starts a fresh session for every member once the shard is loaded.
     pub(super) fn consumer_group_loaded(&mut self, group: &mut Group) {
         if let Some(consumer) = &mut group.consumer
             && let Some(environment) = self.consumers
@@ -204,7 +205,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Does what is due in a consumer group, or in a classic one whose conversion is not in the log yet. False for any other.
+    /// Fires the expired timers of a consumer, share or streams group, or of a classic group whose conversion
+    /// is not in the log yet. Returns false for any other group.
     pub(super) fn fire_consumer_group(&mut self, group: &mut Group) -> bool {
         if group.consumer.is_none() && group.typed.is_none() && group.outbox.is_none() {
             return false;

@@ -74,7 +74,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Returns whether there is a new target assignment.
+    /// Computes the target assignment, and returns whether there is a new one.
     fn assign(
         &mut self,
         consumer: &mut ConsumerGroup,

@@ -26,7 +26,7 @@ const WAITING_INTERVAL_MS: i32 = 500;
 struct Addressee<'a> {
     kind: Kind,
     group_id: &'a str,
-    /// Empty for an administrator.
+    /// The sender's member id; empty for an administrator.
     member_id: &'a str,
     creates: bool,
 }
@@ -95,7 +95,7 @@ impl Shard {
         let (group_id, error) = match &command {
             Command::JoinGroup(request) => (&request.group_id, GroupError::InconsistentGroupProtocol),
             Command::LeaveGroup(request) => (&request.group_id, GroupError::UnknownMemberId),
-            // The classic state has no members, which refuses the others.
+            // The group's classic state has no members, so the classic handlers refuse the other commands.
             _ => return Some(command),
         };
         let (groups, mut turn) = self.turn(now_ms, effects);
@@ -201,7 +201,7 @@ impl Turn<'_> {
         Ok(result)
     }
 
-    /// The shard has been loaded: every member gets a fresh session.
+    /// Starts a fresh session for every member once the shard is loaded.
     pub(super) fn typed_group_loaded(&mut self, group: &mut Group) {
         let (Some(typed), Some(environment)) = (&mut group.typed, self.consumers) else { return };
         let deadline_ms = self.after(session_timeout_ms(environment, typed));
@@ -221,7 +221,8 @@ impl Turn<'_> {
         expired.iter().for_each(|(id, missed)| self.expired(group, id, *missed));
     }
 
-    /// Checks the limits for a member that was `before`, and returns the memory that its change takes.
+    /// Checks the limits for a member whose previous state is `before`, and returns the memory that the
+    /// change takes.
     fn typed_member_bytes<P: Protocol>(
         &mut self,
         roster: &Roster<P>,

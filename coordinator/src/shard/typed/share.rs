@@ -1,6 +1,7 @@
 //! The requests of share groups: heartbeats, and the two phases of initializing and deleting share state.
 //!
-//! Each returns its result at once. The result counts when `token` gets `Reply::Heartbeat(Ok(()))`.
+//! Each method returns its result at once, but the result is valid only once `token` gets
+//! `Reply::Heartbeat(Ok(()))`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::shard::turn::Turn;
 use crate::typed_group::share::{Current, Metadata, ShareGroup, StatePartitions};
 use crate::typed_group::{ClientInfo, Kind, ShareSettings, StateChange, TypedGroup, TypedGroupView};
 
-/// The most partitions that one heartbeat has initialized.
+/// The maximum number of partitions whose initialization one heartbeat starts.
 const MAX_INITIALIZING: usize = 1_000;
 
 type Outcome<R> = (Result<R, ConsumerError>, Effects);
@@ -37,7 +38,7 @@ fn administered(group_id: &str, creates: bool) -> Result<Addressee<'_>, Consumer
 }
 
 impl Shard {
-    /// One share group.
+    /// Looks up a share group.
     ///
     /// # Errors
     /// The shard is not serving, or GROUP_ID_NOT_FOUND, also for a group of another type.
@@ -84,7 +85,7 @@ impl Shard {
         })
     }
 
-    /// Ends an initialization, of which `done` have succeeded.
+    /// Ends an initialization of share state. `done` holds the partitions for which it succeeded.
     pub fn share_state_initialized(
         &mut self,
         now_ms: i64,
@@ -126,7 +127,7 @@ impl Shard {
         })
     }
 
-    /// Ends a deletion.
+    /// Ends a deletion of share state. `is_deleted` selects the topics for which it succeeded.
     pub fn share_state_deleted(
         &mut self,
         now_ms: i64,
@@ -282,7 +283,8 @@ impl ShareTurn<'_, '_> {
         StateChange { state_epoch: self.group.roster.epoch, partitions, added: Assignment::default() }
     }
 
-    /// Also forgets deleted topics, whose state the share coordinator removes by itself. Only growth can be refused.
+    /// Edits the group's set of partitions with share state. Also forgets deleted topics, whose state the
+    /// share coordinator removes by itself. Only growth can be refused.
     fn edit_partitions(&mut self, edit: impl FnOnce(&mut StatePartitions)) -> Result<(), GroupError> {
         let (id, before) = (&self.group.roster.id, &self.group.partitions);
         let mut partitions = before.clone();

@@ -39,7 +39,7 @@ struct Heartbeat<'a, 'b> {
 }
 
 impl Shard {
-    /// One streams group.
+    /// Looks up a streams group.
     ///
     /// # Errors
     /// The shard is not serving, or GROUP_ID_NOT_FOUND, also for a group of another type.
@@ -47,7 +47,7 @@ impl Shard {
         self.typed_group(Kind::Streams, group_id)
     }
 
-    /// StreamsGroupHeartbeat. The result counts when `token` gets `Reply::Heartbeat(Ok(()))`.
+    /// Handles StreamsGroupHeartbeat. The result is valid only once `token` gets `Reply::Heartbeat(Ok(()))`.
     pub fn streams_heartbeat(
         &mut self,
         now_ms: i64,
@@ -66,7 +66,8 @@ impl Shard {
     }
 }
 
-/// Kafka Streams uses small numbers. Every comparison of tasks reads their ids.
+/// The longest subtopology id. Every comparison of tasks reads their ids, and Kafka Streams uses small
+/// numbers as ids.
 const MAX_SUBTOPOLOGY_ID_BYTES: usize = 255;
 
 fn validate(request: &Request) -> Result<(), ConsumerError> {
@@ -271,7 +272,7 @@ impl Heartbeat<'_, '_> {
         Ok(())
     }
 
-    /// Returns whether the assignor's input has changed.
+    /// Updates the member's metadata, and returns whether the assignor's input has changed.
     fn update_member(&mut self, known_id: &str, metadata: Metadata) -> bool {
         let (id, roster) = (self.request.member_id.as_str(), &mut self.group.roster);
         let (before, now) = (roster.get(known_id).map(|it| &it.metadata.stored), &metadata.stored);
@@ -296,7 +297,7 @@ impl Heartbeat<'_, '_> {
         needs_assignment
     }
 
-    /// What there is no memory for is left to a later heartbeat.
+    /// Updates the target assignment. A step for which there is no memory is left to a later heartbeat.
     fn update_target(&mut self, mut needs_assignment: bool) -> Result<(), GroupError> {
         let (group, now_ms) = (&mut *self.group, self.turn.now_ms);
         if group.roster.topics_version != Some(self.topics.version())
@@ -320,7 +321,7 @@ impl Heartbeat<'_, '_> {
         Ok(())
     }
 
-    /// Returns whether the member's tasks have changed.
+    /// Moves the member towards its target, and returns whether its tasks have changed.
     fn reconcile(&mut self, reported: Option<&Tasks>) -> Result<bool, ConsumerError> {
         let id = self.request.member_id.as_str();
         let member = self.group.roster.member(id)?;
@@ -379,7 +380,8 @@ impl Heartbeat<'_, '_> {
                 format!("Rack-aware assignment needs the property client.tag.{key:.256}."),
             );
         }
-        // A member gives up on missing source topics after two intervals, so that one must stay as configured.
+        // A member gives up on missing source topics after two heartbeat intervals, so the interval must then
+        // stay as configured.
         let lacks_sources = matches!(group.problem, Some((Status::MissingSourceTopics, _)));
         let is_waiting = is_delayed && !lacks_sources && member.current.assigned.0.is_empty();
         Ok(Response {

@@ -42,7 +42,7 @@ impl ShareGroup {
     }
 }
 
-/// Turns what each member holds of `0..partitions` into its new share.
+/// Rebalances the partitions `0..partitions` in place. `shares` holds the partitions of each member.
 fn spread(partitions: usize, shares: &mut [Vec<usize>]) {
     let members = shares.len();
     let sharing = members.div_ceil(partitions);

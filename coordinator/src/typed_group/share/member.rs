@@ -21,7 +21,7 @@ pub(crate) struct Metadata {
     pub(crate) topics: TopicNames,
 }
 
-/// A share member revokes nothing, so it is always stable.
+/// A share member's current assignment. A share member revokes nothing, so it is always stable.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Current {
     pub(crate) epoch: i32,

@@ -29,7 +29,7 @@ pub(super) const TARGET: i16 = 13;
 pub(super) const CURRENT: i16 = 14;
 pub(super) const STATE_PARTITIONS: i16 = 15;
 
-/// A topic with the longest name in a decoded message.
+/// The memory of a topic with the longest possible name in a decoded message.
 const NAMED_TOPIC_BYTES: usize = 448;
 
 #[derive(Debug, Default)]
@@ -47,26 +47,28 @@ impl Protocol for Share {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StateChange {
-    /// Fences the leaders that have read an earlier state.
+    /// The state epoch, which fences the leaders that have read an earlier state.
     pub state_epoch: i32,
-    /// The partitions.
+    /// The partitions to initialize or delete.
     pub partitions: Assignment,
     pub(crate) added: Assignment,
 }
 
 impl StateChange {
-    /// Where a partition that a heartbeat initializes begins. One that was added to a topic of the group begins at offset 0,
-    /// so that no record is skipped (KAFKA-20742). The others get -1, and follow `share.auto.offset.reset`.
+    /// The start offset of a partition that a heartbeat initializes. A partition that was added to one of the
+    /// group's topics starts at 0, so that no record is skipped (KAFKA-20742). The others get -1, and follow
+    /// `share.auto.offset.reset`.
     pub fn start_offset(&self, partition: (Uuid, i32)) -> i64 {
         if self.added.has(&partition) { 0 } else { -1 }
     }
 }
 
-/// A partition is recorded here before its state is created and until that is deleted, so no state is orphaned.
+/// The partitions that may have share state. A partition is recorded here before its state is created and
+/// until that is deleted, so no state is orphaned.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct StatePartitions {
     pub(crate) initializing: Assignment,
-    /// Only these are assigned.
+    /// The partitions whose state exists. Only these are assigned to members.
     pub(crate) initialized: Assignment,
     pub(crate) deleting: BTreeSet<Uuid>,
 }
@@ -90,7 +92,7 @@ impl StatePartitions {
         self.deleting.retain(|id| keeps(*id));
     }
 
-    /// The memory that making and queueing its record takes.
+    /// The memory needed to build and queue the record of these partitions.
     pub(crate) fn record_charge_bytes(&self) -> usize {
         self.charge_bytes() + 2 * NAMED_TOPIC_BYTES * self.topic_ids().count()
     }
@@ -123,9 +125,9 @@ fn has_topic(partitions: &Assignment, topic_id: Uuid) -> bool {
 pub(crate) struct ShareGroup {
     pub(crate) roster: Roster<Share>,
     pub(crate) partitions: StatePartitions,
-    /// A subscribed partition is not initialized.
+    /// Whether some subscribed partition is not initialized.
     pub(crate) lacks_state: bool,
-    /// Until then a [`StateChange`] may be under way, which no other one must overtake.
+    /// Until this time a [`StateChange`] may be in progress, and no other one may overtake it.
     pub(crate) busy_until_ms: i64,
     /// The partition counts of the topics that are new to the group, until that many are initialized.
     first_counts: Vec<(Uuid, i32)>,
@@ -184,8 +186,9 @@ impl ShareGroup {
         self.roster.topics_version = None;
     }
 
-    /// Those of `missing` that were added to their topics after the group began to initialize these. A new topic can take
-    /// several attempts, and more partitions than one has.
+    /// The partitions in `missing` that were added to their topic after the group began to initialize that
+    /// topic. Initializing a new topic can take several attempts, because it may have more partitions than
+    /// one attempt covers.
     pub(crate) fn added_among(&mut self, missing: &Assignment, topics: &dyn TopicCatalog) -> Assignment {
         let mut added = Vec::new();
         for (id, partitions) in missing.by_topic() {

@@ -12,12 +12,12 @@ use crate::typed_group::roster::Member;
 /// Why a member should get a task, the strongest reason first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
-    /// The member has the task in this role in the last target.
+    /// The member had the task in this role in the previous target assignment.
     Active,
     Standby,
-    /// A member of its process has the task in the last target.
+    /// Another member of the same process had the task in the previous target assignment.
     Sibling,
-    /// Its process has reported state on disk, and no other process a higher offset.
+    /// The member's process has reported state on disk, and no other process has reported a higher offset.
     NewestState,
     OlderState,
     /// The task is stateless, and the member has come back with state for other tasks.
@@ -25,15 +25,15 @@ enum Claim {
     Nothing,
 }
 
-/// Members, processes and tasks are indexes.
+/// The placement of one task. Members, processes and tasks are identified by index.
 #[derive(Default)]
 struct Placement {
     is_stateful: bool,
-    /// Who had it in the last target, and in which role.
+    /// The members that had the task in the previous target assignment, with their roles.
     before: Vec<(Role, usize)>,
     /// The highest changelog offset that each process has reported.
     offsets: Vec<(usize, i64)>,
-    /// The active member first.
+    /// The members that get the task, the active one first.
     members: Vec<usize>,
 }
 
@@ -70,7 +70,7 @@ struct Assignor<'a> {
 }
 
 impl StreamsGroup {
-    /// The memory of [`StreamsGroup::assign`].
+    /// The memory that [`StreamsGroup::assign`] needs.
     pub(crate) fn assign_bytes(&self, topics: &dyn TopicCatalog, settings: &StreamsSettings) -> usize {
         let tasks: usize = self.subtopologies().iter().map(|it| task_count(it, topics) as usize).sum();
         let copies = self.roster.len().min(1 + settings.standby_replicas);
@@ -97,7 +97,7 @@ impl StreamsGroup {
         assignor.note_state(|id, partition| {
             names.binary_search_by(|it| (&*it.0, it.1).cmp(&(id, partition))).ok()
         });
-        // By partition, so that a member that must give up tasks keeps some of each subtopology.
+        // Order by partition, so that a member that must give up tasks keeps some of each subtopology.
         let mut order = Vec::from_iter(0..names.len());
         order.sort_by_key(|task| names[*task].1);
         assignor.place_active(&order);
@@ -126,7 +126,8 @@ impl<'a> Assignor<'a> {
         Assignor { members, processes, process_of, tasks, held, returned: Vec::new(), quota, extra }
     }
 
-    /// State belongs to a process, whichever of its members reports it: they share the state directory.
+    /// Records the previous owners and the reported state of each task. State belongs to a process, whichever
+    /// of its members reports it, because they share the state directory.
     fn note_state(&mut self, find: impl Fn(&str, i32) -> Option<usize>) {
         for (index, process) in self.processes.iter().enumerate() {
             let mut has_state = false;
@@ -189,7 +190,8 @@ impl<'a> Assignor<'a> {
         self.held[member].len() < self.quota + usize::from(self.extra > 0)
     }
 
-    /// The loads differ by at most one. Within that, each task goes to the member with the strongest claim.
+    /// Places the active tasks so that loads differ by at most one. Within that, each task goes to the member
+    /// with the strongest claim.
     fn place_active(&mut self, order: &[usize]) {
         use Claim::*;
         for weakest in [Active, Standby, Sibling, NewestState, OlderState, Returned] {
@@ -238,10 +240,12 @@ impl<'a> Assignor<'a> {
         self.place(task, member);
     }
 
-    /// Places a task whose claimants are all full, by the shortest chain of moves of other tasks to members with a claim on them.
-    /// A running task yields only to another running task, so the chain does not add to the tasks that move.
+    /// Places a task whose claimants are all full, by the shortest chain of moves of other tasks to members
+    /// with a claim on them. A running task yields only to another running task, so the chain does not add to
+    /// the tasks that move.
     ///
-    /// `searched` has `frees_running` of the donors that were tried in vain. Its last entry stands for all with an extra task.
+    /// `searched` holds `frees_running` for each donor that was tried without success. Its last entry stands
+    /// for all members with an extra task.
     fn place_by_exchange(&mut self, task: usize, weakest: Claim, searched: &mut [Option<bool>]) -> bool {
         let mut steps = Vec::new();
         self.add_exchanges(task, None, weakest, searched, &mut steps);
@@ -292,7 +296,8 @@ impl<'a> Assignor<'a> {
         }
     }
 
-    /// No process gets two copies of a task. Different rack-aware tags come first, then existing state, then the load.
+    /// Places the standby tasks. No process gets two copies of a task. Different rack-aware tags have
+    /// priority, then existing state, then low load.
     fn place_standby(&mut self, settings: &StreamsSettings) {
         let replicas = settings.standby_replicas.min(self.processes.len() - 1);
         let stateful = Vec::from_iter((0..self.tasks.len()).filter(|task| self.tasks[*task].is_stateful));
@@ -314,7 +319,8 @@ impl<'a> Assignor<'a> {
         }
     }
 
-    /// A claim counts while the member is below its quota, and beyond that decides only between equal loads.
+    /// Chooses the member for a standby task. A claim counts while the member is below its quota; beyond that
+    /// it only breaks ties between equal loads.
     fn best_standby(
         &self,
         task: usize,

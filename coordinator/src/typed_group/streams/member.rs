@@ -19,7 +19,7 @@ use crate::typed_group::strings_charge_bytes;
 pub(crate) enum Role {
     Active,
     Standby,
-    /// No assignor makes these yet, here or in Kafka.
+    /// No assignor creates warm-up tasks yet, in weir or in Kafka.
     Warmup,
 }
 
@@ -28,7 +28,8 @@ pub(crate) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 /// Role, subtopology id and partition.
 pub(crate) type Task = (Role, Arc<str>, i32);
 
-/// Tasks, each with the member epoch in which it was assigned if it is an active task of a current assignment, or 0.
+/// A set of tasks. An active task of a current assignment maps to the member epoch in which it was assigned,
+/// any other to 0.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Tasks(pub(crate) BTreeMap<Task, i32>);
 
@@ -51,7 +52,7 @@ impl Tasks {
         );
     }
 
-    /// For each role, what `make` makes of each subtopology's id, partitions and epochs.
+    /// Builds one list per role, by calling `make` with each subtopology's id, partitions and epochs.
     pub(super) fn lists<T>(&self, make: impl Fn(String, Vec<i32>, Vec<i32>) -> T) -> [Vec<T>; 3] {
         let mut lists = [Vec::new(), Vec::new(), Vec::new()];
         let mut tasks = self.0.iter().peekable();
@@ -96,11 +97,11 @@ impl Part for Tasks {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Metadata {
     pub(crate) stored: MetadataValue,
-    /// The changelog offsets and end offsets that the member reported last. No record has them.
+    /// The changelog offsets and end offsets that the member reported last. They are not stored in the log.
     pub(crate) offsets: [Vec<StreamsTaskOffset>; 2],
 }
 
-/// Equal if the records are.
+/// Compares only the stored part, not the reported offsets.
 impl PartialEq for Metadata {
     fn eq(&self, other: &Self) -> bool {
         self.stored == other.stored
@@ -137,7 +138,7 @@ impl Part for Metadata {
     }
 }
 
-/// With the numbers that records have.
+/// A member's reconciliation state. The discriminants are the values stored in the record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
     #[default]
@@ -161,7 +162,7 @@ impl Current {
         self.assigned.0.get(task).or_else(|| self.revoking.0.get(task)).copied()
     }
 
-    /// What a static member leaves to its successor.
+    /// The assignment that a static member inherits when it rejoins.
     pub(crate) fn inherited(&self, epoch: i32) -> Current {
         let assigned = Tasks(self.assigned.0.keys().map(|task| (task.clone(), 0)).collect());
         Current { epoch, previous_epoch: 0, state: self.state, assigned, revoking: Tasks::default() }

@@ -1,4 +1,4 @@
-//! A streams group: its topology, and the members' way from their current tasks to their targets.
+//! A streams group: its topology, and the reconciliation of each member's tasks with its target.
 
 mod assignor;
 mod member;
@@ -45,7 +45,7 @@ impl Protocol for Streams {
 pub(crate) struct StreamsGroup {
     pub(crate) roster: Roster<Streams>,
     pub(crate) topology: Option<Topology>,
-    /// What the last comparison with the topics found.
+    /// The problem that the last check of the topology against the topics found.
     pub(crate) problem: Option<(Status, String)>,
     /// The member that asked all others to shut down.
     pub(crate) shutdown_by: Option<String>,
@@ -53,7 +53,7 @@ pub(crate) struct StreamsGroup {
     pub(crate) endpoint_epoch: i32,
     /// The end of the initial rebalance delay.
     pub(crate) delayed_until_ms: i64,
-    /// What the group's epoch stands for.
+    /// The stored inputs of the current group epoch, such as the topics' hash and the assignor's settings.
     stored: EpochValue,
 }
 
@@ -214,7 +214,8 @@ impl StreamsGroup {
         Some(next)
     }
 
-    /// A task has one active member, and one member in each process, which locks its state directory.
+    /// Whether another member still blocks `task`. A task has at most one active owner, and at most one owner
+    /// per process, because the owner locks its state directory.
     fn is_unreleased(&self, task: &Task, member: &Member<Streams>) -> bool {
         let copies = ROLES.map(|role| (role, Arc::clone(&task.1), task.2));
         self.roster.members().filter(|(_, other)| !std::ptr::eq(*other, member)).any(|(_, other)| {
@@ -225,7 +226,7 @@ impl StreamsGroup {
         })
     }
 
-    /// Starts or ends the rebalance timeout, by the member's state.
+    /// Starts the member's rebalance timeout if it has tasks to revoke, and otherwise cancels it.
     pub(crate) fn time_revocation(&mut self, id: &str, now_ms: i64) {
         let revoking = self.roster.get(id).filter(|member| !member.current.revoking.0.is_empty());
         let deadline_ms =
@@ -233,7 +234,8 @@ impl StreamsGroup {
         self.roster.expect_revocation(id, deadline_ms);
     }
 
-    /// An earlier epoch may commit for the tasks that the member has had since then (KIP-1251).
+    /// Checks an offset commit. A member may use an earlier epoch for the tasks that it has owned since that
+    /// epoch (KIP-1251).
     pub(super) fn validate_commit(&self, request: &OffsetCommit) -> Result<(), GroupError> {
         let epoch = request.generation_id;
         if epoch < 0 && self.roster.is_empty() {

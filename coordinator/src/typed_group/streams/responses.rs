@@ -20,7 +20,7 @@ pub struct StreamsHeartbeatReply {
 }
 
 impl StreamsHeartbeatReply {
-    /// Whether the response needs none of those parts.
+    /// Whether the response needs neither tasks nor endpoints added.
     pub fn is_complete(&self) -> bool {
         !self.sends_tasks && !self.sends_endpoints
     }
@@ -160,7 +160,7 @@ fn pair(key: &str, value: &str) -> DescribedStreamsKeyValue {
     DescribedStreamsKeyValue { key: key.to_owned(), value: value.to_owned(), ..Default::default() }
 }
 
-/// As in Kafka, the decided partition counts show once all topics exist.
+/// Describes the topology. As in Kafka, the derived partition counts appear only once all topics exist.
 fn describe_topology(topology: &Topology, topics: &dyn TopicCatalog) -> DescribedStreamsTopology {
     let counts = topology.check(topics).and_then(|()| topology.partition_counts(topics)).unwrap_or_default();
     let topic = |it: &StreamsTopicInfo| DescribedStreamsTopicInfo {

@@ -24,7 +24,7 @@ pub(crate) enum Status {
 /// Why a topology has no tasks.
 #[derive(Debug)]
 pub(crate) enum Problem {
-    /// A change of the topics can fix it.
+    /// A problem that creating or changing topics can fix.
     Topics(Status, String),
     Invalid(ConsumerError),
 }
@@ -57,7 +57,7 @@ pub(super) fn internal_topics(subtopology: &StreamsSubtopology) -> impl Iterator
     subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
 }
 
-/// One for each partition of its largest input.
+/// The number of tasks of a subtopology: one for each partition of its largest input topic.
 pub(crate) fn task_count(subtopology: &StreamsSubtopology, topics: &dyn TopicCatalog) -> i32 {
     inputs(subtopology).filter_map(|name| topics.by_name(name)).map(|(_, count)| count).max().unwrap_or(0)
 }
@@ -89,7 +89,7 @@ fn java_bucket(key: &str, len: usize) -> usize {
 }
 
 impl Topology {
-    /// Input is untrusted.
+    /// Decodes a topology and orders its subtopologies as Kafka does. Input is untrusted.
     pub(crate) fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let mut value = StreamsTopology::decode(reader, version)?;
         let (len, all) = (value.subtopologies.len(), &mut value.subtopologies);
@@ -171,14 +171,14 @@ impl Topology {
     }
 }
 
-/// Whose way of deciding partition counts applies.
+/// The rules that derive partition counts: Kafka's, or those of weir 0.2.0.
 #[derive(Clone, Copy, PartialEq)]
 enum Rules {
     Kafka,
     Weir020,
 }
 
-/// The first few names, unless there is none.
+/// Lists the first three names for a message; `None` if there are no names.
 fn summary(names: BTreeSet<&str>) -> Option<String> {
     let shown = names.iter().take(3).copied().collect::<Vec<_>>().join(", ");
     match names.len() {
@@ -258,8 +258,8 @@ impl<'a> Counts<'a, '_> {
         }
     }
 
-    /// Gives the topics of each copartition group one count: that of those that cannot change, or else the largest.
-    /// `extremes` are the topics with the smallest and the largest fixed count.
+    /// Gives the topics of each copartition group one count: the count of the topics that cannot change, or
+    /// else the largest. `extremes` are the topics with the smallest and the largest fixed count.
     fn copartition(
         &mut self,
         subtopology: &'a StreamsSubtopology,
