@@ -6,7 +6,7 @@ use weir_protocol::wire::{DecodeError, EncodeError};
 /// What can be wrong with a property, a metadata record or a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MetadataError {
-    /// A value that its property does not take. `reason` names the limit.
+    /// An invalid value of a property. `reason` names the limit.
     #[error("{} for {name}: {reason}", shown(.value))]
     InvalidValue {
         /// The property as it was written.
@@ -16,15 +16,15 @@ pub enum MetadataError {
         /// What the value must be.
         reason: String,
     },
-    /// Properties that do not fit each other.
+    /// Properties that contradict each other.
     #[error("{0}")]
     Conflict(String),
-    /// A property or value that asks for something this server does not serve.
+    /// A property or value that requests something this server does not support.
     #[error("{name} requests {what}; {remedy}")]
     NotServed {
         /// The property.
         name: String,
-        /// What it asks for.
+        /// The unsupported feature that the property requests.
         what: String,
         /// What to write instead.
         remedy: String,
@@ -34,7 +34,7 @@ pub enum MetadataError {
     UnknownConfig {
         /// `topic`, `group` or `client metrics`.
         scope: &'static str,
-        /// The name.
+        /// The unknown config name.
         name: String,
         /// The nearest known name.
         nearest: Option<String>,
@@ -44,7 +44,7 @@ pub enum MetadataError {
     MalformedFile {
         /// Line number, from 1.
         line: usize,
-        /// What is wrong.
+        /// Why the line cannot be parsed.
         reason: String,
     },
     /// An override that is not `name=value`.
@@ -53,7 +53,7 @@ pub enum MetadataError {
     /// A metadata record of a type that this version does not know: the log was written by a newer Kafka.
     #[error("metadata record of unknown type {key}")]
     UnknownRecord {
-        /// The type.
+        /// The record type found in the frame.
         key: i16,
     },
     /// A metadata record of a version that this version does not know: the log was written by a newer Kafka.
@@ -71,7 +71,7 @@ pub enum MetadataError {
     Decode {
         /// Kafka's name of the record.
         what: &'static str,
-        /// Why.
+        /// The decoder's error.
         source: DecodeError,
     },
     /// A metadata record that cannot be written.
@@ -79,7 +79,7 @@ pub enum MetadataError {
     Encode {
         /// Kafka's name of the record.
         what: &'static str,
-        /// Why.
+        /// The encoder's error.
         source: EncodeError,
     },
     /// A metadata record that does not fit the records before it: the log is corrupt.
@@ -87,9 +87,9 @@ pub enum MetadataError {
     Replay {
         /// Kafka's name of the record.
         record: &'static str,
-        /// Its offset.
+        /// The record's offset in the metadata log.
         offset: i64,
-        /// What is missing or twice.
+        /// The inconsistency, such as a missing or duplicate entry.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Entries for fuzzing: every decoder of bytes from outside, and replay. They must return for any input.
+//! Fuzz targets for every decoder of untrusted bytes, and for replay. They must return for any input.
 
 use crate::image::{MetadataDelta, MetadataImage, MetadataReplay};
 use crate::properties::{BrokerConfig, PropertySet};
@@ -6,7 +6,7 @@ use crate::record_frame::VersionedRecord;
 
 const BUDGET_BYTES: usize = 1 << 20;
 
-/// A record's value: what decodes must encode to something that decodes to the same.
+/// Decodes a record's value. A decoded record must encode, and the encoding must survive another round trip.
 pub fn fuzz_metadata_record(data: &[u8]) {
     let Ok(record) = VersionedRecord::decode(data, BUDGET_BYTES) else { return };
     let bytes = record.to_bytes().expect("what decodes encodes");
@@ -14,8 +14,8 @@ pub fn fuzz_metadata_record(data: &[u8]) {
     assert_eq!(again.to_bytes().as_ref(), Ok(&bytes), "encoding is a fixed point");
 }
 
-/// A log: values, each after two bytes of length, replayed as far as they fit. Then the image must survive its
-/// own snapshot.
+/// Replays a log of values, each prefixed with a two-byte length. The resulting image must survive a round
+/// trip through its own snapshot.
 pub fn fuzz_metadata_replay(data: &[u8]) {
     let mut replay = MetadataReplay::default();
     let mut rest = data;
@@ -25,7 +25,7 @@ pub fn fuzz_metadata_replay(data: &[u8]) {
         let (value, tail) = tail.split_at(length);
         rest = tail;
         let Ok(record) = VersionedRecord::decode(value, BUDGET_BYTES) else { continue };
-        // A record that does not fit is refused; one that fits moves the offset.
+        // An inconsistent record is refused; only an applied one advances the offset.
         if replay.apply(&record.record, offset).is_ok() {
             offset += 1;
         }
@@ -42,7 +42,7 @@ pub fn fuzz_metadata_replay(data: &[u8]) {
     assert_eq!(delta.topics_deleted.len(), image.topics().len());
 }
 
-/// A properties file.
+/// Parses and validates a properties file.
 pub fn fuzz_properties(data: &[u8]) {
     crate::properties::OffsetReset::parse(&format!("by_duration:{}", String::from_utf8_lossy(data)));
     if let Ok(set) = PropertySet::parse(data)

@@ -25,14 +25,14 @@ fn oldest(releases: impl Iterator<Item = Release>) -> Option<Release> {
     releases.max_by_key(|release| *release == Release::Kafka3_9)
 }
 
-/// The release as which a broker last registered; `None` if it is weir or not registered.
+/// The Kafka release with which a broker last registered; `None` if it is weir or not registered.
 pub fn of_broker(image: &MetadataImage, id: i32) -> Option<Release> {
     let feature = image.cluster().broker(id)?.features.iter().find(|it| it.name == FEATURE_NAME)?;
     software(feature.min_supported_version)
 }
 
-/// The release whose defaults and validation the node of `config` follows; `None` if the metadata has no trace of Kafka.
-/// The node's own registration as a broker does not count, because weir replaces it.
+/// The release whose defaults and validation the node with `config` follows; `None` if the metadata has no
+/// trace of Kafka. The node's own registration as a broker does not count, because weir replaces it.
 pub fn release(image: &MetadataImage, config: &BrokerConfig) -> Option<Release> {
     if image.features().metadata_version() > LEVEL_OF_3_9 {
         return Some(Release::Kafka4);
@@ -45,8 +45,8 @@ pub fn release(image: &MetadataImage, config: &BrokerConfig) -> Option<Release> 
     if !config.is_cluster_member() {
         return controllers.or(writer);
     }
-    // Controllers are upgraded first, so they say less about what clients see than the brokers do. The writer differs
-    // between the copies of one cluster, whose brokers must agree.
+    // Controllers are upgraded first, so they say less about what clients see than the brokers do. The
+    // release that wrote the log can differ between a cluster's copies of it, whereas the brokers must agree.
     let others = image.cluster().brokers().keys().filter(|id| **id != config.node_id());
     oldest(others.filter_map(|id| of_broker(image, *id))).or(controllers).or(writer)
 }

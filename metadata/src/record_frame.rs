@@ -187,12 +187,12 @@ impl MetadataRecord {
     }
 }
 
-/// A record and the version in which it stands in the log.
+/// A metadata record and the version in which it is encoded in the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VersionedRecord {
     /// The record.
     pub record: MetadataRecord,
-    /// Its version.
+    /// The record's schema version.
     pub version: i16,
 }
 

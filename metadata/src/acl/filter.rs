@@ -38,6 +38,8 @@ macro_rules! filter_from {
 filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 
 impl AclFilter<'_> {
+    /// Checks the filter's resource type, pattern type, operation and permission codes.
+    ///
     /// # Errors
     /// INVALID_REQUEST for a code that Kafka does not define.
     pub fn validate(&self) -> Result<(), ApiError> {

@@ -26,7 +26,7 @@ pub(crate) enum HostPattern {
 }
 
 impl HostPattern {
-    /// Input is untrusted.
+    /// Parses the host of an ACL. Input is untrusted.
     pub(crate) fn parse(text: &str) -> Self {
         if text == WILDCARD {
             return Self::Any;

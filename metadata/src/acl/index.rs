@@ -7,7 +7,7 @@ use weir_protocol::messages::AccessControlEntryRecord;
 
 use super::{HostPattern, Operation, Resource, WILDCARD, WILDCARD_PRINCIPAL, code};
 
-/// Who sends a request.
+/// The principal and address that a request comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
     principal: &'a str,
@@ -15,7 +15,7 @@ pub struct Requester<'a> {
 }
 
 impl<'a> Requester<'a> {
-    /// `principal` is spelled `<type>:<name>`.
+    /// Creates a requester. `principal` has the form `<type>:<name>`.
     pub fn new(principal: &'a str, host: IpAddr) -> Self {
         Requester { principal, host }
     }
@@ -25,11 +25,11 @@ impl<'a> Requester<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// An ACL allows it and none denies it.
+    /// An ACL allows the operation and none denies it.
     Allowed,
-    /// An ACL denies it.
+    /// An ACL denies the operation.
     Denied,
-    /// The resource has ACLs, but none about this.
+    /// The resource has ACLs, but none allows or denies this operation for this requester.
     NotAllowed,
     /// The resource has no ACL at all: `allow.everyone.if.no.acl.found` decides.
     NoAcls,
@@ -78,7 +78,7 @@ type ByName = imbl::OrdMap<Arc<str>, Entries>;
 /// All ACLs. Persistent: a clone is a snapshot and costs a pointer.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AclIndex {
-    /// By resource type and pattern type.
+    /// The ACLs, keyed by resource type and pattern type.
     patterns: imbl::OrdMap<(i8, i8), ByName>,
 }
 
@@ -156,8 +156,8 @@ impl AclIndex {
         verdict
     }
 
-    /// Whether some topic pattern allows the operation and no denial covers all of that pattern (KIP-679). This reads every
-    /// topic pattern in the worst case; only InitProducerId asks.
+    /// Whether some topic pattern allows the operation and no denial covers all of that pattern (KIP-679).
+    /// This reads every topic pattern in the worst case; only InitProducerId calls it.
     pub fn allows_on_some_topic(&self, who: Requester<'_>, operation: Operation) -> bool {
         let kind = Resource::Topic("").type_code();
         let denies = |entries: &Entries| entries.state(who, code::DENY, operation);

@@ -112,7 +112,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The operations that an `authorized_operations` field can list for it (KIP-430).
+    /// The operations that an `authorized_operations` field can list for this resource (KIP-430).
     pub fn operations(self) -> &'static [Operation] {
         use Operation::*;
         match self {

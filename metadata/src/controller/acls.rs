@@ -18,7 +18,8 @@ const FIRST_WITH_CIDR: i16 = 32;
 pub type DeletedAcls = Vec<Result<Vec<Arc<AccessControlEntryRecord>>, ApiError>>;
 
 impl Controller<'_> {
-    /// CreateAcls: each ACL by itself, all accepted ones in one batch. Creating an existing ACL succeeds and writes nothing.
+    /// Handles CreateAcls. Each ACL is validated separately, and all accepted ones go into one batch.
+    /// Creating an existing ACL succeeds and writes nothing.
     pub fn create_acls(
         &self,
         request: &CreateAclsRequest,
@@ -82,10 +83,10 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// DeleteAcls: all filters in one batch. Each sees the ACLs as they were before the request.
+    /// Handles DeleteAcls in one batch. Each filter sees the ACLs as they were before the request.
     ///
-    /// The whole request fails if its filters have more than `most_matches` matches, for which the caller has memory, or
-    /// match more ACLs than one batch may remove.
+    /// The whole request fails if its filters have more than `most_matches` matches, for which the caller has
+    /// memory, or match more ACLs than one batch may remove.
     pub fn delete_acls(
         &self,
         request: &DeleteAclsRequest,

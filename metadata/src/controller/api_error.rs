@@ -11,7 +11,7 @@ use crate::MetadataError;
 pub struct ApiError {
     /// Kafka's code.
     pub code: ErrorCode,
-    /// What was wrong with which value; empty where Kafka leaves it at the code.
+    /// The error message; empty where Kafka returns only the code.
     pub message: String,
 }
 
@@ -24,7 +24,7 @@ impl fmt::Display for ApiError {
 impl std::error::Error for ApiError {}
 
 impl ApiError {
-    /// An error.
+    /// Creates an error from a code and a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -37,12 +37,12 @@ impl ApiError {
         Self::new(ErrorCode::POLICY_VIOLATION, message)
     }
 
-    /// A wrong config of a topic, group or subscription.
+    /// INVALID_CONFIG, for a config of a topic, group or subscription.
     pub(super) fn invalid_config(error: &MetadataError) -> Self {
         Self::new(ErrorCode::INVALID_CONFIG, error.kafka_message())
     }
 
-    /// Code and message of a result; an empty message is none.
+    /// Splits a result into an error code and a message. An empty message becomes `None`.
     pub(super) fn parts<T>(result: Result<T, Self>) -> (ErrorCode, Option<String>) {
         match result {
             Ok(_) => (ErrorCode::NONE, None),

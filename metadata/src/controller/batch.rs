@@ -7,10 +7,10 @@ use crate::image::MetadataImage;
 use crate::properties::{BrokerConfig, keys};
 use crate::record_frame::{MetadataRecord, VersionedRecord};
 
-/// Most records that one request may ask for, as in Kafka.
+/// The maximum number of records that one request may generate, as in Kafka.
 pub const MAX_RECORDS_PER_USER_OP: usize = 10_000;
 
-/// Most bytes of records in one batch: below Kafka's 8 MiB by the frame around each of 10,000 records.
+/// The maximum bytes of records in one batch: Kafka's 8 MiB less 64 KiB and the framing of 10,000 records.
 const MAX_BATCH_BYTES: usize = (8 << 20) - (64 << 10) - MAX_RECORDS_PER_USER_OP * 32;
 
 /// Gathers the records of accepted items.
@@ -75,7 +75,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Takes all records of an item, or none of them with the limit that they break.
+    /// Accepts all records of an item, or none of them and returns the limit that they exceed.
     pub(super) fn accept(&mut self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
         self.check_count(records.len())?;
         let is_exempt = records.iter().all(|record| self.sets_budget(record));
@@ -99,7 +99,7 @@ impl<'a> Batch<'a> {
         }
         let limit = usize::try_from(self.config.get(keys::MAX_METADATA_BYTES)).unwrap_or(usize::MAX);
         let (before, after) = (self.working.memory_bytes(), image.memory_bytes());
-        // What makes the metadata smaller is taken even above the limit.
+        // A change that shrinks the metadata is accepted even above the limit.
         let is_capped = self.config.written().get(keys::MAX_METADATA_BYTES.name).is_some();
         if after > before && after > limit && (is_capped || !is_exempt) {
             return Err(self.limit(
@@ -120,8 +120,9 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Whether it sets one of the two values of this broker's budget. That must work while the budget is full, but
-    /// within a cap that the operator has set, which the next startup checks.
+    /// Whether the record sets `memory.budget.bytes` for this broker or for all brokers. That must work while
+    /// the budget is full, but within a metadata cap that the operator has set, which the next startup
+    /// checks.
     fn sets_budget(&self, record: &MetadataRecord) -> bool {
         matches!(record, MetadataRecord::Config(config)
             if config.resource_type == crate::image::resource_type::BROKER
@@ -129,7 +130,7 @@ impl<'a> Batch<'a> {
                 && (config.resource_name.is_empty() || config.resource_name == self.config.node_id().to_string()))
     }
 
-    /// A refusal by the limit that `property` sets.
+    /// Records that the limit set by `property` was reached, and returns the error for the client.
     fn limit(&self, property: &'static str, message: String) -> ApiError {
         let mut limits = self.limits.borrow_mut();
         if !limits.iter().any(|reached| reached.property == property) {
@@ -138,20 +139,21 @@ impl<'a> Batch<'a> {
         ApiError::policy_violation(message)
     }
 
-    /// The result of the command: its records, unless it only asked whether it could be carried out.
+    /// Builds the command's result, which has no records if `validate_only` is set.
     pub(super) fn finish<R>(self, response: R, validate_only: bool) -> ControllerResult<R> {
         let records = if validate_only { Vec::new() } else { self.records };
         ControllerResult { limits: self.limits.into_inner(), ..ControllerResult::atomic(records, response) }
     }
 }
 
-/// Whether it changes how long or how much of a log is kept, for a topic or as the broker's default.
+/// Whether the record changes how long or how much of a log is kept, for a topic or as the broker's default.
 fn sets_retention(record: &MetadataRecord) -> bool {
     matches!(record, MetadataRecord::Config(config)
         if ["retention.ms", "retention.bytes", "cleanup.policy"].iter().any(|name| config.name.ends_with(name)))
 }
 
-/// A record of ours that does not encode or apply: our bug, returned as an error instead of ending the broker.
+/// Reports that a record built here failed to encode or apply. That is a bug in weir, returned as an error so
+/// that the broker keeps running.
 fn internal(error: crate::MetadataError) -> ApiError {
     ApiError::new(weir_protocol::messages::ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string())
 }

@@ -18,15 +18,15 @@ pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 /// The data with which a broker registers at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerRegistration {
-    /// Its id.
+    /// The broker's `node.id`.
     pub broker_id: i32,
-    /// New for every start of the process.
+    /// An id that is new for every startup of the process.
     pub incarnation_id: Uuid,
     /// Advertised listeners with their final hosts and ports.
     pub listeners: Vec<Listener>,
-    /// Its rack.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
-    /// Ids of its log directories.
+    /// The ids of the broker's log directories.
     pub log_dirs: Vec<Uuid>,
 }
 
@@ -42,11 +42,12 @@ pub struct ProducerIdBlock {
 impl Controller<'_> {
     /// Registers this broker at startup, fenced. The response is its epoch, the offset of the registration.
     ///
-    /// The old incarnation needs no timeout: the lock on the directories proves that it is gone. The same incarnation
-    /// again amends its registration and keeps its epoch and state.
+    /// The old incarnation needs no timeout: the lock on the directories proves that it is gone. Registering
+    /// the same incarnation again amends its registration and keeps its epoch and state.
     ///
     /// # Errors
-    /// INVALID_REGISTRATION for no, reserved or repeated directories, or one of another broker.
+    /// INVALID_REGISTRATION if the directory list is empty, or has a reserved id, a repeated id or another
+    /// broker's id.
     pub fn register_broker(&self, broker: &BrokerRegistration) -> Result<ControllerResult<i64>, ApiError> {
         let invalid = |message: String| ApiError::new(ErrorCode::INVALID_REGISTRATION, message);
         if broker.log_dirs.is_empty() {
@@ -90,12 +91,12 @@ impl Controller<'_> {
         Ok(ControllerResult::atomic(vec![self.at_level(record)], broker_epoch))
     }
 
-    /// Unfences this broker when its logs are ready, and makes it the leader of every partition that has none and that
-    /// it may lead. One that is in a directory which the broker does not have any more loses its leader. After a stop
-    /// that was not clean, `raise_leader_epochs` gives the partitions that it still leads a new leader epoch, so that
-    /// clients notice what a crash may have cut off.
+    /// Unfences this broker when its logs are ready, and makes it the leader of every partition that has none
+    /// and that it may lead. A partition in a directory that the broker does not have any more loses its
+    /// leader. After an unclean shutdown, `raise_leader_epochs` gives the partitions that it still leads a
+    /// new leader epoch, so that clients notice any records that the crash truncated.
     ///
-    /// The records may be split: each of them stands alone.
+    /// The records are independent, so they may be split across batches.
     ///
     /// # Errors
     /// BROKER_ID_NOT_REGISTERED or STALE_BROKER_EPOCH.
@@ -181,11 +182,12 @@ impl Controller<'_> {
         ControllerResult::atomic(vec![self.at_level(record)], response(ErrorCode::NONE, None))
     }
 
-    /// Notes the directory in which a broker keeps each partition. Partitions of a broker with one directory have it
-    /// from the start.
+    /// Records the directory in which a broker keeps each partition. Partitions of a broker with one
+    /// directory have it from the start.
     ///
     /// # Errors
-    /// BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH, or UNKNOWN_TOPIC_OR_PARTITION for a partition it does not hold.
+    /// BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH, or UNKNOWN_TOPIC_OR_PARTITION for a partition it does
+    /// not hold.
     pub fn assign_directories(
         &self,
         broker_id: i32,
@@ -242,7 +244,7 @@ impl Controller<'_> {
         Ok(ControllerResult::atomic(vec![self.at_level(record)], block))
     }
 
-    /// AllocateProducerIds as it comes over the wire.
+    /// Handles an AllocateProducerIds request.
     pub fn allocate_producer_ids_request(
         &self,
         request: &AllocateProducerIdsRequest,

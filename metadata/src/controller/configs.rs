@@ -52,7 +52,8 @@ pub fn check_config_entries<'a>(
 }
 
 impl Controller<'_> {
-    /// IncrementalAlterConfigs: each resource by itself, all of its operations or none.
+    /// Handles IncrementalAlterConfigs. Each resource is handled separately, and gets all of its operations
+    /// or none.
     pub fn incremental_alter_configs(
         &self,
         request: &IncrementalAlterConfigsRequest,
@@ -153,7 +154,7 @@ impl Controller<'_> {
         set: &[Operation<'_>],
         batch: &mut Batch<'_>,
     ) -> Result<(), ApiError> {
-        // Log levels are no configs that a list could replace as a whole.
+        // Log levels cannot be replaced as a whole, as AlterConfigs would do.
         if resource_type == resource_type::BROKER_LOGGER {
             return Err(ApiError::invalid_request(format!("Unknown resource type {resource_type}")));
         }
@@ -171,8 +172,8 @@ impl Controller<'_> {
         self.record_changes(resource_type, name, &current, changes, batch)
     }
 
-    /// Checks the configs that the changes leave, and records what differs. A broker's configs are recorded even when
-    /// they do not differ: a broker reads files that they name again.
+    /// Validates the configs that result from the changes, and records those that differ. A broker's configs
+    /// are recorded even when unchanged, because that makes the broker reload the files that they name.
     fn record_changes(
         &self,
         resource_type: i8,
@@ -266,7 +267,7 @@ impl Controller<'_> {
             Ok(id) if id != node_id => Err(ApiError::invalid_request(format!(
                 "Unexpected broker id, expected {node_id}, but received {name}"
             ))),
-            // `01` would be another resource than `1`.
+            // `01` would name a different resource than `1`.
             Ok(_) if name != node_id.to_string() => Err(ApiError::invalid_request(format!(
                 "Unexpected broker id, expected {node_id}, but received {name}"
             ))),

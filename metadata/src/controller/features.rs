@@ -13,7 +13,7 @@ use super::{ApiError, Controller, ControllerResult};
 use crate::image::MetadataImage;
 use crate::metadata_version::{self, downgrade_loses_metadata};
 
-/// A feature and the levels of it that are served.
+/// A feature and the range of its levels that weir supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SupportedFeature {
     /// Kafka's name.
@@ -37,7 +37,7 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// `metadata.version` 4.0-IV1, the first whose partition records can hold eligible leader replicas.
 const FIRST_LEVEL_WITH_ELR: i16 = 23;
 
-/// The features of this server. One is listed here only when what it stands for is served.
+/// The features of this server. A feature is listed only if weir implements it.
 pub const SUPPORTED_FEATURES: &[SupportedFeature] = &[
     SupportedFeature {
         name: metadata_version::FEATURE_NAME,
@@ -55,8 +55,8 @@ fn supported(name: &str) -> Option<&'static SupportedFeature> {
     SUPPORTED_FEATURES.iter().find(|feature| feature.name == name)
 }
 
-/// What of a log's finalized features this server does not serve, and how to come to what it does; `None` where it serves
-/// them all. A log that has others must not be written.
+/// Describes the finalized features that this server does not support, and how to reach supported levels;
+/// `None` if it supports them all. A log with unsupported features must not be written.
 pub fn unsupported_features(image: &MetadataImage) -> Option<String> {
     const TOOL: &str = "kafka-features.sh --bootstrap-server HOST:PORT";
     let level = image.features().metadata_version();
@@ -101,7 +101,7 @@ pub fn unsupported_features(image: &MetadataImage) -> Option<String> {
 }
 
 impl Controller<'_> {
-    /// UpdateFeatures: all updates or none.
+    /// Handles UpdateFeatures, applying all updates or none.
     pub fn update_features(
         &self,
         request: &UpdateFeaturesRequest,
@@ -144,7 +144,8 @@ impl Controller<'_> {
             let response = UpdateFeaturesResponse { error_message: None, results, ..Default::default() };
             return batch.finish(response, request.validate_only);
         };
-        // Without results, as in Kafka: the error is that of all updates, in every version.
+        // As in Kafka, the response has no per-feature results: in every version, one error covers all
+        // updates.
         ControllerResult::without_records(UpdateFeaturesResponse {
             error_code: error.code,
             error_message: Some(format!(
@@ -155,7 +156,7 @@ impl Controller<'_> {
         })
     }
 
-    /// `metadata_level` is the `metadata.version` after the request.
+    /// Validates and records one update. `metadata_level` is the `metadata.version` after the request.
     fn update_feature(
         &self,
         update: &FeatureUpdateKey,

@@ -42,23 +42,24 @@ use crate::image::MetadataImage;
 use crate::properties::BrokerConfig;
 use crate::record_frame::VersionedRecord;
 
-/// What a command decided.
+/// The records and the response that a command produced.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ControllerResult<R> {
-    /// Records to append, sync and replay before the response is sent. Empty: respond at once.
+    /// Records to append, sync and replay before the response is sent. If there are none, the caller responds
+    /// at once.
     pub records: Vec<VersionedRecord>,
     /// The response, valid once the records are durable.
     pub reply: R,
-    /// Whether the records must stand in one batch. Where not, the caller may split them at will.
+    /// Whether the records must be written in one batch. Otherwise the caller may split them anywhere.
     pub is_atomic: bool,
     /// Limits that refused items of the command, each once.
     pub limits: Vec<LimitReached>,
 }
 
-/// A limit that refused something.
+/// A limit that caused an item of a command to be refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitReached {
-    /// The property that sets it.
+    /// The property that sets the limit.
     pub property: &'static str,
     /// What was refused, with the limit's value: the client's error message for the first such item.
     pub message: String,
@@ -91,12 +92,13 @@ impl<R> From<Result<ControllerResult<R>, ApiError>> for ControllerResult<Result<
     }
 }
 
-/// Pays for the growth of the metadata.
+/// The memory budget from which the metadata is reserved as it grows.
 pub trait MetadataMemory: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
     /// Reserves memory for a total of `partitions` and an image of `image_bytes`. Returns false if it is not available.
     fn reserve(&self, partitions: usize, image_bytes: usize) -> bool;
 
-    /// As [`Self::reserve`], for a change of retention. That frees memory and disk space, so it may get what others cannot.
+    /// As [`Self::reserve`], for a change of retention. That frees memory and disk space, so it may be
+    /// granted memory that other changes are refused.
     fn reserve_for_retention(&self, partitions: usize, image_bytes: usize) -> bool {
         self.reserve(partitions, image_bytes)
     }
@@ -117,7 +119,7 @@ impl<'a> Controller<'a> {
         Self { image, config, memory: None, mutation_quota: None }
     }
 
-    /// The same controller, which asks `memory` before the metadata grows.
+    /// Makes the controller reserve from `memory` before the metadata grows.
     pub fn with_memory(self, memory: &'a dyn MetadataMemory) -> Self {
         Self { memory: Some(memory), ..self }
     }

@@ -13,7 +13,7 @@ use crate::image::{NO_LEADER, Partition, TopicImage};
 use crate::record_frame::MetadataRecord;
 
 impl Controller<'_> {
-    /// CreatePartitions: each topic by itself, all accepted ones in one batch.
+    /// Handles CreatePartitions. Each topic is validated separately, and all accepted ones go into one batch.
     pub fn create_partitions(
         &self,
         request: &CreatePartitionsRequest,
@@ -151,7 +151,7 @@ impl Controller<'_> {
         ControllerResult::divisible(records, response)
     }
 
-    /// `election_type` 0 is for the preferred replica, 1 for any, in sync or not.
+    /// Elects a partition's leader. `election_type` is 0 for a preferred election and 1 for an unclean one.
     fn elect_leader(
         &self,
         name: &str,
@@ -202,8 +202,9 @@ impl Controller<'_> {
         Err(ApiError::new(code, message))
     }
 
-    /// AlterPartitionReassignments. On one node a reassignment to the present replicas is done at once, and one that
-    /// drops replicas of other brokers too; there is never one in progress to cancel unless the log came with it.
+    /// Handles AlterPartitionReassignments. On a single node, a reassignment completes at once if it keeps
+    /// the current replicas or drops those of other brokers. There is none in progress to cancel, unless the
+    /// log was taken over with one.
     pub fn alter_partition_reassignments(
         &self,
         request: &AlterPartitionReassignmentsRequest,
@@ -280,7 +281,7 @@ impl Controller<'_> {
         self.settle(topic.id(), partition, replicas).map(Some)
     }
 
-    /// The change that leaves a partition with `replicas`, which are all present ones.
+    /// The change that reduces a partition to `replicas`, all of which are current replicas.
     fn settle(
         &self,
         topic_id: Uuid,
@@ -319,7 +320,8 @@ impl Controller<'_> {
         self.settle(topic.id(), partition, &replicas)
     }
 
-    /// ListPartitionReassignments: what is in progress, of the partitions named or of all.
+    /// Handles ListPartitionReassignments: the reassignments in progress, for the named partitions or for
+    /// all.
     pub fn list_partition_reassignments(
         &self,
         request: &ListPartitionReassignmentsRequest,
@@ -359,7 +361,8 @@ impl Controller<'_> {
     }
 }
 
-/// Refuses each partition of a request and the whole of it, unless it asks for nothing.
+/// The response to an unknown election type. It refuses each partition, and the whole request unless that
+/// names no topics.
 fn unknown_election(request: &ElectLeadersRequest) -> ElectLeadersResponse {
     let topics = request.topic_partitions.as_deref();
     let asks_for_nothing = topics.is_some_and(<[_]>::is_empty);

@@ -39,12 +39,12 @@ pub trait MutationQuota: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
 }
 
 impl<'a> Controller<'a> {
-    /// The same controller, which asks `quota` before it creates or deletes partitions.
+    /// Makes the controller check `quota` before it creates or deletes partitions.
     pub fn with_mutation_quota(self, quota: &'a dyn MutationQuota) -> Self {
         Self { mutation_quota: Some(quota), ..self }
     }
 
-    /// To be called for an item that is otherwise valid.
+    /// Charges `partitions` to the mutation quota. Call it only for an item that is otherwise valid.
     pub(super) fn admit_mutations(&self, partitions: usize) -> Result<(), ApiError> {
         match self.mutation_quota.is_none_or(|quota| quota.admit(partitions)) {
             true => Ok(()),
@@ -55,7 +55,8 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// AlterClientQuotas: each entity by itself, all of its operations or none. An entity that is named twice has one result.
+    /// Handles AlterClientQuotas. Each entity is handled separately, and gets all of its operations or none.
+    /// An entity that is named twice has one result.
     pub fn alter_client_quotas(
         &self,
         request: &AlterClientQuotasRequest,
@@ -123,7 +124,7 @@ fn alter_entity(entity: &QuotaEntity, operations: &[OpData], batch: &mut Batch<'
     batch.accept(records)
 }
 
-/// Returns whether the entity is an address.
+/// Validates a quota entity, and returns whether it is an IP address.
 fn validate_entity(entity: &QuotaEntity) -> Result<bool, ApiError> {
     let invalid = |message: String| Err(ApiError::invalid_request(message));
     for (index, (entity_type, name)) in entity.iter().enumerate() {
@@ -147,7 +148,8 @@ fn validate_entity(entity: &QuotaEntity) -> Result<bool, ApiError> {
     }
 }
 
-/// Kafka also accepts host names. Their quotas can be removed here, but not set.
+/// Refuses an `ip` entity that is not an IP address. Kafka also accepts host names; their quotas can be
+/// removed here, but not set.
 fn validate_address(entity: &QuotaEntity) -> Result<(), ApiError> {
     match entity.as_slice() {
         [(entity_type, Some(name))] if entity_type == IP && name.parse::<IpAddr>().is_err() => {

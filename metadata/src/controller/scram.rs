@@ -19,7 +19,8 @@ const MAX_BYTES: usize = 1024;
 pub type ScramKeys = fn(i8, &[u8]) -> Option<(Vec<u8>, Vec<u8>)>;
 
 impl Controller<'_> {
-    /// One result for each user, who may be named only once.
+    /// Handles AlterUserScramCredentials. The response has one result per user, and a user may be named only
+    /// once.
     pub fn alter_scram_credentials(
         &self,
         request: &AlterUserScramCredentialsRequest,

@@ -23,7 +23,7 @@ fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
     RemoveDelegationTokenRecord { token_id: token.token_id.clone(), ..Default::default() }.into()
 }
 
-/// A period that is not positive stands for the longest.
+/// Caps a period at `limit_ms`. A period that is not positive means the limit.
 fn at_most(period_ms: i64, limit_ms: i64) -> i64 {
     if period_ms > 0 { period_ms.min(limit_ms) } else { limit_ms }
 }

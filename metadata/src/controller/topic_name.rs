@@ -3,13 +3,14 @@
 use super::ApiError;
 use weir_protocol::messages::ErrorCode;
 
-/// Longest name: with `-` and a partition number it still is a file name.
+/// The maximum length of a topic name, so that it is still a valid file name with `-` and a partition number.
 const MAX_NAME_LENGTH: usize = 249;
 
-/// Most bytes of a client's name that an error repeats where each of many partitions has the error.
+/// The maximum bytes of a client-supplied name in an error message, which may be repeated for many
+/// partitions.
 const SHOWN_BYTES: usize = 300;
 
-/// A name for the text of an error: whole where a topic may have it.
+/// Truncates a name for an error message. A valid topic name is never truncated.
 pub(super) fn shown(name: &str) -> &str {
     name.get(..name.floor_char_boundary(SHOWN_BYTES)).unwrap_or(name)
 }

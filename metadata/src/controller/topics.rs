@@ -18,7 +18,7 @@ use crate::properties::{
 };
 use crate::record_frame::MetadataRecord;
 
-/// A topic that was found to be fine.
+/// A topic that passed validation.
 struct NewTopic {
     id: Uuid,
     partitions: usize,
@@ -59,9 +59,10 @@ pub fn creation_configs(broker: &BrokerConfig, topic: &CreatableTopic) -> Vec<Cr
 }
 
 impl Controller<'_> {
-    /// CreateTopics: each topic by itself, all accepted ones in one batch. The results of created topics have no configs
-    /// yet: [`creation_configs`] gives them when they are sent, one topic at a time. `new_id` gives random ids; ids that Kafka
-    /// keeps for itself, begin with `-` in text, or are taken are asked for again.
+    /// Handles CreateTopics. Each topic is validated separately, and all accepted ones go into one batch. The
+    /// results have no configs yet: [`creation_configs`] supplies them when they are sent, one topic at a
+    /// time. `new_id` returns random ids, and is called again if an id is reserved by Kafka, begins with `-`
+    /// as text, or is taken.
     pub fn create_topics(
         &self,
         request: &CreateTopicsRequest,
@@ -123,7 +124,7 @@ impl Controller<'_> {
         records.push(
             TopicRecord { name: name.to_owned(), topic_id: id, unknown_tags: UnknownTags::NONE }.into(),
         );
-        // Configs before partitions: who creates a log for a partition knows its configs by then.
+        // Configs precede partitions, so that a partition's configs are known when its log is created.
         records.extend(configs.iter().map(|(key, value)| {
             MetadataRecord::Config(ConfigRecord {
                 resource_type: resource_type::TOPIC,
@@ -241,7 +242,8 @@ impl Controller<'_> {
                 "All brokers are currently fenced, or have all their log directories cordoned.".to_owned()
             );
         }
-        // Only this node keeps partitions, so a second replica has no place even if other brokers once registered.
+        // Only this node stores partitions, so a second replica cannot be placed even if other brokers once
+        // registered.
         let places = registered.min(1);
         if usize::try_from(replication_factor).unwrap_or(usize::MAX) > places {
             return Err(format!(
@@ -364,8 +366,8 @@ impl Controller<'_> {
         }
     }
 
-    /// DeleteTopics by name or id: each topic by itself, all accepted ones in one batch. `api_version` decides how the
-    /// switch `delete.topic.enable` is handled.
+    /// Handles DeleteTopics, by name or id. Each topic is validated separately, and all accepted ones go into
+    /// one batch. `api_version` decides how `delete.topic.enable` is handled.
     pub fn delete_topics(
         &self,
         request: &DeleteTopicsRequest,
@@ -383,7 +385,7 @@ impl Controller<'_> {
             *counts.entry(topic).or_default() += 1;
             counts
         });
-        // A topic that is asked for by its name and by its id, too, is not deleted.
+        // A topic that the request names both by name and by id is not deleted.
         let ids: BTreeSet<Uuid> =
             asked.iter().filter(|(name, _)| name.is_none()).map(|(_, id)| *id).collect();
         let id_of = |name: &Option<String>| {

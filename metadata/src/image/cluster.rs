@@ -36,8 +36,8 @@ impl ClusterImage {
         self.broker(id).is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
     }
 
-    /// Whether a broker has the directory in which it keeps `partition` (KIP-858). One whose directory is not known, or
-    /// that named none, counts as having it.
+    /// Whether a broker still has the log directory of `partition` (KIP-858). It counts as present if the
+    /// partition's directory is unknown or the broker registered no directories.
     pub fn has_directory(&self, id: i32, partition: &Partition) -> bool {
         match (self.broker(id), partition.directory_of(id)) {
             (Some(broker), Some(directory)) => {
@@ -47,14 +47,14 @@ impl ClusterImage {
         }
     }
 
-    /// Whether a broker may lead `partition` as far as it is concerned: it is active and has the directory.
+    /// Whether a broker is able to lead `partition`: it is active and has the partition's log directory.
     pub fn serves(&self, id: i32, partition: &Partition) -> bool {
         self.is_active(id) && self.has_directory(id, partition)
     }
 
     pub(super) fn register_broker(&mut self, record: &RegisterBrokerRecord) {
         let mut record = record.clone();
-        // Kafka writes them in any order.
+        // Kafka writes the features in any order.
         record.features.sort_by(|a, b| a.name.cmp(&b.name));
         self.brokers.insert(record.broker_id, Arc::new(record));
     }
@@ -112,7 +112,7 @@ impl ClusterImage {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        // A handful of entries with bounded texts: summed when asked.
+        // There are few registrations and their strings are bounded, so they are summed on demand.
         let entry = memory::map_entry(4, 8) + memory::heap(size_of::<RegisterBrokerRecord>());
         let lists = |endpoints: usize, features: usize, dirs: usize| {
             memory::heap(endpoints * 160) + memory::heap(features * 96) + memory::heap(dirs * 16)

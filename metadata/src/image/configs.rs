@@ -11,7 +11,7 @@ pub mod resource_type {
     pub const TOPIC: i8 = 2;
     /// A broker; the empty name stands for all brokers.
     pub const BROKER: i8 = 4;
-    /// A broker's loggers: not in the log.
+    /// A broker's loggers, whose levels are not stored in the metadata log.
     pub const BROKER_LOGGER: i8 = 8;
     /// A client-metrics subscription.
     pub const CLIENT_METRICS: i8 = 16;
@@ -27,7 +27,7 @@ pub struct ConfigsImage {
     broker_records: Count,
 }
 
-/// It depends on where a replay began, so it takes no part in comparisons of images.
+/// A record count that depends on where the replay began, so comparisons of images ignore it.
 #[derive(Clone, Copy, Default, Eq)]
 struct Count(u64);
 
@@ -37,7 +37,7 @@ impl PartialEq for Count {
     }
 }
 
-/// Names only: a value may be a password.
+/// Prints only the config names, because a value may be a password.
 impl std::fmt::Debug for ConfigsImage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut map = f.debug_map();
@@ -115,7 +115,7 @@ impl ConfigsImage {
         }
     }
 
-    /// Replaces the overrides of a resource; without any it is gone.
+    /// Replaces the overrides of a resource, and removes the resource if it has none left.
     fn put(&mut self, resource_type: i8, name: &str, configs: ConfigMap) {
         let names = self.resources.entry(resource_type).or_default();
         if configs.is_empty() {
@@ -134,7 +134,7 @@ impl ConfigsImage {
     }
 }
 
-/// Bytes of a resource with overrides, without them.
+/// The memory of a resource's entry, excluding its overrides.
 fn resource_bytes(name: &str) -> usize {
     let text = size_of::<String>();
     memory::heap(name.len()) + memory::map_entry(text, size_of::<ConfigMap>()) + memory::map_base(text, text)

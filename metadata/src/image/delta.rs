@@ -1,4 +1,5 @@
-//! What changed between two images. It is computed from the images, so it is right after a snapshot too.
+//! What changed between two images. It is computed from the images, so it is also correct after a snapshot is
+//! loaded.
 
 use std::sync::Arc;
 
@@ -7,23 +8,23 @@ use weir_protocol::wire::Uuid;
 
 use super::{MetadataImage, TopicImage, resource_type};
 
-/// A topic.
+/// The id and name of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicName {
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
 }
 
-/// A partition.
+/// Identifies a partition by topic and index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicPartitionName {
-    /// Id of its topic.
+    /// The topic id.
     pub topic_id: Uuid,
-    /// Name of its topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its index.
+    /// The partition index.
     pub partition_id: i32,
 }
 
@@ -32,18 +33,18 @@ pub struct TopicPartitionName {
 pub struct ConfigResourceName {
     /// See [`resource_type`].
     pub resource_type: i8,
-    /// Its name.
+    /// The resource name, such as a topic name or a broker id.
     pub name: String,
 }
 
 /// The difference between two images.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetadataDelta {
-    /// Topics of the newer image whose ids the older has not.
+    /// Topics whose ids are only in the newer image.
     pub topics_created: Vec<TopicName>,
-    /// Topics of the older image whose ids the newer has not. A recreated topic is both deleted and created.
+    /// Topics whose ids are only in the older image. A recreated topic is both deleted and created.
     pub topics_deleted: Vec<TopicName>,
-    /// Partitions that the older image has not, those of created topics included.
+    /// Partitions that are only in the newer image, including those of created topics.
     pub partitions_created: Vec<TopicPartitionName>,
     /// Partitions whose state differs: leader, epochs, ISR, directories.
     pub partitions_changed: Vec<TopicPartitionName>,
@@ -60,7 +61,7 @@ pub struct MetadataDelta {
 }
 
 impl MetadataDelta {
-    /// What turns `old` into `new`.
+    /// Computes the changes from `old` to `new`.
     pub fn between(old: &MetadataImage, new: &MetadataImage) -> Self {
         let mut delta = Self {
             features_changed: old.features != new.features,

@@ -5,21 +5,22 @@ use weir_protocol::messages::FeatureLevelRecord;
 use super::memory;
 use crate::metadata_version;
 
-/// Its level is in the quorum's control records. Kafka 4 ignores the FeatureLevelRecord that Kafka 3.9 may have left.
+/// The feature whose level is kept in the quorum's control records. Kafka 4 ignores the FeatureLevelRecord
+/// that Kafka 3.9 may have left.
 const KRAFT_VERSION: &str = "kraft.version";
 
 /// Finalized features.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FeaturesImage {
-    /// 0 as long as no record named it.
+    /// The level of `metadata.version`; 0 until a record sets it.
     metadata_version: i16,
     levels: imbl::OrdMap<String, i16>,
-    /// Written by Kafka up to 3.9; kept for the snapshot.
+    /// The ZooKeeper migration state that Kafka wrote up to 3.9, kept for snapshots.
     zk_migration_state: Option<i8>,
 }
 
 impl FeaturesImage {
-    /// Level of `metadata.version`, 0 as long as no record named it.
+    /// The level of `metadata.version`; 0 until a record sets it.
     pub fn metadata_version(&self) -> i16 {
         self.metadata_version
     }

@@ -28,14 +28,14 @@ pub use topics::{LeaderRecoveryState, NO_LEADER, Partition, TopicImage, TopicsIm
 use crate::record_frame::MetadataRecord;
 use crate::{MetadataError, VersionedRecord};
 
-/// Where an image stands in the log.
+/// An image's position in the metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Provenance {
-    /// Offset of the last record in it, -1 for none.
+    /// The offset of the last record in the image, -1 for none.
     pub last_contained_offset: i64,
-    /// Epoch of that record, -1 for none.
+    /// The leader epoch of the last record in the image, -1 for none.
     pub last_contained_epoch: i32,
-    /// Time of that record's batch in ms, -1 for unknown.
+    /// The timestamp of the last record's batch in milliseconds, -1 if unknown.
     pub last_contained_log_time_ms: i64,
 }
 
@@ -61,9 +61,9 @@ pub struct MetadataImage {
 /// The state of producer id allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIds {
-    /// Who allocated last.
+    /// The broker that was allocated the latest block.
     pub broker_id: i32,
-    /// That broker's epoch.
+    /// The epoch of the broker that was allocated the latest block.
     pub broker_epoch: i64,
     /// First id of the next block.
     pub next_producer_id: i64,
@@ -75,12 +75,12 @@ impl MetadataImage {
         Self::default()
     }
 
-    /// Where it stands in the log.
+    /// The image's position in the metadata log.
     pub fn provenance(&self) -> Provenance {
         self.provenance
     }
 
-    /// Offset of the last record in it, -1 for none.
+    /// The offset of the last record in the image, -1 for none.
     pub fn last_offset(&self) -> i64 {
         self.provenance.last_contained_offset
     }
@@ -120,7 +120,8 @@ impl MetadataImage {
         self.producer_ids
     }
 
-    /// Estimate of the memory that it holds, in bytes. It is kept up with every record, so asking costs nothing.
+    /// The estimated memory of the image, in bytes. The estimate is maintained as records are applied, so the
+    /// call is cheap.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.features.memory_bytes()
@@ -154,8 +155,9 @@ impl MetadataImage {
             }
             MetadataRecord::Topic(record) => {
                 self.topics.add_topic(record).map_err(misfit)?;
-                // A new topic's configs follow it. Those that stand here are of a deleted one: snapshots of Kafka 4.4
-                // keep the configs of a topic that was made and deleted between two loads.
+                // A new topic's configs follow its record, so any that exist here belong to a deleted topic:
+                // snapshots of Kafka 4.4 keep the configs of a topic that was created and deleted between two
+                // loads.
                 self.configs.remove(resource_type::TOPIC, &record.name);
             }
             MetadataRecord::Partition(record) => self.topics.add_partition(record).map_err(misfit)?,
@@ -199,21 +201,22 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Moves on past records that hold no metadata: control records use offsets too.
+    /// Advances the offset past records that hold no metadata, such as control records.
     pub fn skip_to(&mut self, offset: i64) {
         self.provenance.last_contained_offset = self.provenance.last_contained_offset.max(offset);
     }
 
-    /// Notes epoch and time of the batch whose records were applied last.
+    /// Sets the epoch and timestamp of the batch whose records were applied last.
     pub fn set_batch(&mut self, epoch: i32, log_time_ms: i64) {
         self.provenance.last_contained_epoch = epoch;
         self.provenance.last_contained_log_time_ms = log_time_ms;
     }
 
-    /// The image that a snapshot's records give. It replaces the one before: what is not in it is gone.
+    /// Builds an image from a snapshot's records. The result replaces the previous image entirely.
     ///
     /// # Errors
-    /// A record that does not decode or does not fit, or a transaction record, which a snapshot must not hold.
+    /// A record that does not decode or does not fit, or a transaction record, which a snapshot must not
+    /// hold.
     pub fn from_snapshot<I>(records: I, provenance: Provenance) -> Result<Self, MetadataError>
     where
         I: IntoIterator<Item = Result<VersionedRecord, MetadataError>>,
@@ -237,7 +240,7 @@ impl MetadataImage {
         Ok(image)
     }
 
-    /// Its records, in the order of a snapshot, at the image's own metadata.version.
+    /// The image as records in snapshot order, at the image's own `metadata.version`.
     pub fn snapshot_records(&self) -> SnapshotRecords<'_> {
         SnapshotRecords::new(self)
     }

@@ -1,4 +1,5 @@
-//! Replay with transactions (KIP-868): records between Begin and End count together, or not at all after Abort.
+//! Replay with metadata transactions (KIP-868): the records after Begin take effect together at End, or not
+//! at all after Abort.
 
 use super::{MetadataImage, Provenance};
 use crate::MetadataError;
@@ -13,7 +14,7 @@ pub struct MetadataReplay {
 }
 
 impl MetadataReplay {
-    /// Replay that goes on from `image`.
+    /// Starts a replay that continues from `image`.
     pub fn new(image: MetadataImage) -> Self {
         Self { working: image, open: None }
     }
@@ -67,17 +68,17 @@ impl MetadataReplay {
         self.working.apply(record, offset)
     }
 
-    /// Moves on past the control records up to `offset`.
+    /// Advances the offset past the control records up to `offset`.
     pub fn skip_to(&mut self, offset: i64) {
         self.working.skip_to(offset);
     }
 
-    /// Notes epoch and time of the batch whose records were applied last.
+    /// Sets the epoch and timestamp of the batch whose records were applied last.
     pub fn set_batch(&mut self, epoch: i32, log_time_ms: i64) {
         self.working.set_batch(epoch, log_time_ms);
     }
 
-    /// Where the last applied record stands in the log.
+    /// The log position of the last applied record.
     pub fn provenance(&self) -> Provenance {
         self.working.provenance()
     }

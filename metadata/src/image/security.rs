@@ -13,7 +13,7 @@ use crate::acl::AclIndex;
 /// Whom a quota is for: pairs of entity type and name, `None` for the default of that type; sorted by type.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
-/// See the module.
+/// The client quotas, SCRAM credentials, ACLs and delegation tokens of an image.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SecurityImage {
     quotas: imbl::OrdMap<QuotaEntity, imbl::OrdMap<String, f64>>,
@@ -126,7 +126,7 @@ fn token_bytes(token: &DelegationTokenRecord) -> usize {
     blocks.map(memory::heap).sum::<usize>() + memory::map_entry(32, 8)
 }
 
-/// Includes the entity's row in the broker's table of quotas.
+/// The memory of an entity's quotas, including its row in the broker's quota table.
 fn quota_bytes(entity: &QuotaEntity, values: &imbl::OrdMap<String, f64>) -> usize {
     let names: usize =
         entity.iter().flat_map(|(_, name)| name).map(|name| 2 * memory::heap(name.len())).sum();

@@ -8,7 +8,7 @@ use super::MetadataImage;
 use crate::metadata_version;
 use crate::record_frame::{MetadataRecord, VersionedRecord};
 
-/// The records of a snapshot's data batches; header and footer are the log's own.
+/// An iterator over the records of a snapshot's data batches. The log writes the header and the footer.
 pub struct SnapshotRecords<'a> {
     records: Box<dyn Iterator<Item = MetadataRecord> + 'a>,
     level: i16,

@@ -1,4 +1,5 @@
-//! What must hold for every log: snapshots lose nothing, replay is the same by any way, deltas name every difference.
+//! Properties of every log: snapshots lose nothing, every way of replaying gives the same image, and deltas
+//! name every difference.
 
 use proptest::prelude::*;
 use weir_protocol::messages::*;
@@ -52,7 +53,7 @@ fn level(name: &str, feature_level: i16) -> MetadataRecord {
     FeatureLevelRecord { name: name.to_owned(), feature_level, ..Default::default() }.into()
 }
 
-/// A record that may or may not fit, from a small world so that they meet.
+/// A possibly inconsistent record, drawn from few names and ids so that records refer to each other.
 fn any_record() -> impl Strategy<Value = MetadataRecord> {
     let names = prop_oneof![Just("a"), Just("b.c"), Just("b_d"), Just("e")];
     let change =

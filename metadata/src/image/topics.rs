@@ -7,56 +7,56 @@ use weir_protocol::wire::{UnknownTags, Uuid};
 
 use super::memory;
 
-/// The leader of a partition without one.
+/// The leader id of a partition that has no leader.
 pub const NO_LEADER: i32 = -1;
 
-/// The leader in a change that leaves it as it is.
+/// The leader id in a PartitionChangeRecord that does not change the leader.
 pub(crate) const NO_LEADER_CHANGE: i32 = -2;
 
-/// Directory ids with a meaning of their own.
+/// The reserved directory ids.
 pub mod directory_id {
     use weir_protocol::wire::Uuid;
 
-    /// Not known yet, before directories had ids.
+    /// The directory is unknown, because the replica predates directory ids.
     pub const MIGRATING: Uuid = Uuid::from_halves(0, 0);
-    /// To be chosen by the broker.
+    /// The broker has not chosen a directory yet.
     pub const UNASSIGNED: Uuid = Uuid::from_halves(0, 1);
     /// The directory is gone.
     pub const LOST: Uuid = Uuid::from_halves(0, 2);
 
-    /// Whether an id has a meaning of its own: every id up to 99 is Kafka's.
+    /// Whether an id is reserved. Kafka reserves every id up to 99.
     pub fn is_reserved(id: Uuid) -> bool {
         id.0[..15] == [0; 15] && id.0[15] < 100
     }
 }
 
-/// Numbers of the recovery state of a leader.
+/// Kafka's numeric code for a leader's recovery state.
 pub type LeaderRecoveryState = i8;
 
-/// A partition.
+/// The replicas, leader and epochs of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// Its index.
+    /// The partition index.
     pub partition_id: i32,
     /// Replicas, the preferred leader first.
     pub replicas: Box<[i32]>,
     /// In-sync replicas.
     pub isr: Box<[i32]>,
-    /// Replicas on their way out.
+    /// The replicas that a reassignment is removing.
     pub removing_replicas: Box<[i32]>,
-    /// Replicas on their way in.
+    /// The replicas that a reassignment is adding.
     pub adding_replicas: Box<[i32]>,
     /// The directory of each replica.
     pub directories: Box<[Uuid]>,
     /// Replicas that may lead though they are not in sync (KIP-966).
     pub eligible_leader_replicas: Box<[i32]>,
-    /// The last known ones of them.
+    /// The last known eligible leader replicas (KIP-966).
     pub last_known_elr: Box<[i32]>,
     /// The leader, [`NO_LEADER`] for none.
     pub leader: i32,
-    /// Grows when the leader changes.
+    /// The leader epoch, which increases with every leader change.
     pub leader_epoch: i32,
-    /// Grows with every change.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
     /// 1 after an unclean election until the leader has recovered.
     pub leader_recovery_state: LeaderRecoveryState,
@@ -83,7 +83,7 @@ impl Partition {
         }
     }
 
-    /// The record that gives this partition.
+    /// The PartitionRecord that recreates this partition.
     pub(crate) fn to_record(&self, topic_id: Uuid) -> PartitionRecord {
         let optional = |list: &[i32]| (!list.is_empty()).then(|| list.to_vec());
         PartitionRecord {
@@ -145,7 +145,7 @@ impl Partition {
         self.partition_epoch = self.partition_epoch.saturating_add(1);
     }
 
-    /// The directory in which a broker keeps it; `None` when it is not known or not chosen yet.
+    /// The log directory of a broker's replica; `None` if it is unknown or not chosen yet.
     pub fn directory_of(&self, broker_id: i32) -> Option<Uuid> {
         let index = self.replicas.iter().position(|id| *id == broker_id)?;
         let directory = *self.directories.get(index)?;
@@ -194,33 +194,33 @@ fn directories_of(named: &[Uuid], replica_count: usize) -> Box<[Uuid]> {
 pub struct TopicImage {
     name: Arc<str>,
     id: Uuid,
-    /// Ascending by index, normally without a gap.
+    /// The partitions, ascending by index and normally without a gap.
     partitions: Vec<Partition>,
     unknown_tags: UnknownTags,
 }
 
 impl TopicImage {
-    /// Its name.
+    /// The topic name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its name, shared.
+    /// The topic name as a shared string.
     pub fn shared_name(&self) -> Arc<str> {
         Arc::clone(&self.name)
     }
 
-    /// Its id.
+    /// The topic id.
     pub fn id(&self) -> Uuid {
         self.id
     }
 
-    /// Its partitions, ascending by index.
+    /// The topic's partitions, ascending by index.
     pub fn partitions(&self) -> &[Partition] {
         &self.partitions
     }
 
-    /// The partition of an index.
+    /// Looks up a partition by index.
     pub fn partition(&self, partition_id: i32) -> Option<&Partition> {
         self.position(partition_id).ok().and_then(|index| self.partitions.get(index))
     }
@@ -273,17 +273,17 @@ pub struct TopicsImage {
 }
 
 impl TopicsImage {
-    /// The topic of a name.
+    /// Looks up a topic by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.ids.get(name).and_then(|id| self.by_id.get(id))
     }
 
-    /// The topic of an id.
+    /// Looks up a topic by id.
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)
     }
 
-    /// A partition.
+    /// Looks up a partition by topic id and index.
     pub fn partition(&self, id: Uuid, partition_id: i32) -> Option<&Partition> {
         self.by_id.get(&id).and_then(|topic| topic.partition(partition_id))
     }
@@ -304,7 +304,7 @@ impl TopicsImage {
         self.by_id.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no topics.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -443,7 +443,7 @@ impl TopicsImage {
         self.bytes
     }
 
-    /// Recomputes the estimate, to compare the running one with.
+    /// Recomputes the partition count and the memory estimate, to check the running ones.
     #[cfg(test)]
     pub(super) fn recount(&self) -> (usize, usize) {
         let partitions = self.by_id.values().map(|topic| topic.partitions.len()).sum();

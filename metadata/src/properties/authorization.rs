@@ -28,7 +28,7 @@ impl BrokerConfig {
             .filter(|user| !user.is_empty())
     }
 
-    /// `allow.everyone.if.no.acl.found`
+    /// The value of `allow.everyone.if.no.acl.found`.
     pub fn allows_everyone_if_no_acl_found(&self) -> bool {
         self.written_text(ALLOW_EVERYONE).eq_ignore_ascii_case("true")
     }

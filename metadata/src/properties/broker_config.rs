@@ -18,30 +18,31 @@ use super::value::{FromValue, Value};
 use super::{ConfigMap, Release};
 use crate::MetadataError;
 
-/// The properties of a broker: dynamic over dynamic default over static over default.
+/// The properties of a broker. In order of precedence, a value is this broker's dynamic config, the
+/// cluster-wide dynamic default, the static property or the built-in default.
 #[derive(Clone)]
 pub struct BrokerConfig {
     inner: Arc<Inner>,
 }
 
-/// Leaves the values out, for they include passwords.
+/// Omits the values, because they include passwords.
 impl fmt::Debug for BrokerConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BrokerConfig").field("written", &self.inner.written).finish_non_exhaustive()
     }
 }
 
-/// What the memory plan of a running server has room for: no later change of a config may ask for more.
+/// The capacity of a running server's memory plan. No dynamic config change may exceed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ceilings {
-    /// Connections.
+    /// The maximum number of connections.
     pub connections: u64,
-    /// Bytes of one batch.
+    /// The maximum size of one record batch, in bytes.
     pub batch_bytes: u64,
 }
 
 impl Default for Ceilings {
-    /// No bound.
+    /// No limits.
     fn default() -> Self {
         Self { connections: u64::MAX, batch_bytes: u64::MAX }
     }
@@ -71,7 +72,7 @@ struct Inner {
     providers: Option<Arc<dyn ConfigProviders>>,
     dynamic: Layer,
     dynamic_default: Layer,
-    /// What stands in place of a table's default, by table index.
+    /// Derived defaults that replace those of the property table, by table index.
     derived: BTreeMap<usize, Value>,
     /// The table indexes whose effective value is a dynamic one.
     overridden: BTreeSet<usize>,
@@ -100,10 +101,10 @@ impl BrokerConfig {
         }
     }
 
-    /// The same static properties under other dynamic ones: `dynamic_default` for all brokers, `dynamic` for this one,
-    /// as the metadata image has them. A dynamic value that is wrong or that only a restart can change is left out,
-    /// with a note: the log may have been written by another version. References to config providers are read again, which
-    /// may block.
+    /// Returns a copy with other dynamic configs, as the metadata image has them: `dynamic_default` for all
+    /// brokers and `dynamic` for this one. A dynamic value that is invalid, or that only a restart can
+    /// change, is skipped with a note, because another version may have written the log. References to config
+    /// providers are read again, which may block.
     pub fn with_dynamic(&self, dynamic_default: &ConfigMap, dynamic: &ConfigMap) -> (Self, Vec<Note>) {
         let mut notes = Vec::new();
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
@@ -146,12 +147,13 @@ impl BrokerConfig {
         (config, notes)
     }
 
-    /// The same properties, but references in dynamic configs are resolved by `providers` from now on.
+    /// Returns a copy that resolves references in dynamic configs with `providers`.
     pub fn with_providers(&self, providers: Arc<dyn ConfigProviders>) -> Self {
         Self { inner: Arc::new(Inner { providers: Some(providers), ..(*self.inner).clone() }) }
     }
 
-    /// `layers` are the dynamic configs of all brokers and of this one.
+    /// Creates a resolver for config provider references. `layers` are the dynamic configs of all brokers and
+    /// of this one.
     pub(super) fn resolver(&self, layers: [&ConfigMap; 2]) -> Resolver<'_> {
         let ignored = self.get(keys::DYNAMIC_CONFIG_IGNORE);
         Resolver::new(self.inner.providers.as_deref(), &self.inner.written, layers, &ignored)
@@ -184,15 +186,14 @@ impl BrokerConfig {
         failures.map(|(name, reason)| (name.as_str(), reason.as_str()))
     }
 
-    /// `message` with the references in place of what config providers gave for static and dynamic values.
+    /// Redacts `message`: each static or dynamic value from a config provider is replaced with its reference.
     pub fn hide(&self, message: &str) -> String {
         let [own, all] = self.layers();
         PropertySet::hide_all(&[self.written(), &own.provided, &all.provided], message)
     }
 
-    /// The same properties, but those of `defaults` that are not written have the value given there instead of the
-    /// table's default: limits that follow from the memory budget. A dynamic value stays in effect.
-    /// Names that the table does not have, and values that do not fit their row, change nothing.
+    /// Returns a copy in which `defaults`, the limits derived from the memory budget, replace the table's
+    /// defaults. Written and dynamic values stay in effect. Unknown names and invalid values are ignored.
     pub fn with_defaults(&self, defaults: &[(&str, i64)]) -> Self {
         let mut derived = self.inner.derived.clone();
         for (name, number) in defaults {
@@ -216,8 +217,8 @@ impl BrokerConfig {
         self.inner.written.release()
     }
 
-    /// The same properties with the defaults and the validation of `release`. A written value stays in effect even if
-    /// `release` would refuse it; [`BrokerConfig::from_properties`] reports that.
+    /// Returns a copy with the defaults and the validation of `release`. A written value stays in effect even
+    /// if `release` would refuse it; [`BrokerConfig::from_properties`] reports that.
     pub fn with_release(&self, release: Release) -> Self {
         let written = self.inner.written.with_release(release);
         let config = Self { inner: Arc::new(Inner { written, ..(*self.inner).clone() }) };
@@ -231,13 +232,14 @@ impl BrokerConfig {
             || self.dynamic_default().contains_key(name)
     }
 
-    /// The same properties on a server whose memory plan has room for this much.
+    /// Returns a copy whose dynamic changes are limited by `ceilings`, the capacity of the server's memory
+    /// plan.
     pub fn with_ceilings(&self, ceilings: Ceilings) -> Self {
         Self { inner: Arc::new(Inner { ceilings, ..(*self.inner).clone() }) }
     }
 
-    /// The same properties on a server that runs with a budget of `bytes`. A dynamic `memory.budget.bytes` must lie between
-    /// that and what `ceiling_bytes` returns when the value is checked.
+    /// Returns a copy for a server that runs with a budget of `bytes`. A dynamic `memory.budget.bytes` must
+    /// lie between that and what `ceiling_bytes` returns when the value is checked.
     pub fn with_running_budget(&self, bytes: u64, ceiling_bytes: fn() -> u64) -> Self {
         Self {
             inner: Arc::new(Inner { running_budget: Some((bytes, ceiling_bytes)), ..(*self.inner).clone() }),
@@ -248,8 +250,8 @@ impl BrokerConfig {
         self.inner.running_budget
     }
 
-    /// The same properties, but a change of this broker's dynamic configs must also pass `check`, which takes the current and
-    /// the proposed configuration.
+    /// Returns a copy in which a change of this broker's dynamic configs must also pass `check`, which takes
+    /// the current and the proposed configuration.
     pub fn with_change_check(
         &self,
         check: impl Fn(&Self, &Self) -> Result<(), String> + Send + Sync + 'static,
@@ -262,12 +264,12 @@ impl BrokerConfig {
         self.inner.change_check.as_ref().map_or(Ok(()), |ChangeCheck(check)| check.0(self, proposed))
     }
 
-    /// What the memory plan has room for.
+    /// The capacity of the server's memory plan.
     pub fn ceilings(&self) -> Ceilings {
         self.inner.ceilings
     }
 
-    /// The default of the property in this row of the table, as it stands on this server.
+    /// The default of the property in `row` on this server: a derived default, or else that of the release.
     pub(super) fn default_of(&self, row: &Property) -> Option<Value> {
         let index = index_of(row.scope, row.name)?;
         self.inner.derived.get(&index).cloned().or_else(|| self.release().default_of(row))
@@ -335,8 +337,8 @@ impl BrokerConfig {
         own.or_else(|| self.log_dirs().into_iter().next()).unwrap_or_default()
     }
 
-    /// Where the properties say that the one controller of a dynamic quorum is reached: listener, host and port. `None`
-    /// where they name a static quorum (`controller.quorum.voters`), or none at all.
+    /// The listener, host and port of a dynamic quorum's only controller. `None` if the properties name a
+    /// static quorum (`controller.quorum.voters`), or not exactly one bootstrap server.
     pub fn dynamic_quorum(&self) -> Option<(&str, String, u16)> {
         let servers = self.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
         let is_static = !self.get(keys::CONTROLLER_QUORUM_VOTERS).is_empty();
@@ -367,7 +369,7 @@ impl BrokerConfig {
         super::combined::is_combined(self.written())
     }
 
-    /// Replicas of a new topic without a count: 1 on a standalone server.
+    /// The replication factor of a new topic that specifies none. It is 1 on a standalone server.
     pub fn default_replication_factor(&self) -> i16 {
         if self.is_cluster_member() {
             i16::try_from(self.get(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX)
@@ -377,7 +379,7 @@ impl BrokerConfig {
     }
 }
 
-/// `host:count,...`
+/// Parses `max.connections.per.ip.overrides`, which has the form `host:count,...`.
 pub(super) fn parse_ip_overrides(text: &str) -> Option<BTreeMap<String, i32>> {
     text.split(',')
         .map(str::trim)
@@ -390,7 +392,8 @@ pub(super) fn parse_ip_overrides(text: &str) -> Option<BTreeMap<String, i32>> {
         .collect()
 }
 
-/// Refuses a dynamic value after which no client could connect to take it back. `configs` are those set beside it.
+/// Refuses a dynamic value that would lock out every client, so that nobody could revert it. `configs` are
+/// the configs set together with it.
 pub(super) fn check_admits_clients(
     broker: &BrokerConfig,
     configs: &ConfigMap,

@@ -1,4 +1,4 @@
-//! Checks of a whole configuration: what does not fit together, what is not served, and what deserves a note.
+//! Checks of a whole configuration: conflicts, unsupported settings, and settings that deserve a note.
 
 use super::broker_config::{BrokerConfig, parse_ip_overrides};
 use super::keys;
@@ -6,7 +6,7 @@ use super::listeners::split_host_port;
 use super::note::{Note, NoteLevel, note};
 use crate::MetadataError;
 
-/// Looks at properties that need more than their own row.
+/// Runs the checks that involve more than one property's type and range.
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     not_served(config, errors);
     zookeeper(config, errors, notes);
@@ -64,8 +64,8 @@ fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     }
 }
 
-/// The file that Kafka 3.9 ships names a ZooKeeper on this machine, which this server takes the place of. An ensemble of
-/// other machines has topics that would not be found here.
+/// Checks `zookeeper.connect`. Kafka 3.9's sample file names a local ZooKeeper, which this server replaces. A
+/// remote ensemble has topics that this server would not find.
 fn zookeeper(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     const NAME: &str = keys::ZOOKEEPER_CONNECT.name;
     let connect = config.get(keys::ZOOKEEPER_CONNECT).unwrap_or_default();
@@ -201,7 +201,7 @@ fn directories(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &m
     }
 }
 
-/// Written counts that one node cannot meet.
+/// Warns about configured replica counts that a single node cannot meet.
 fn replication(config: &BrokerConfig, notes: &mut Vec<Note>) {
     let mut too_many = |name: &str, value: i64| {
         if value > 1 && config.written().get(name).is_some() {
@@ -234,7 +234,7 @@ fn replication(config: &BrokerConfig, notes: &mut Vec<Note>) {
     }
 }
 
-/// Socket buffers that are fixed below what one batch of the usual largest size takes.
+/// Adds a note for a socket buffer that is fixed below 1 MiB, the usual maximum batch size.
 fn socket_buffers(config: &BrokerConfig, notes: &mut Vec<Note>) {
     for key in [keys::SOCKET_RECEIVE_BUFFER_BYTES, keys::SOCKET_SEND_BUFFER_BYTES] {
         let bytes = config.get(key);

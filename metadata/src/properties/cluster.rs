@@ -6,14 +6,15 @@ use super::{BrokerConfig, SecurityProtocol, keys};
 use crate::MetadataError;
 
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-/// How the table's text begins for a property that a standalone server does not read.
+/// The prefix of the table's description for a property that a standalone server does not read.
 const MEMBERS_ONLY: &str = "In a cluster:";
 
 /// A controller that the properties name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControllerAddress {
-    /// Known for `controller.quorum.voters`, not for `controller.quorum.bootstrap.servers`.
+    /// The controller's node id. It is known for `controller.quorum.voters`, not for
+    /// `controller.quorum.bootstrap.servers`.
     pub node_id: Option<i32>,
     /// Host name or address, without brackets.
     pub host: String,

@@ -7,11 +7,12 @@ use super::{BrokerConfig, PropertySet, Value, keys};
 use crate::MetadataError;
 
 const LISTENER_LISTS: [&str; 3] = ["listeners", "advertised.listeners", "early.start.listeners"];
-/// Beginnings of properties that the controller does not get. The reporters and the remote store belong to the broker, and
-/// the controller has only the metadata directory. It needs the config providers for references in dynamic configs.
+/// Prefixes of properties that the controller does not get. The reporters and the remote store belong to the
+/// broker, and the controller has only the metadata directory. It needs the config providers for references
+/// in dynamic configs.
 const WITHHELD: [&str; 6] =
     ["metric.reporters", "kafka.", "rsm.config.", "rlmm.config.", "log.dir", "cordoned.log.dirs"];
-/// All that formatting depends on. None holds a secret.
+/// The properties that formatting depends on. None holds a secret.
 const FOR_FORMAT: [&str; 9] = [
     "node.id",
     "process.roles",
@@ -46,7 +47,7 @@ pub fn controller_properties(config: &BrokerConfig) -> BTreeMap<String, String> 
     let is_passed =
         |name: &str| !LISTENER_LISTS.contains(&name) && !WITHHELD.iter().any(|it| name.starts_with(it));
     let passed = config.written().iter().filter(|(name, _)| is_passed(name));
-    // Kafka reads no units.
+    // Kafka does not accept sizes with a unit, so pass plain numbers.
     let text = |name: &str, written: &str| match config.value(name) {
         Some(Value::Int(number)) if written.contains(char::is_alphabetic) => number.to_string(),
         Some(Value::Long(number)) if written.contains(char::is_alphabetic) => number.to_string(),

@@ -14,7 +14,7 @@ pub fn assignor_name(entry: &str) -> Option<&'static str> {
     }
 }
 
-/// What contradicts each other among the `group.{kind}.*` properties.
+/// The contradictions among the `group.{kind}.*` properties.
 pub(super) fn conflicts(config: &BrokerConfig, kind: &str) -> Vec<String> {
     const BOUNDED: [&str; 6] = [
         "session.timeout.ms",

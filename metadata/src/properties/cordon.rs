@@ -15,7 +15,7 @@ impl BrokerConfig {
     }
 }
 
-/// As in Kafka, an entry must be spelled as in `log.dirs`.
+/// Checks `cordoned.log.dirs`. As in Kafka, an entry must be spelled as in `log.dirs`.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), MetadataError> {
     let (dirs, mut entries) = (config.log_dirs(), config.get(keys::CORDONED_LOG_DIRS));
     let name = keys::CORDONED_LOG_DIRS.name;

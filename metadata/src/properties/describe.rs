@@ -36,35 +36,35 @@ impl ConfigSource {
     }
 }
 
-/// One place where a value could come from, strongest first.
+/// One source of a config's value. Synonyms are listed in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The name in that place.
+    /// The property's name in this source.
     pub name: String,
-    /// The value there, `None` when it must not be shown.
+    /// The value in this source; `None` if it must not be shown.
     pub value: Option<String>,
-    /// The place.
+    /// Where this value is set.
     pub source: ConfigSource,
 }
 
 /// The description of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value, `None` for no value or one that must not be shown.
+    /// The effective value; `None` if there is none or it must not be shown.
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// Whether only a restart changes it.
+    /// Whether changing the config requires a restart.
     pub read_only: bool,
-    /// Whether its value must not be shown.
+    /// Whether the value is a secret that must not be shown.
     pub sensitive: bool,
     /// See [`PropertyType::config_type_id`](super::PropertyType::config_type_id), 0 for an unknown property.
     pub config_type: i8,
     /// Where the value could come from, if asked for.
     pub synonyms: Vec<ConfigSynonym>,
-    /// What it means or what became of it, if asked for.
+    /// The config's description, or how weir handles it, if documentation was requested.
     pub documentation: Option<String>,
 }
 
@@ -104,7 +104,7 @@ impl Describe<'_> {
         }
     }
 
-    /// A config that nobody knows: its value may be a secret.
+    /// The entry for an unknown config. Its value is hidden, because it may be a secret.
     fn hidden(&self, name: &str, sources: &[ConfigSource]) -> ConfigEntry {
         let synonym =
             |source: &ConfigSource| ConfigSynonym { name: name.to_owned(), value: None, source: *source };
@@ -141,7 +141,8 @@ pub fn describe_topic(
     topic_entries(broker, overrides, wanted, |row| row.broker_names.first().copied())
 }
 
-/// The configs of a topic as CreateTopics reports them: there, what only an older name gives is a source, too.
+/// The configs of a topic as CreateTopics reports them. Unlike in DescribeConfigs, a value that only an older
+/// broker property supplies also counts as a source.
 pub fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<ConfigEntry> {
     topic_entries(broker, overrides, &Describe::default(), |row| {
         let gives = |name: &&&str| broker.value(name).is_some();
@@ -149,7 +150,7 @@ pub fn describe_new_topic(broker: &BrokerConfig, overrides: &ConfigMap) -> Vec<C
     })
 }
 
-/// Synonyms begin with the broker property that `strongest` names.
+/// Describes a topic's configs. The synonyms of each begin with the broker property that `strongest` returns.
 fn topic_entries(
     broker: &BrokerConfig,
     overrides: &ConfigMap,
@@ -268,7 +269,7 @@ fn synonym(row: &Property, name: &str, value: Option<String>, source: ConfigSour
     ConfigSynonym { name: name.to_owned(), value: value.filter(|_| !row.kind.is_sensitive()), source }
 }
 
-/// The broker properties that give a value under several names, strongest first.
+/// All names under which a broker property can be set, in order of precedence.
 fn broker_names(name: &'static str) -> Vec<&'static str> {
     const GROUPS: [&[&str]; 4] = [
         &["log.roll.ms", "log.roll.hours"],
@@ -281,8 +282,9 @@ fn broker_names(name: &'static str) -> Vec<&'static str> {
     group.map_or_else(|| vec![name], |group| group.to_vec())
 }
 
-/// Every layer that has a value for one of `names`, strongest layer first, from the first that has one for `own`: as in
-/// Kafka, what only an older name gives, such as `log.retention.hours`, is no source of the value.
+/// The synonyms of a broker property: each layer's values for `names` in order of precedence, starting at the
+/// first value for `own`. As in Kafka, a value that only an older name such as `log.retention.hours` supplies
+/// is not reported as the source.
 fn broker_synonyms(broker: &BrokerConfig, names: &[&'static str], own: &str) -> Vec<ConfigSynonym> {
     let rows = || names.iter().filter_map(|name| lookup(Scope::Broker, name));
     let canonical = |row: &Property, text: &str| {

@@ -1,4 +1,5 @@
-//! Changes of configs: the four operations of IncrementalAlterConfigs, and what a broker, group or subscription takes.
+//! Config changes: the four operations of IncrementalAlterConfigs, and the validation of broker, group and
+//! subscription configs.
 
 use std::collections::HashSet;
 
@@ -18,18 +19,18 @@ use crate::MetadataError;
 /// One operation on one config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOp {
-    /// Give it a value.
+    /// Sets the config's value.
     Set,
-    /// Take its override away.
+    /// Removes the config's override.
     Delete,
-    /// Add elements to a list.
+    /// Adds elements to a list.
     Append,
-    /// Take elements from a list.
+    /// Removes elements from a list.
     Subtract,
 }
 
 impl ConfigOp {
-    /// The operation of a number on the wire.
+    /// The operation with this wire code.
     pub fn from_id(id: i8) -> Option<Self> {
         match id {
             0 => Some(Self::Set),
@@ -66,7 +67,7 @@ pub fn apply_config_op(
         ConfigOp::Set => Ok(Some(canonical_value(scope, name, value))),
         ConfigOp::Delete => Ok(None),
         ConfigOp::Append | ConfigOp::Subtract => {
-            // Kafka knows none of a group's configs as a list here.
+            // Kafka does not treat any group config as a list here.
             let is_list = |row: &&Property| row.kind == PropertyType::List && scope != Scope::Group;
             let row = lookup(scope, name).filter(is_list).ok_or_else(|| {
                 let operation = operation.name();
@@ -95,19 +96,19 @@ pub fn apply_config_op(
     }
 }
 
-/// The elements of a list as Java's `split` tells them: empty ones at the end are none, unless the whole text is empty.
+/// Splits a list as Java's `split` does: trailing empty elements are dropped, unless the whole text is empty.
 fn split_as_java(text: &str) -> impl Iterator<Item = &str> {
     let is_list = text.is_empty() || text.contains(|c| c != ',');
     let text = if text.is_empty() { text } else { text.trim_end_matches(',') };
     text.split(',').filter(move |_| is_list)
 }
 
-/// Refuses a value that the memory plan of the running server has no room for.
+/// Refuses a value that exceeds the capacity of the running server's memory plan.
 pub(super) fn check_ceilings(broker: &BrokerConfig, name: &str, value: &Value) -> Result<(), MetadataError> {
     let ceilings = broker.ceilings();
     let (limit, what, property, also) = match name {
         "memory.budget.bytes" => return check_budget(broker, name, value),
-        // Kafka's default stands for no limit of one's own.
+        // Kafka's default means that the operator sets no limit.
         "max.connections" if *value == Value::Int(i32::MAX) => return Ok(()),
         "max.connections" => {
             (ceilings.connections, "connections", name, " and the file descriptor limit (ulimit -n)")
@@ -157,8 +158,8 @@ fn check_budget(broker: &BrokerConfig, name: &str, value: &Value) -> Result<(), 
     Err(MetadataError::InvalidValue { name: name.to_owned(), value: value.to_string(), reason })
 }
 
-/// Checks all dynamic configs that this broker (`per_broker`) or all brokers would have after a change. Names that
-/// Kafka does not know are taken, as Kafka takes them.
+/// Checks all dynamic configs that this broker (`per_broker`) or all brokers would have after a change. Names
+/// that Kafka does not know are accepted, as in Kafka.
 ///
 /// # Errors
 /// A config that only a restart changes, one that belongs to a single broker, or a wrong value.
@@ -191,7 +192,7 @@ pub(crate) fn validate_broker_change(
     if let Some(text) = after.get(per_ip).filter(|_| before.get(overrides) != after.get(overrides)) {
         configs.insert(per_ip.to_owned(), text.clone());
     }
-    // So does the meaning of each reference on the providers.
+    // The meaning of each reference depends on the providers.
     let changes_providers = before
         .keys()
         .chain(after.keys())
@@ -219,7 +220,7 @@ pub(crate) fn validate_broker_change(
         super::authentication::ineffective_changes(broker, configs),
         "Cannot update these configs dynamically; change the properties file and restart",
     )?;
-    // Those of SASL may stand without a prefix, those of TLS may not.
+    // SASL properties may be set without a listener prefix; TLS properties may not.
     refuse(
         those(|name| name.starts_with("ssl.")),
         "These security configs can be dynamically updated only per-listener using the listener prefix",
@@ -324,7 +325,7 @@ fn check_conflicts(
     Ok(())
 }
 
-/// `error` with references in place of what config providers gave.
+/// Redacts `error`: each value from a config provider is replaced with its reference.
 fn without_secrets(proposed: &BrokerConfig, layer: &Layer, error: MetadataError) -> MetadataError {
     match error {
         MetadataError::InvalidValue { name, value, reason } => {
@@ -336,7 +337,7 @@ fn without_secrets(proposed: &BrokerConfig, layer: &Layer, error: MetadataError)
     }
 }
 
-/// Configs of groups for which the broker has a least or a largest value, in the order in which Kafka looks at them.
+/// The group configs that have a broker minimum or maximum, in the order in which Kafka checks them.
 const BOUNDED_IN_GROUPS: [(&str, &str); 15] = [
     ("consumer", "heartbeat.interval.ms"),
     ("consumer", "session.timeout.ms"),
@@ -358,7 +359,8 @@ const BOUNDED_IN_GROUPS: [(&str, &str); 15] = [
 /// Checks all configs that a group would have after a change.
 ///
 /// # Errors
-/// An unknown name, a wrong value, a time-out outside the broker's bounds, or what Kafka's own check of a group names.
+/// An unknown name, an invalid value, a timeout outside the broker's bounds, or a violation of Kafka's other
+/// rules for groups.
 pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Result<(), MetadataError> {
     let mut rows = Vec::with_capacity(configs.len());
     for (name, text) in configs {
@@ -409,7 +411,8 @@ pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
     }
     if let Some(assignor) = configs.get("streams.assignor.name")
         && let Some(Value::List(known)) = broker.value("group.streams.assignors")
-        // The name of a class is known to whoever can load it.
+        // An entry that names a class could register any assignor name, which only loading the class would
+        // reveal.
         && !known.iter().any(|name| name == assignor || name.contains('.'))
     {
         return conflict(format!(
@@ -445,8 +448,8 @@ const MATCH_NAMES: [&str; 6] = [
 /// Checks all configs that a client-metrics subscription would have after a change.
 ///
 /// # Errors
-/// An unknown name, a number out of its range, or as a conflict what Kafka takes for a wrong config: a word for a number,
-/// and a match that is not `name=pattern`.
+/// An unknown name, a number out of its range, or a conflict for what Kafka reports as an invalid config: a
+/// non-numeric value for a number, or a match that is not `name=pattern`.
 pub fn validate_client_metrics_configs(configs: &ConfigMap) -> Result<(), MetadataError> {
     for (name, text) in configs {
         let row = lookup(Scope::ClientMetrics, name).ok_or_else(|| MetadataError::UnknownConfig {

@@ -7,7 +7,7 @@ use java_properties::{LineContent, PropertiesIter};
 use super::{Release, java};
 use crate::MetadataError;
 
-/// Properties that say the same as another of the embedded settings, under an older name.
+/// Pairs of an older property name and the newer name that the embedded settings use.
 const OLDER_NAMES: [(&str, &str); 2] = [("log.dir", "log.dirs"), ("broker.id", "node.id")];
 
 /// Where a setting was written.
@@ -17,7 +17,7 @@ pub enum Origin {
     File(usize),
     /// The command line.
     Override,
-    /// weir's embedded defaults for a start without a file.
+    /// weir's embedded defaults for a startup without a properties file.
     Embedded,
 }
 
@@ -26,11 +26,11 @@ pub enum Origin {
 pub struct Setting {
     /// The value as it was written.
     pub value: String,
-    /// Where.
+    /// Where the value was written.
     pub origin: Origin,
 }
 
-/// Leaves the value out, for it may be a password.
+/// Omits the value, because it may be a password.
 impl std::fmt::Debug for Setting {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Setting").field("origin", &self.origin).finish_non_exhaustive()
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Setting {
 pub struct PropertySet {
     settings: BTreeMap<String, Setting>,
     repeated: Vec<(String, usize)>,
-    /// By property: what config providers gave for it, each with its reference.
+    /// For each property, the values that config providers supplied, each with its reference.
     pub(super) provided: BTreeMap<String, Vec<(String, String)>>,
     release: Release,
 }
@@ -54,12 +54,12 @@ impl std::fmt::Debug for PropertySet {
 }
 
 impl PropertySet {
-    /// No settings.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The settings of a start without a file: one node on the loopback address, data in `./weir-data`.
+    /// The settings for a startup without a file: one node on the loopback address, data in `./weir-data`.
     pub fn embedded() -> Self {
         let mut set = Self::new();
         for (name, value) in [
@@ -98,8 +98,8 @@ impl PropertySet {
         Ok(set)
     }
 
-    /// Takes `name=value` from the command line; it wins over the file. An older name of a property wins over the embedded
-    /// default of the newer one, which nobody wrote.
+    /// Applies a `name=value` override from the command line, which takes precedence over the file. An older
+    /// name of a property wins over the embedded default of the newer one, which nobody wrote.
     ///
     /// # Errors
     /// [`MetadataError::MalformedOverride`] without a name or an equals sign.
@@ -129,7 +129,7 @@ impl PropertySet {
         self.release
     }
 
-    /// The same settings, to be read as `release` reads them.
+    /// Returns a copy that is read with the defaults and validation of `release`.
     pub fn with_release(&self, release: Release) -> Self {
         Self { release, ..self.clone() }
     }

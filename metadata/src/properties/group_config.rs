@@ -18,7 +18,8 @@ impl GroupConfig {
         Self { broker: broker.clone(), overrides: overrides.clone() }
     }
 
-    /// The value of a group config such as `consumer.session.timeout.ms`, `None` for a name or type that it has not.
+    /// The value of a group config such as `consumer.session.timeout.ms`, or `None` for an unknown name or a
+    /// wrong type.
     pub fn get<T: FromValue>(&self, name: &str) -> Option<T> {
         let row = lookup(Scope::Group, name)?;
         T::from_value(group_value(&self.broker, &self.overrides, row).as_ref())

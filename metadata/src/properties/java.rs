@@ -9,7 +9,8 @@ const ZEROS: [u32; 37] = [
     0x1c50, 0xa620, 0xa8d0, 0xa900, 0xa9d0, 0xa9f0, 0xaa50, 0xabf0, 0xff10,
 ];
 
-/// `String.trim`. Rust's also removes U+0085 and U+00A0, which end letters such as `à` when UTF-8 is read as ISO 8859-1.
+/// Java's `String.trim`. Rust's `trim` also removes U+0085 and U+00A0, which end letters such as `à` when
+/// UTF-8 is read as ISO 8859-1.
 pub(super) fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }

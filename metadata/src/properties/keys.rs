@@ -8,7 +8,7 @@ use super::value::{FromValue, PropertyType};
 
 /// The name of a broker property and the Rust type of its value.
 pub struct Key<T> {
-    /// The name.
+    /// The property's name.
     pub name: &'static str,
     kind: PhantomData<fn() -> T>,
 }

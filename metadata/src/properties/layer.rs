@@ -13,16 +13,17 @@ use super::value::Value;
 use super::{ConfigMap, Release, keys};
 use crate::MetadataError;
 
-/// They exist only as dynamic configs, so the property table does not have them.
+/// The replication throttle rates. They exist only as dynamic configs, so the property table does not have
+/// them.
 pub(super) const THROTTLE_RATES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
-/// These may be set for a listener of all brokers.
+/// The listener properties that may be set for all brokers at once.
 const OF_ALL_LISTENERS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
-/// How the properties of stores begin, which are dynamic only with a listener's prefix.
+/// The prefixes of key store and trust store properties, which are dynamic only with a listener prefix.
 const OF_STORES: [&str; 3] = ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"];
 
 fn row_of(name: &str) -> Option<&'static Property> {
@@ -59,12 +60,13 @@ pub(super) fn parse(release: Release, name: &str, text: &str) -> Result<Option<V
     row_of(name).map(|row| release.parse(row, text)).transpose()
 }
 
-/// Invariant: only `provided` has text from a config provider.
+/// One level of dynamic configs: this broker's, or the cluster-wide defaults. Invariant: only `provided` has
+/// text from a config provider.
 #[derive(Clone, Default)]
 pub(super) struct Layer {
-    /// As in the metadata log.
+    /// The configs as the metadata log stores them.
     pub(super) stored: ConfigMap,
-    /// What stands in place of the stored values that have references.
+    /// The resolved values of the stored configs that contain references.
     pub(super) provided: PropertySet,
     /// By name, why a value with references could not be resolved.
     pub(super) failures: BTreeMap<String, String>,
@@ -79,8 +81,9 @@ pub(super) struct Context<'a> {
 }
 
 impl Layer {
-    /// Reads each reference again. One that cannot be resolved keeps its value of `previous`, because a secret's file may
-    /// be absent for a moment, and the default could delete data or trust an old authority.
+    /// Builds a layer and resolves each reference again. A reference that cannot be resolved keeps its value
+    /// from `previous`, because a secret's file may be absent for a moment, and the default could delete data
+    /// or trust an old certificate authority.
     pub(super) fn new(
         stored: &ConfigMap,
         is_of_all_brokers: bool,
@@ -105,7 +108,7 @@ impl Layer {
                 if let Err(reason) = layer.resolve(name, text, &context.resolver) {
                     layer.keep(name, reason, previous, &context.resolver, notes);
                 }
-            // A listener's own check decides, which never falls back to a weaker setting.
+            // The listener validates its own properties, and never falls back to a weaker setting.
             } else if !name.starts_with("listener.name.")
                 && let Err(error) = parse(Release::Kafka3_9, name, text)
             {
@@ -169,7 +172,8 @@ impl Layer {
     }
 }
 
-/// A request to a broker cannot store these, but one to Kafka's controller or an older release could.
+/// Why a stored dynamic config is not applied, if it is not. A request to a broker cannot store such a
+/// config, but a request to Kafka's controller or to an older release could.
 fn why_not_applied(name: &str, is_of_all_brokers: bool, ignored: &[String]) -> Option<String> {
     let reason = if lookup(Scope::Broker, name).is_some_and(Property::is_read_only) {
         "only a restart can change it"

@@ -20,7 +20,7 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// The number in registrations.
+    /// The protocol's id in broker registrations.
     pub fn id(self) -> i16 {
         match self {
             Self::Plaintext => 0,
@@ -60,14 +60,14 @@ impl SecurityProtocol {
 /// One `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name in upper case.
+    /// The listener name in upper case.
     pub name: String,
-    /// Host name or address without brackets. Empty: every interface when listening, and the machine's own host name
-    /// when advertised.
+    /// The host name or address, without brackets. An empty host binds every interface, and advertises the
+    /// machine's host name.
     pub host: String,
-    /// 0: any free port when listening, and that port when advertised.
+    /// The port. With 0 the listener binds any free port, and advertises that port.
     pub port: u16,
-    /// What it speaks.
+    /// The listener's security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
@@ -83,7 +83,7 @@ impl fmt::Display for Listener {
 }
 
 impl Listener {
-    /// Whether it stands for every interface.
+    /// Whether the host is a wildcard that binds every interface.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
@@ -92,11 +92,11 @@ impl Listener {
 /// The listeners of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listeners {
-    /// Where to listen, controller listeners left out.
+    /// The listeners to bind, excluding controller listeners.
     pub bind: Vec<Listener>,
-    /// What clients are told, one per listener of `bind` that clients may know.
+    /// The endpoints advertised to clients, at most one per listener in `bind`.
     pub advertised: Vec<Listener>,
-    /// Listeners that are meant for controllers: accepted and not opened.
+    /// The controller listeners, which are accepted in the configuration but not bound.
     pub controller: Vec<Listener>,
     /// The listener of `advertised` that brokers use among themselves.
     pub inter_broker: String,
@@ -110,7 +110,7 @@ pub(super) struct ListenerProperties<'a> {
     pub(super) controller_names: &'a [String],
     pub(super) inter_broker_name: Option<&'a str>,
     pub(super) inter_broker_protocol: &'a str,
-    /// As written, to see what was given and what is a default.
+    /// The properties as written, to distinguish explicit values from defaults.
     pub(super) written: &'a PropertySet,
 }
 
@@ -206,7 +206,7 @@ impl Listeners {
             && properties.written.get("security.inter.broker.protocol").is_none()
             && advertised.len() == 1
         {
-            // One listener of another name: there is nothing to choose.
+            // The only listener has another name, so use it.
             advertised.first().map(|listener| listener.name.clone()).unwrap_or_default()
         } else {
             errors.push(conflict(format!(
@@ -289,7 +289,7 @@ fn listener(
     Ok(Listener { name, host, port, security_protocol })
 }
 
-/// `host:port`, `[v6]:port`, `v6:port` or `:port`.
+/// Splits `host:port`, `[v6]:port`, `v6:port` or `:port` into host and port.
 pub(super) fn split_host_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.trim().rsplit_once(':')?;
     let port = port.parse().ok()?;

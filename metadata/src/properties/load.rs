@@ -13,7 +13,7 @@ use super::value::Value;
 use super::{check, keys};
 use crate::MetadataError;
 
-/// Every reason why the properties do not make a server, so that one look mends all.
+/// All errors in the properties that prevent startup, so that the operator can fix them in one pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartErrors(pub Vec<MetadataError>);
 
@@ -39,10 +39,10 @@ pub struct Loaded {
 }
 
 impl BrokerConfig {
-    /// The configuration of a start without a file.
+    /// The configuration for a startup without a file.
     ///
     /// # Errors
-    /// None in practice: a test holds the embedded settings to the table.
+    /// None in practice: a test checks the embedded settings against the table.
     pub fn embedded() -> Result<Loaded, StartErrors> {
         Self::from_properties(&PropertySet::embedded())
     }
@@ -50,12 +50,12 @@ impl BrokerConfig {
     /// Checks and resolves the settings of a file and its overrides.
     ///
     /// # Errors
-    /// Every wrong value, conflict and thing that is not served, all of them.
+    /// All invalid values, conflicts and unsupported settings.
     pub fn from_properties(written: &PropertySet) -> Result<Loaded, StartErrors> {
         let given = written;
         let written = &with_both_ids(given);
         let mut errors = Vec::new();
-        // Of an id that stands under its other name too one error is enough.
+        // An id that was copied to its other name is reported only once.
         let mut copied_errors = Vec::new();
         let mut notes = Vec::new();
         for (name, line) in written.repeated() {
@@ -106,11 +106,12 @@ impl BrokerConfig {
         let listeners = match listeners {
             Ok(listeners) => listeners,
             Err(more) => {
-                // The file of a controller lacks what a broker must have; what is wrong is its role.
+                // A controller's file lacks what a broker needs, but the error to report is its role.
                 if is_broker {
                     errors.extend(more);
                 }
-                // Never served: `errors` is not empty. It lets the other checks run.
+                // These listeners are never bound, because `errors` is not empty. They let the other checks
+                // run.
                 Listeners {
                     bind: vec![],
                     advertised: vec![],
@@ -128,7 +129,7 @@ impl BrokerConfig {
                 && row.handling != Handling::Served
                 && !notes.iter().any(|note| note.property == name)
             {
-                // A mechanism that is replaced still does its work.
+                // A setting whose mechanism weir replaces is not lost, so it gets no warning.
                 let is_lost = row.handling == Handling::Nothing
                     && row.change != Change::ReadOnly
                     && config.unhonoured_property(name, &setting.value).is_some();

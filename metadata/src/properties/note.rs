@@ -5,20 +5,20 @@ use std::fmt;
 /// How much a note matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoteLevel {
-    /// Good to know.
+    /// Information that needs no action.
     Info,
-    /// Probably not what was meant.
+    /// The setting probably does not do what the operator intended.
     Warning,
 }
 
-/// Something to say about a property at start-up that is no error.
+/// A message about a property at startup that is not an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// How much it matters.
+    /// The note's severity.
     pub level: NoteLevel,
     /// The property as it was written.
     pub property: String,
-    /// What to say.
+    /// The message for the operator.
     pub text: String,
 }
 

@@ -4,12 +4,12 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetReset {
-    /// At the high watermark.
+    /// Start at the high watermark.
     #[default]
     Latest,
-    /// At the log start offset.
+    /// Start at the log start offset.
     Earliest,
-    /// At the first record that is at most this many milliseconds old.
+    /// Start at the first record that is at most this many milliseconds old.
     ByDuration(i64),
 }
 
@@ -26,7 +26,7 @@ impl OffsetReset {
     }
 }
 
-/// An ISO 8601 duration that is not negative.
+/// Parses a non-negative ISO 8601 duration into milliseconds.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text
         .strip_prefix('+')

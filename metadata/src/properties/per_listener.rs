@@ -9,11 +9,11 @@ use super::table::{Handling, Property, Scope, lookup};
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListenerSetting {
-    /// The name under which it is set, with its prefix: the one to put into an error.
+    /// The full name under which the property is set, including its prefix. Errors should use this name.
     pub name: String,
     /// The text, trimmed. It may be a secret.
     pub value: String,
-    /// Whether it is the table's default, which nobody set.
+    /// Whether the value is the table's default, because nobody set the property.
     pub is_default: bool,
 }
 

@@ -9,11 +9,11 @@ use super::file::{Origin, PropertySet};
 use super::secrets::Reference;
 use super::{ConfigMap, keys};
 
-/// How the names of all properties that declare providers begin.
+/// The prefix of all properties that declare config providers.
 pub(super) const PROVIDERS: &str = keys::CONFIG_PROVIDERS.name;
 /// The most references among all dynamic configs of a broker.
 const MAX_REFERENCES: usize = 256;
-/// The most that they may resolve to.
+/// The maximum bytes that all references together may resolve to.
 const MAX_PROVIDED_BYTES: usize = 1 << 20;
 
 /// Creates config providers. All I/O for references is behind this interface.
@@ -36,7 +36,8 @@ pub trait ConfigProvider {
     /// The present value of `reference`. It may block.
     ///
     /// # Errors
-    /// Why there is none. The text reaches clients and the log, so it must contain no value.
+    /// Why the reference cannot be resolved. The text reaches clients and the log, so it must contain no
+    /// value.
     fn get(&self, reference: &Reference<'_>) -> Result<String, String>;
 }
 
@@ -64,7 +65,8 @@ pub(super) struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// As in Kafka, the providers are those of the file, overridden by each of `layers` in turn.
+    /// Creates a resolver. As in Kafka, the providers are those of the file, overridden by each of `layers`
+    /// in turn.
     pub(super) fn new(
         providers: Option<&'a dyn ConfigProviders>,
         written: &PropertySet,
@@ -83,13 +85,13 @@ impl<'a> Resolver<'a> {
         Self { providers, settings, opened, references, provided_bytes }
     }
 
-    /// A reference to any other name is literal text, as in Kafka.
+    /// Whether `provider` is declared. A reference to any other name is literal text, as in Kafka.
     pub(super) fn has(&self, provider: &str) -> bool {
         self.settings.get(PROVIDERS).is_some_and(|names| is_listed(&names.value, provider))
             && self.settings.get(&class_property(provider)).is_some()
     }
 
-    /// Creates the providers of which `configs` have a setting.
+    /// Checks that each provider configured in `configs` can be created.
     pub(super) fn check(&self, configs: &ConfigMap) -> Result<(), String> {
         let names = self.settings.get(PROVIDERS).map_or("", |names| &names.value).split(',').map(str::trim);
         let is_set = |provider: &&str| {
@@ -123,7 +125,8 @@ impl<'a> Resolver<'a> {
         Ok(value)
     }
 
-    /// Counts `bytes` of values that are kept, unless they exceed the limit.
+    /// Adds `bytes` to the total of resolved values. Returns false, and adds nothing, if that would exceed
+    /// the limit.
     pub(super) fn admits(&self, bytes: usize) -> bool {
         let total = self.provided_bytes.get() + bytes;
         if total <= MAX_PROVIDED_BYTES {

@@ -6,14 +6,14 @@ use super::table::{Property, Scope, lookup};
 use super::value::{Range, Value};
 use crate::MetadataError;
 
-/// Whose property table applies. [`crate::origin`] decides it for a node.
+/// The Kafka release whose property table applies. [`crate::origin`] decides it for a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Release {
     /// Kafka 4, which the property table describes.
     #[default]
     Kafka4,
-    /// Kafka 3.9. It takes every value that Kafka 4 takes, so that no file becomes invalid by it.
+    /// Kafka 3.9. Every value that Kafka 4 accepts is accepted too, so following 3.9 makes no file invalid.
     Kafka3_9,
 }
 
@@ -21,13 +21,13 @@ pub enum Release {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Aspect {
-    /// Its default.
+    /// The property's default.
     Default,
-    /// The values that it takes.
+    /// The property's valid values.
     Range,
-    /// Its type in DescribeConfigs.
+    /// The property's type in DescribeConfigs.
     Type,
-    /// Whether it can be changed without a restart.
+    /// Whether the property can be changed without a restart.
     Change,
 }
 
@@ -41,7 +41,8 @@ pub struct Difference {
     pub aspect: Aspect,
     /// Whether a node that follows 3.9 behaves as 3.9 does.
     pub is_applied: bool,
-    /// If it is applied, 3.9's default or range in the table's notation. Otherwise what the difference means.
+    /// If the difference is applied, 3.9's default or range in the table's notation. Otherwise a description
+    /// of the difference.
     pub text: &'static str,
 }
 

@@ -6,20 +6,20 @@ use std::ops::Range;
 
 use super::file::PropertySet;
 
-/// Shorter values would be found in most messages by chance.
+/// The shortest value that is redacted. Shorter values would occur in most messages by chance.
 const MIN_HIDDEN_BYTES: usize = 3;
 
 /// A reference in a property's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reference<'a> {
-    /// Where it stands in the value.
+    /// The byte range of the reference within the value.
     pub range: Range<usize>,
-    /// A name of `config.providers`.
+    /// The provider's name, as listed in `config.providers`.
     pub provider: &'a str,
-    /// Empty if there is none.
+    /// The path; empty if the reference has none.
     pub path: &'a str,
-    /// What to look up.
+    /// The key to look up.
     pub key: &'a str,
 }
 
@@ -76,7 +76,7 @@ impl PropertySet {
         self.provided.contains_key(name)
     }
 
-    /// `message` with the references in place of the values that providers gave.
+    /// Redacts `message`: each value from a config provider is replaced with its reference.
     pub fn hide(&self, message: &str) -> String {
         Self::hide_all(&[self], message)
     }
@@ -100,7 +100,7 @@ impl PropertySet {
                 }
             }
         }
-        // The longest first.
+        // Replace the longest values first.
         pieces
             .iter()
             .fold(message.to_owned(), |message, ((_, piece), reference)| message.replace(piece, reference))

@@ -21,16 +21,17 @@ pub(super) const JOIN_AS_BROKER: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnidentifiedServer {
-    /// Its host name or address.
+    /// The bootstrap server's host name or address.
     pub host: String,
     /// The host of the controller listener; `None` for every interface.
     pub listener_host: Option<String>,
-    /// Whether its port or its address rules out this node. Otherwise only a name lookup can tell.
+    /// Whether the server's port or address proves that it is another node. Otherwise only a name lookup can
+    /// tell.
     pub is_another: bool,
     /// Whether the properties are those of a single container: the first node id, a controller listener on every interface,
     /// and no other name for the node. Its service name need not resolve.
     pub is_single_container: bool,
-    /// Why a new node must not start if that is another node.
+    /// The message with which a new node refuses to start if the server is another node.
     pub refusal: String,
 }
 
@@ -38,12 +39,12 @@ pub struct UnidentifiedServer {
 enum Identity {
     ThisNode,
     Another,
-    /// The port is that of the controller listener.
+    /// The properties do not identify the host, but the port is that of the controller listener.
     Unknown {
         listener_host: Option<String>,
-        /// The node has other names, loopback aside.
+        /// Whether the node has other names than loopback ones.
         has_other_name: bool,
-        /// One of them is that of its controller listener.
+        /// Whether one of those names belongs to the node's controller listener.
         has_other_controller_name: bool,
     },
 }
@@ -198,7 +199,8 @@ fn advertised_controller_listeners(config: &BrokerConfig) -> Vec<ControllerAddre
     entries.filter(|(name, _)| is_controller(name)).filter_map(|(_, rest)| address(None, rest)).collect()
 }
 
-/// Other loopback addresses are not `localhost`: several nodes on one machine may have one each.
+/// Whether two hosts are the same. Only 127.0.0.1 and ::1 equal `localhost`, because several nodes on one
+/// machine may each have their own loopback address.
 fn is_same_host(first: &str, second: &str) -> bool {
     let is_localhost = |host: &str| match host.parse::<IpAddr>() {
         Ok(address) => address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST,
@@ -207,7 +209,7 @@ fn is_same_host(first: &str, second: &str) -> bool {
     first.eq_ignore_ascii_case(second) || (is_localhost(first) && is_localhost(second))
 }
 
-/// Whether `host` means the same machine wherever it is written.
+/// Whether `host` refers to the local machine: empty, `localhost`, a loopback address or a wildcard address.
 fn is_local(host: &str) -> bool {
     host.is_empty()
         || host.eq_ignore_ascii_case("localhost")

@@ -66,7 +66,7 @@ pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
     }
     let limit = (name.len() / 4).clamp(1, 6);
     let wanted = name.to_ascii_lowercase();
-    // Its last words were left out, and only one name goes on like it.
+    // Suggest the only known name that extends this one with more words, if there is exactly one.
     let whole = wanted.clone() + ".";
     let mut longer = properties().iter().filter(|row| row.scope == scope && row.name.starts_with(&whole));
     let longer = longer.next().filter(|_| longer.next().is_none());

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::value::{PropertyType, Range, Value};
 
-/// What a property belongs to.
+/// The kind of resource that a property configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scope {
     /// A broker: `server.properties` and broker resources.
@@ -21,13 +21,13 @@ pub enum Scope {
 /// How a property may change while the server runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// Only by a restart.
+    /// Changing the property requires a restart.
     ReadOnly,
-    /// For one broker.
+    /// The property is dynamic for a single broker.
     PerBroker,
-    /// For one broker or for all.
+    /// The property is dynamic for a single broker or for all brokers.
     ClusterWide,
-    /// Topic, group and client-metrics configs.
+    /// The property can change at any time, as topic, group and client-metrics configs can.
     Any,
 }
 
@@ -43,50 +43,50 @@ pub enum Importance {
 /// What weir does with a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Handling {
-    /// What Kafka does with it.
+    /// The property is supported, with Kafka's meaning.
     Served,
-    /// Accepted; what the row says does its work.
+    /// The property is accepted, and the mechanism named in its description replaces it.
     Replaced,
-    /// Accepted; what it is for is not served yet.
+    /// The property is accepted, but its feature is not supported yet.
     Later,
-    /// Accepted without effect.
+    /// The property is accepted and has no effect.
     Nothing,
 }
 
 /// One row of the table.
 #[derive(Debug)]
 pub struct Property {
-    /// Kafka's name.
+    /// The property's name.
     pub name: &'static str,
-    /// What it belongs to.
+    /// The kind of resource that the property configures.
     pub scope: Scope,
-    /// Its type.
+    /// The type of the property's value.
     pub kind: PropertyType,
-    /// Its default as text, `None` for no value.
+    /// The default as text; `None` if there is no default.
     pub default: Option<&'static str>,
-    /// The values it takes.
+    /// The valid values.
     pub range: Range,
-    /// How it may change.
+    /// How the property may change while the server runs.
     pub change: Change,
-    /// Its importance.
+    /// The importance that Kafka's documentation gives the property.
     pub importance: Importance,
-    /// Not shown in descriptions unless set.
+    /// Whether DescribeConfigs omits the property unless it is set.
     pub internal: bool,
-    /// Known to Kafka 3.9 and gone in 4.0.
+    /// Whether the property exists in Kafka 3.9 and was removed in 4.0.
     pub only_before_4: bool,
-    /// Not known to Kafka 3.9.
+    /// Whether the property was added after Kafka 3.9.
     pub since_4: bool,
-    /// Dynamic in Kafka; here only a restart changes it.
+    /// Whether the property is dynamic in Kafka but requires a restart in weir.
     pub by_restart: bool,
-    /// weir's own, unknown to Kafka.
+    /// Whether the property is weir's own, unknown to Kafka.
     pub own: bool,
-    /// What weir does with it.
+    /// How weir handles the property.
     pub handling: Handling,
-    /// For a topic config: the broker properties that give its default, strongest first.
+    /// For a topic config: the broker properties that give its default, in order of precedence.
     pub broker_names: Vec<&'static str>,
-    /// For a served property what it means, for the others what became of it.
+    /// The meaning of a supported property, or how weir handles any other.
     pub text: &'static str,
-    /// What it costs in memory.
+    /// The property's effect on memory use, if any.
     pub memory: Option<&'static str>,
 }
 
@@ -105,7 +105,7 @@ impl Property {
         super::Release::Kafka3_9.parse(self, text)
     }
 
-    /// Whether only a restart changes it here.
+    /// Whether changing the property requires a restart of weir.
     pub fn is_read_only(&self) -> bool {
         self.change == Change::ReadOnly || self.by_restart
     }
@@ -146,7 +146,7 @@ pub fn properties() -> &'static [Property] {
     &TABLE.rows
 }
 
-/// The row of a name.
+/// Looks up a property by scope and name.
 pub fn lookup(scope: Scope, name: &str) -> Option<&'static Property> {
     index_of(scope, name).and_then(|index| TABLE.rows.get(index))
 }

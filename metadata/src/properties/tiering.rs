@@ -17,14 +17,15 @@ const TOPIC_BASED_MANAGER: &str =
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager";
 const METADATA_PARTITIONS: &str = "remote.log.metadata.topic.num.partitions";
 const DEFAULT_METADATA_PARTITIONS: i32 = 50;
-/// `local.retention.*`: the same as `retention.*`.
+/// The value of `local.retention.*` that means the same as `retention.*`.
 const AS_RETENTION: i64 = -2;
 
 /// How a topic with `remote.storage.enable=true` is tiered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicTiering {
-    /// False with `remote.log.copy.disable=true`.
+    /// Whether segments are copied to the remote store. False with `remote.log.copy.disable=true`, and for a
+    /// compacted topic.
     pub copies: bool,
     /// `local.retention.ms`, -1 for no limit.
     pub local_retention_ms: i64,
@@ -33,7 +34,8 @@ pub struct TopicTiering {
 }
 
 impl TopicTiering {
-    /// `None` for a topic that is not tiered. As in Kafka, internal and compacted topics never are.
+    /// Resolves a topic's tiering; `None` if it is not tiered. As in Kafka, internal topics never are, and a
+    /// compacted topic copies no segments.
     pub fn resolve(broker: &BrokerConfig, name: &str, overrides: &ConfigMap) -> Option<Self> {
         let resolver = Resolver { broker, overrides };
         if !resolver.get::<bool>("remote.storage.enable") || is_internal_topic(name) || name == METADATA_TOPIC
@@ -68,7 +70,7 @@ pub enum StoreLocation {
     Plugin(String),
 }
 
-/// The settings after `rsm.config.`. They may be secrets.
+/// The remote store's settings, with the prefix `rsm.config.` removed. They may be secrets.
 pub fn store_settings(broker: &BrokerConfig) -> BTreeMap<String, String> {
     let prefix = broker.get(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX);
     let written = broker.written().iter();

@@ -26,7 +26,8 @@ pub(crate) fn validate_topic_change(
     validate(broker, &changed(before, after), after, |part| differing().any(|name| name.contains(part)))
 }
 
-/// Checks the values of `set`, and those conflicts among `all` for which `touches` a part of a name that is involved.
+/// Checks the values in `set`, and those conflicts among `all` that involve a changed name. `touches` tells
+/// whether a changed name contains the given text.
 fn validate(
     broker: &BrokerConfig,
     set: &ConfigMap,
@@ -35,8 +36,8 @@ fn validate(
 ) -> Result<(), MetadataError> {
     let release = broker.release();
     for (name, text) in set {
-        // Stored, a config of Kafka 4 would make 3.9 refuse every later change of the topic. Those that have an effect here
-        // stay available.
+        // A stored Kafka 4 config would make 3.9 refuse every later change of the topic. Configs that weir
+        // supports stay available.
         let is_known = |row: &&Property| {
             release == Release::Kafka4 || release.has(row) || row.handling == Handling::Served
         };

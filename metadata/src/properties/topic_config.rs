@@ -14,7 +14,7 @@ const UNLIMITED: Value = Value::Long(i64::MAX);
 pub enum CompressionType {
     /// The codec that the producer chose.
     Producer,
-    /// None.
+    /// No compression.
     Uncompressed,
     /// gzip with its level, -1 for the codec's own default.
     Gzip(i32),
@@ -63,9 +63,9 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
     pub preallocate: bool,
-    /// -1 for no limit.
+    /// `retention.bytes`; -1 for no limit.
     pub retention_bytes: i64,
-    /// -1 for ever.
+    /// `retention.ms`; -1 for no limit.
     pub retention_ms: i64,
     /// `segment.bytes`, or `internal.segment.bytes` where that is set.
     pub segment_bytes: i32,
@@ -112,7 +112,8 @@ impl TopicConfig {
         }
     }
 
-    /// What to warn of among stored `overrides`: values that could not be set today, and what becomes of them.
+    /// Warnings for the stored `overrides` that could not be set today, each saying whether the value still
+    /// applies.
     pub fn stored_warnings(overrides: &ConfigMap) -> impl Iterator<Item = String> {
         overrides.iter().filter_map(|(name, text)| {
             let row = lookup(Scope::Topic, name)?;
@@ -151,7 +152,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// In Kafka 3.9 the older config stands in for a limit that has its default.
+    /// Resolves a timestamp limit. In Kafka 3.9, `message.timestamp.difference.max.ms` replaces a limit that
+    /// has its default.
     fn timestamp_limit_ms(&self, name: &str) -> i64 {
         match self.get(name) {
             i64::MAX if self.broker.release() == Release::Kafka3_9 => {
@@ -176,7 +178,8 @@ pub(super) fn topic_value(broker: &BrokerConfig, overrides: &ConfigMap, row: &Pr
     }
     for name in &row.broker_names {
         if let Some(value) = broker.value(name) {
-            // Kafka 3.9 does that for the broker's limits too, so a topic's older config cannot lift the broker's.
+            // Kafka 3.9 also falls back to the older property for the broker's limits, so a topic's older
+            // config cannot lift them.
             let is_limit = [TIMESTAMP_AFTER, TIMESTAMP_BEFORE].contains(&row.name);
             if is_limit && *value == UNLIMITED && broker.release() == Release::Kafka3_9 {
                 return broker.value("log.message.timestamp.difference.max.ms").cloned();

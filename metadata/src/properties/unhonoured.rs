@@ -1,4 +1,4 @@
-//! Settings that had an effect under Kafka and have none, or another, here.
+//! Settings that have an effect in Kafka, but none or a different one in weir.
 
 use super::broker_config::BrokerConfig;
 use super::layer::THROTTLE_RATES;
@@ -9,7 +9,7 @@ use super::suggest;
 use super::table::{Handling, Property, Scope, lookup};
 use super::value::Value;
 
-/// How the table's text begins for a property that Kafka's brokers do not read either.
+/// The prefix of the table's description for a property that Kafka's brokers do not read either.
 const FOR_CONTROLLERS: &str = "read by Kafka's controllers only";
 /// Families of properties outside the table that weir reads.
 const READ_FAMILIES: [&str; 3] =
@@ -17,7 +17,7 @@ const READ_FAMILIES: [&str; 3] =
 const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
-/// Families of properties whose members are not in the table: how their names begin, and what became of them.
+/// Families of properties that are not in the table: each prefix, and how weir handles it.
 const FAMILIES: &[(&str, &str)] = &[
     ("rsm.config.", "a setting of remote log storage; its value is never shown"),
     (
@@ -33,7 +33,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("ldap.", "belongs to a Java plug-in, which is not loaded"),
 ];
 
-/// What to say about a name that the table does not have.
+/// The note for a property that is not in the table.
 pub(super) fn unknown(name: &str, value: &str) -> Note {
     if let Some((_, text)) = FAMILIES.iter().find(|(family, _)| name.starts_with(family)) {
         return note(NoteLevel::Info, name, (*text).to_owned());
@@ -71,7 +71,8 @@ pub(super) fn unknown(name: &str, value: &str) -> Note {
     note(NoteLevel::Warning, name, format!("unknown property, ignored{meant}"))
 }
 
-/// Why `row` does not do with `value` what it does in Kafka; `None` if it does, or if `value` is the default.
+/// How weir's handling of `value` for `row` differs from Kafka's; `None` if it does not, or if `value` is the
+/// default.
 fn reason(release: Release, row: &Property, value: &Value) -> Option<String> {
     if Some(value) == release.default_of(row).as_ref() || row.text.starts_with(FOR_CONTROLLERS) {
         return None;
@@ -106,8 +107,8 @@ pub(super) fn reporters(config: &BrokerConfig) -> impl Iterator<Item = Note> {
 }
 
 impl BrokerConfig {
-    /// Why a broker property, from the file or dynamic, does not do with this value what it does in Kafka. No text has the
-    /// value.
+    /// How weir's handling of a static or dynamic broker property differs from Kafka's. The result never
+    /// contains the value.
     pub fn unhonoured_property(&self, name: &str, text: &str) -> Option<String> {
         let Some(row) = lookup(Scope::Broker, name) else {
             let is_read = is_listener_override(name)
@@ -154,7 +155,8 @@ impl BrokerConfig {
         Some(format!("this dynamic config has no effect: {reason}"))
     }
 
-    /// Why a stored topic config does not do what it does in Kafka, or could not be set again.
+    /// How weir's handling of a stored topic config differs from Kafka's, or why the value could not be set
+    /// again.
     pub fn unhonoured_topic_config(&self, name: &str, text: &str) -> Option<String> {
         let Some(row) = lookup(Scope::Topic, name) else { return Some("unknown config, ignored".to_owned()) };
         match (self.release().parse(row, text), row.parse_stored(text)) {

@@ -14,17 +14,17 @@ use crate::MetadataError;
 pub enum PropertyType {
     /// `true` or `false`.
     Boolean,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
     /// A floating point number.
     Double,
     /// Text.
     String,
-    /// Texts with commas between them.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
@@ -69,28 +69,29 @@ impl PropertyType {
     }
 }
 
-/// The values that a property takes.
+/// The valid values of a property.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Range {
     /// Every value of the type.
     Any,
-    /// A number between two bounds, or the one exception.
+    /// A number between two inclusive bounds, or one special value outside them.
     Number {
         /// Smallest value.
         min: f64,
         /// Largest value.
         max: f64,
-        /// A value outside the bounds that is taken too.
+        /// A value outside the bounds that is also accepted.
         or: Option<f64>,
     },
-    /// One of some words, for a list each element. A word that ends in `*` stands for all that begin like it.
+    /// One of the given words; for a list, each element must be one. A word that ends in `*` matches by
+    /// prefix.
     OneOf {
-        /// The words.
+        /// The accepted words.
         words: Vec<&'static str>,
-        /// Whether upper and lower case are the same.
+        /// Whether the comparison ignores case.
         ignore_case: bool,
     },
-    /// Not empty.
+    /// Any value that is not empty.
     NonEmpty,
     /// `partition:broker` pairs or `*`.
     ThrottledReplicas,
@@ -218,7 +219,7 @@ impl Value {
         Self::parse_as(name, kind, range, text, false)
     }
 
-    /// `is_own` says that Kafka does not have the property.
+    /// Parses and checks a value. `is_own` marks one of weir's own properties, which Kafka does not have.
     pub(super) fn parse_as(
         name: &str,
         kind: PropertyType,
@@ -382,13 +383,13 @@ fn parse_integer(name: &str, kind: PropertyType, text: &str, is_own: bool) -> Re
     })
 }
 
-/// A Rust type that a [`Key`](super::Key) can give.
+/// A Rust type that a [`Key`](super::Key) can return.
 pub trait FromValue: Sized {
-    /// The table types that it reads.
+    /// The property types that convert to this Rust type.
     const TYPES: &'static [PropertyType];
-    /// Whether a missing value is one too.
+    /// Whether this type can represent a missing value.
     const NULLABLE: bool = false;
-    /// The value, `None` when the table has another type.
+    /// Converts a property's value; `None` if it has another type.
     fn from_value(value: Option<&Value>) -> Option<Self>;
 }
 

@@ -1,4 +1,4 @@
-//! The start of a log, registrations, stops and starts, directories, producer ids and features.
+//! Tests of log bootstrap, registrations, shutdown and startup, directories, producer ids and features.
 
 use super::*;
 

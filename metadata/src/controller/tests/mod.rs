@@ -1,4 +1,4 @@
-//! Scenarios of the controller: each command's records are replayed, then the next one decides on what they left.
+//! Controller scenarios. Each command's records are replayed before the next command runs.
 
 mod brokers;
 mod configs;

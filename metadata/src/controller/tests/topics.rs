@@ -1,4 +1,4 @@
-//! Topics made and deleted, and the limits that hold for them.
+//! Tests of topic creation and deletion, and of their limits.
 
 use super::*;
 
