@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::sockopt;
 
-/// Whether at least `bytes` bytes lie unread in the socket.
+/// Whether the socket holds at least `bytes` unread bytes.
 pub(super) fn has_arrived(socket: &TcpStream, bytes: usize) -> bool {
     rustix::io::ioctl_fionread(socket).is_ok_and(|unread| unread >= bytes as u64)
 }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
     use crate::receive::tests::connected;
 
-    /// Fails where one byte does not wake who waits for it.
+    /// Asserts that a single byte wakes a task that waits for the socket.
     async fn assert_tells_of_one_byte(peer: &mut std::net::TcpStream, socket: &TcpStream) {
         while socket.try_read(&mut [0; 4096]).is_ok() {}
         let mut readable = pin!(socket.readable());
@@ -74,7 +74,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(60), readable).await.expect("a byte has come").unwrap();
     }
 
-    /// Longer than anything takes here, so that a test which ends has not ended for its sake.
+    /// A timeout longer than any test takes, so a test that finishes did not wait for it.
     const LONG: Duration = Duration::from_secs(600);
     const SHORT: Duration = Duration::from_millis(10);
 

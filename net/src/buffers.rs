@@ -16,7 +16,7 @@ use crate::sockopt;
 
 const KIB: u32 = 1024;
 const MIN_BYTES: u32 = 16 * KIB;
-/// For transfers of a few KiB at a time.
+/// The buffer size for transfers of a few KiB at a time.
 const MEDIUM_BYTES: u32 = 256 * KIB;
 const MAX_BYTES: u32 = 8 * KIB * KIB;
 /// The kernel can queue one segment of this size beyond a buffer's size.
@@ -38,10 +38,10 @@ pub(crate) enum Direction {
 #[derive(Debug)]
 pub struct SocketBuffers {
     limit: u64,
-    /// The largest size, by direction.
+    /// The maximum buffer size for each direction.
     max_bytes: [u32; 2],
     granted: Arc<AtomicU64>,
-    /// Buffers that want more than the minimum.
+    /// The number of buffers that want more than the minimum.
     busy: Arc<AtomicU64>,
 }
 
@@ -52,7 +52,7 @@ impl SocketBuffers {
         Arc::new(SocketBuffers { limit, max_bytes, granted: Arc::default(), busy: Arc::default() })
     }
 
-    /// The same total, for sockets with another largest `SO_RCVBUF`.
+    /// Returns a handle that shares this total, for sockets with another maximum `SO_RCVBUF`.
     pub fn with_receive_limit(&self, receive: i32) -> Arc<Self> {
         let max_bytes = [max_bytes(receive), self.max_bytes[Direction::Send as usize]];
         let (granted, busy) = (Arc::clone(&self.granted), Arc::clone(&self.busy));
@@ -78,7 +78,7 @@ impl SocketBuffers {
         self.granted.load(Relaxed)
     }
 
-    /// Whether so many connections could queue more than the total, if all filled their buffers.
+    /// Whether `connections` connections could queue more than the total if all filled their buffers.
     pub fn is_overcommitted(&self, connections: usize) -> bool {
         self.granted() + connections as u64 * u64::from(2 * (MIN_BYTES + SEGMENT_BYTES)) > self.limit
     }
@@ -99,10 +99,10 @@ fn max_bytes(option: i32) -> u32 {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Buffer {
-    /// 0 unless it is busy.
+    /// The size that the buffer's traffic calls for; 0 unless the buffer is busy.
     wanted: u32,
     size: u32,
-    /// Its part of the total. After shrinking, this still covers the queued bytes.
+    /// The buffer's part of the total. After shrinking, this still covers the queued bytes.
     granted: u32,
     idle_rounds: u8,
 }
@@ -117,7 +117,7 @@ pub(crate) struct Buffers {
 impl Buffers {
     pub(crate) fn new(total: &Arc<SocketBuffers>, socket: &TcpStream) -> Self {
         let buffers = Buffers { total: Arc::clone(total), both: Mutex::default() };
-        // The window that the handshake offered.
+        // Start from the receive window that the TCP handshake offered.
         let initial = SockRef::from(socket).recv_buffer_size().map_or(MIN_BYTES, |bytes| bytes as u32);
         for (direction, size) in [(Direction::Receive, initial), (Direction::Send, MIN_BYTES)] {
             set_size(socket, direction, size);
@@ -163,7 +163,7 @@ impl Buffers {
         }
         let missing = (size - MIN_BYTES).saturating_sub(buffer.granted);
         if missing > 0 {
-            // Half of what is left at most, so that a burst of new connections all get something.
+            // Grant at most half of what is left, so that every connection in a burst gets something.
             let grant = |granted: u64| u64::from(missing).min((total.grantable() - granted) / 2);
             let (Ok(before) | Err(before)) =
                 total.granted.fetch_update(Relaxed, Relaxed, |it| Some(it + grant(it)));
@@ -196,7 +196,8 @@ impl Drop for Buffers {
     }
 }
 
-/// The kernel caps the size at `net.core.rmem_max` or `wmem_max`. It fails only for a socket that is already closed.
+/// Sets a socket buffer's size, which the kernel caps at `net.core.rmem_max` or `wmem_max`. The call fails
+/// only for a closed socket.
 fn set_size(socket: &TcpStream, direction: Direction, bytes: u32) {
     let (options, bytes) = (SockRef::from(socket), bytes as usize);
     let _ = match direction {

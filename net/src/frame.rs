@@ -1,14 +1,14 @@
-//! Reads the fields of one frame as they arrive, never past its end: how produce requests are parsed, whose size the
-//! budget does not limit. Input is untrusted.
+//! Reads the fields of one frame as they arrive, never past its end. Produce requests are parsed this way,
+//! because the memory budget does not limit their size. Input is untrusted.
 
 use weir_budget::ChunkChain;
 
 use super::receive::{ReceiveError, Receiver, SMALL_BYTES};
 
-/// Longest string that a streamed request may carry, in bytes; Kafka's topic names end at 249.
+/// The longest string that a streamed request may carry, in bytes. Kafka's topic names have at most 249.
 const MAX_STRING_BYTES: usize = 512;
 
-/// Why a streamed request cannot be read on; the connection ends.
+/// Why reading a streamed request failed. The connection must be closed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -18,7 +18,7 @@ pub enum FrameError {
     /// The bytes are not a request of the announced version.
     #[error("malformed request: {what} {value} at {remaining} bytes before the end of the frame")]
     Malformed {
-        /// Which field.
+        /// The name of the malformed field.
         what: &'static str,
         /// The value found.
         value: i64,
@@ -27,7 +27,7 @@ pub enum FrameError {
     },
 }
 
-/// The rest of a frame that is still on its way.
+/// The unread part of a frame, which may still be arriving.
 #[derive(Debug)]
 pub struct Frame<'a> {
     receiver: &'a mut Receiver,
@@ -35,12 +35,12 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// The next `remaining` bytes of `receiver` are one frame.
+    /// Treats the next `remaining` bytes of `receiver` as one frame.
     pub fn new(receiver: &'a mut Receiver, remaining: usize) -> Self {
         Frame { receiver, remaining }
     }
 
-    /// The receiver below, for what does not read.
+    /// The underlying receiver, for operations that do not read.
     pub fn receiver(&mut self) -> &mut Receiver {
         self.receiver
     }
@@ -169,7 +169,7 @@ impl<'a> Frame<'a> {
         Ok(Some(text))
     }
 
-    /// Reads past a string of any length without holding it; whether there is one.
+    /// Skips a string of any length without buffering it. Returns false if the string is null.
     pub async fn skip_string(&mut self, what: &'static str, flexible: bool) -> Result<bool, FrameError> {
         let length = self.length(what, flexible, Width::Short).await?;
         self.skip(length.unwrap_or(0)).await?;
@@ -195,7 +195,8 @@ impl<'a> Frame<'a> {
         Ok(())
     }
 
-    /// Waits until `count` bytes (at most [`SMALL_BYTES`]) of the frame are there and shows them unread.
+    /// Waits for `count` bytes of the frame (at most [`SMALL_BYTES`]), and returns them without consuming
+    /// them.
     pub async fn peek(&mut self, what: &'static str, count: usize) -> Result<&[u8], FrameError> {
         debug_assert!(count <= SMALL_BYTES);
         if count > self.remaining {
@@ -210,7 +211,7 @@ impl<'a> Frame<'a> {
         self.receiver.available().get(..count).filter(|_| count <= self.remaining)
     }
 
-    /// Takes `count` bytes that [`Frame::arrived`] has shown.
+    /// Consumes `count` bytes that [`Frame::arrived`] has returned.
     pub fn take_arrived(&mut self, count: usize) {
         self.remaining -= count;
         self.receiver.consume(count);
@@ -250,7 +251,7 @@ impl<'a> Frame<'a> {
         Ok(self.receiver.skip(count).await?)
     }
 
-    /// Fails when bytes are left: the peer counts fields differently.
+    /// Checks that the frame is fully read. Trailing bytes mean that the peer uses another schema.
     pub fn finish(&self) -> Result<(), FrameError> {
         if self.remaining > 0 {
             return Err(self.malformed("trailing bytes", self.remaining as i64));

@@ -9,7 +9,7 @@ use tokio::net::lookup_host;
 
 use crate::java::JvmOptions;
 
-/// `NI_MAXHOST`
+/// The C library's `NI_MAXHOST`.
 const MAX_NAME_BYTES: usize = 1025;
 
 /// What `java.net.preferIPv4Stack` and `java.net.preferIPv6Addresses` select.
@@ -84,7 +84,7 @@ pub fn canonical_local_name() -> io::Result<String> {
     }))
 }
 
-/// The reverse lookup.
+/// Looks up the host name of an address (reverse DNS).
 #[expect(unsafe_code, reason = "the standard library has no reverse lookup")]
 fn name_of(address: SocketAddr) -> Option<String> {
     let (address, mut name) = (socket2::SockAddr::from(address), [0_u8; MAX_NAME_BYTES]);

@@ -12,7 +12,7 @@ pub struct Principal(Option<Arc<Named>>);
 
 #[derive(PartialEq, Eq, Hash)]
 struct Named {
-    /// `<type>:<name>`
+    /// The principal as `<type>:<name>`.
     text: Box<str>,
     colon: usize,
     is_token_authenticated: bool,
@@ -22,7 +22,7 @@ impl Principal {
     /// `User:ANONYMOUS`.
     pub const ANONYMOUS: Principal = Principal(None);
 
-    /// `<principal_type>:<name>`.
+    /// Creates the principal `<principal_type>:<name>`.
     pub fn new(principal_type: &str, name: &str) -> Self {
         let text = [principal_type, name].join(":").into_boxed_str();
         Principal(
@@ -46,7 +46,7 @@ impl Principal {
         self.0.as_ref().is_some_and(|named| named.is_token_authenticated)
     }
 
-    /// `User:<name>`.
+    /// Creates the principal `User:<name>`.
     pub fn user(name: &str) -> Self {
         Self::new(USER, name)
     }

@@ -15,29 +15,30 @@ use weir_budget::CHUNK_BYTES;
 use crate::principal::Principal;
 use crate::transport::Transport;
 
-/// What the reaper looks at; one per connection, shared with its task.
+/// A connection's progress, shared between its task and the reaper that disconnects stalled peers.
 #[derive(Debug)]
 pub struct ConnectionState {
-    /// Number of the connection, counted from 1 since the start.
+    /// The connection's id, counted from 1 since startup.
     pub id: u64,
     /// The peer's address.
     pub peer: SocketAddr,
-    /// Index of the listener that accepted it.
+    /// The index of the listener that accepted the connection.
     pub listener: usize,
     clock: Instant,
     last_active_ms: AtomicU64,
     /// Milliseconds of the last progress while a lease is held, plus one; 0 while none is held.
     holding_since_ms: AtomicU64,
     holding: AtomicU32,
-    /// Microseconds that the request in hand waited for others.
+    /// Microseconds that the current request has waited for something other than its peer.
     waited_us: AtomicU32,
-    /// The socket, for a look at what has arrived.
+    /// The socket, used to check how many bytes have arrived.
     socket: OnceLock<Weak<Transport>>,
-    /// Bytes that must come until the next progress while the connection waits for its peer's; 0 at other times.
+    /// While the connection waits for its peer, the bytes that must arrive to count as progress; otherwise 0.
     awaited: AtomicU32,
-    /// Nothing more is read than what has come.
+    /// Set once the read side is shut down, so that only bytes that have already arrived are read.
     given_up: AtomicBool,
-    /// Behind `AssertUnwindSafe` because it is only ever replaced whole.
+    /// The authenticated principal. `AssertUnwindSafe` is sound because the value is only ever replaced
+    /// whole.
     principal: AssertUnwindSafe<Mutex<Principal>>,
 }
 
@@ -65,7 +66,7 @@ impl ConnectionState {
         self.principal.lock().clone()
     }
 
-    /// Notes who the peer is. The caller leases [`Principal::heap_bytes`].
+    /// Sets the authenticated principal. The caller leases [`Principal::heap_bytes`].
     pub fn set_principal(&self, principal: Principal) {
         *self.principal.lock() = principal;
     }
@@ -75,23 +76,25 @@ impl ConnectionState {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// Notes that the request in hand waited since `began` for others, not for its peer.
+    /// Records that the current request has waited since `began` for something other than its peer.
     pub fn waited(&self, began: Instant) {
         let us = u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX);
         self.waited_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Microseconds that the request in hand waited; the next one begins with nothing.
+    /// Returns the microseconds that the current request has waited, and resets the count for the next
+    /// request.
     pub fn take_waited_us(&self) -> u32 {
         self.waited_us.swap(0, Ordering::Relaxed)
     }
 
-    /// Notes that a request began or ended.
+    /// Records that a request began or ended, which resets the idle time.
     pub fn active(&self) {
         self.last_active_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// The connection holds `resources` and owes progress until the guard is dropped. The owner assigns the bits.
+    /// Marks the connection as holding `resources`, a bit set that the caller defines. The peer must make
+    /// progress until the guard is dropped.
     pub fn holds(self: &Arc<Self>, resources: impl Into<u32>) -> HoldGuard {
         let resources = resources.into();
         let added = resources & !self.holding.fetch_or(resources, Ordering::Relaxed);
@@ -114,7 +117,8 @@ impl ConnectionState {
         self.socket.get()?.upgrade()
     }
 
-    /// While the returned value lives the connection waits for memory, which is no fault of its peer's.
+    /// Suspends the progress deadline until the result is dropped, because a wait for memory is not the
+    /// peer's fault.
     pub fn waits_for_memory(self: &Arc<Self>) -> MemoryWait {
         let held = self.holding_since_ms.swap(0, Ordering::Relaxed) > 0;
         MemoryWait { state: held.then(|| Arc::clone(self)) }
@@ -125,14 +129,14 @@ impl ConnectionState {
         self.socket.get_or_init(|| Arc::downgrade(socket));
     }
 
-    /// While the returned value lives the connection waits for `bytes` bytes of its peer's.
+    /// Marks the connection as waiting for `bytes` bytes from its peer until the result is dropped.
     pub(crate) fn awaits(self: &Arc<Self>, bytes: usize) -> Awaited {
         let mut awaited = Awaited { state: Arc::clone(self), rest: bytes, portion: 0 };
         awaited.begin_portion();
         awaited
     }
 
-    /// Whether nothing more is read than what has come.
+    /// Whether the read side was shut down, so that only bytes that have already arrived are read.
     pub fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)
     }
@@ -148,7 +152,8 @@ impl ConnectionState {
         awaited > 0 && self.transport().is_some_and(|transport| transport.has_arrived(awaited as usize))
     }
 
-    /// False while a request is processed, and when the awaited bytes have arrived but were not read yet.
+    /// Whether the connection is blocked on its peer. False while a request is processed, and when the
+    /// awaited bytes have arrived but were not read yet.
     pub(crate) fn waits_for_peer(&self) -> bool {
         self.transport().is_some_and(|transport| match self.awaited.load(Ordering::Acquire) {
             0 => transport.is_send_blocked(),
@@ -163,12 +168,12 @@ impl ConnectionState {
             && self.held() & contended != 0
             && now_ms.saturating_sub(since - 1) >= timeout_ms
             && self.waits_for_peer()
-            // What was read meanwhile was progress.
+            // Check again, because a read in the meantime counts as progress.
             && self.holding_since_ms.load(Ordering::Acquire) == since
     }
 
-    /// Disconnects a peer. True when the connection waits for its bytes: it reads what has arrived, responds if that is a whole
-    /// request, and ends. Otherwise its task must be ended.
+    /// Disconnects a peer. Returns true if the connection is waiting for the peer's bytes: it then reads what
+    /// has arrived, responds if that is a whole request, and closes. Otherwise the caller must end its task.
     pub fn give_up(&self) -> bool {
         if !self.is_awaiting() {
             return false;
@@ -178,14 +183,14 @@ impl ConnectionState {
         socket.shutdown(rustix::net::Shutdown::Read).is_ok()
     }
 
-    /// Notes a window of progress on what the lease is for.
+    /// Records progress on the transfer that holds the resources, which restarts the progress deadline.
     pub fn progressed(&self) {
         let now = self.now_ms();
         self.holding_since_ms.store(now + 1, Ordering::Release);
         self.last_active_ms.store(now, Ordering::Relaxed);
     }
 
-    /// Like [`ConnectionState::progressed`] where a lease is held, else only a sign of life.
+    /// Like [`ConnectionState::progressed`] if resources are held; otherwise only resets the idle time.
     pub fn progressed_if_holding(&self) {
         if self.holding_since_ms.load(Ordering::Relaxed) > 0 {
             self.progressed();
@@ -195,7 +200,8 @@ impl ConnectionState {
     }
 }
 
-/// A wait for bytes of the peer's, in portions each of which is progress: a chunk, or the rest.
+/// A wait for bytes from the peer. Each complete portion, which is one chunk or the remainder, counts as
+/// progress.
 #[derive(Debug)]
 pub(crate) struct Awaited {
     state: Arc<ConnectionState>,
@@ -212,13 +218,14 @@ impl Awaited {
     /// Notes that `count` more bytes were read; a complete portion is progress.
     pub(crate) fn came(&mut self, count: usize) {
         if count >= self.portion {
-            // Before the next portion is awaited: the reaper must not see that one beside the old progress.
+            // Record progress before awaiting the next portion, so that the reaper never sees the new portion
+            // with the old timestamp.
             self.state.progressed_if_holding();
         }
         self.read(count);
     }
 
-    /// Notes that `count` more bytes were read, which are no progress.
+    /// Records that `count` more bytes were read, without counting them as progress.
     pub(crate) fn read(&mut self, count: usize) {
         self.rest = self.rest.saturating_sub(count);
         if count >= self.portion {
@@ -250,7 +257,7 @@ impl Drop for MemoryWait {
     }
 }
 
-/// Ends the duty to make progress, or goes back to the one that an outer guard stands for.
+/// Dropping this guard lifts the requirement to make progress, or restores that of an outer guard.
 #[derive(Debug)]
 pub struct HoldGuard {
     state: Arc<ConnectionState>,

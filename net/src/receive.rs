@@ -25,8 +25,8 @@ pub const SMALL_BYTES: usize = 1024;
 /// appended from where it was read.
 pub const WINDOW_BYTES: usize = 64 * 1024;
 
-/// Most bytes asked of the socket in one read: a whole batch of the usual largest size, since every read of a part
-/// sends its own window update.
+/// The maximum bytes of one socket read. It fits a whole batch of the usual maximum size, because every
+/// partial read sends its own TCP window update.
 const READ_WINDOW_BYTES: usize = 1024 * 1024;
 
 /// How long a peer may take to send a batch before memory is leased for it all the same; 1 MiB takes 8 ms at 1 Gbit/s.
@@ -75,17 +75,17 @@ impl Storage {
 pub struct Receiver {
     /// The socket; the sender uses it too, never at the same time.
     pub transport: Arc<Transport>,
-    /// What the reaper sees of this connection.
+    /// The connection's progress, which the reaper checks.
     pub state: Arc<ConnectionState>,
     windows: Budget,
-    // Of windows.
+    // The pool that read windows come from.
     pool: ChunkPool,
     storage: Storage,
     start: usize,
     end: usize,
     // The last batch was larger than a window: the next one's header is all that should be read into a buffer.
     batches_are_large: bool,
-    // The window is to be given back as soon as its bytes are consumed.
+    // The window is to be released as soon as its bytes are consumed.
     is_draining: bool,
 }
 
@@ -141,7 +141,8 @@ impl Receiver {
     /// Reads at least one more byte into the buffer.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
         loop {
-            // Pending also at the end of the task's turn: a peer that sends without a pause must not keep others from running.
+            // This is also pending when the task's cooperative budget is used up, so a peer that never pauses
+            // cannot starve other tasks.
             if self.transport.poll_readable(context)?.is_pending() {
                 self.put_window_back();
                 return Poll::Pending;
@@ -188,7 +189,8 @@ impl Receiver {
         }
     }
 
-    /// Before a wait: keeps what is left in the small buffer, or no buffer at all.
+    /// Releases the window before a wait, if the unread bytes fit in the small buffer. Without unread bytes,
+    /// no buffer is kept.
     fn put_window_back(&mut self) {
         let pending = self.end - self.start;
         if pending == 0 {
@@ -203,8 +205,8 @@ impl Receiver {
         (self.start, self.end) = (0, pending);
     }
 
-    /// Returns when the peer has closed; a little later where it has sent something more before that. Reads nothing.
-    /// Cancel-safe.
+    /// Completes when the peer has closed the connection, or a little later if unread bytes precede the
+    /// close. Reads nothing. Cancel-safe.
     pub async fn peer_gone(&self) {
         self.transport.read_closed().await;
         // Our own shutdown of the read side does not mean that the peer is gone.
@@ -213,7 +215,7 @@ impl Receiver {
         }
     }
 
-    /// Notes the size of a batch, which the next one's will be like.
+    /// Records the size of a batch, as a prediction of the next one's size.
     pub fn note_batch(&mut self, bytes: usize) {
         self.batches_are_large = bytes > WINDOW_BYTES - SMALL_BYTES;
     }
@@ -374,7 +376,7 @@ pub(super) mod tests {
         });
         // A reader that never ends its poll would stop a timer of its own runtime, too.
         let turns = turns.recv_timeout(Duration::from_secs(60)).expect("the reader did not come to an end");
-        // 1024 windows, and tokio has the reader yield after 128 reads at most; none where it is not asked.
+        // There are 1024 windows to read, and Tokio makes a cooperative reader yield after at most 128 reads.
         assert!(turns >= 6, "the other task had {turns} turns");
     }
 
@@ -410,7 +412,8 @@ pub(super) mod tests {
         poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx).is_pending())).await
     }
 
-    /// Until so many bytes lie unread in the receiver's socket, as in that of a connection without a turn.
+    /// Waits until the receiver's socket holds `bytes` unread bytes, as it does when the connection's task is
+    /// not scheduled.
     fn wait_for_unread(receiver_socket: &Transport, bytes: u64) {
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while rustix::io::ioctl_fionread(receiver_socket.socket()).unwrap() != bytes {
@@ -428,7 +431,7 @@ pub(super) mod tests {
         assert!(is_pending(reading).await);
     }
 
-    /// A moment on the connection's clock, after all that was.
+    /// A time on the connection's clock that is later than every earlier event.
     fn moment(state: &ConnectionState) -> u64 {
         std::thread::sleep(Duration::from_millis(3));
         state.now_ms()
@@ -479,7 +482,7 @@ pub(super) mod tests {
         assert!(!stalled_since(then), "it was read");
         let then = moment(&state);
         assert!(stalled_since(then), "it was read, and nothing has come since");
-        // One that sends a byte at a time, each of which is read at once.
+        // A peer that sends one byte at a time, each of which is read at once.
         for _ in 0..10 {
             peer.write_all(&[1]).unwrap();
             wait_for_unread(&socket, 1);
@@ -527,7 +530,7 @@ pub(super) mod tests {
             wait_for_unread(&socket, (BODY - first) as u64);
             reading.await.unwrap();
             assert_eq!(chain.len(), BODY);
-            // The peer takes its response, and then hears that this was all.
+            // The peer receives its response, and then the connection closes.
             socket.socket().writable().await.unwrap();
             assert_eq!(socket.try_send(b"answer").unwrap(), 6);
             assert!(!state.give_up(), "it waits for nothing");
@@ -583,7 +586,7 @@ pub(super) mod tests {
         let windows = Budget::root("windows", 16 * WINDOW_BYTES as u64);
         let mut receiver =
             Receiver::new(Transport::plaintext(stream), state, windows.clone(), ChunkPool::of(WINDOW_BYTES));
-        // Enough lies in the socket's buffer that one poll could go on for very long.
+        // Wait until the socket holds enough data for one poll to run for very long.
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while rustix::io::ioctl_fionread(receiver.transport.socket()).unwrap() < 64 << 10 {
             assert!(std::time::Instant::now() < deadline, "nothing comes");

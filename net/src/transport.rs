@@ -23,10 +23,10 @@ use crate::progress::ConnectionState;
 use crate::tls::Session;
 use crate::{arrival, sockopt};
 
-/// Most bytes of a file handed to one `sendfile` call.
+/// The maximum bytes of a file passed to one `sendfile` call.
 const SEND_WINDOW_BYTES: usize = 512 * 1024;
 
-/// How often a peer that has sent something more is looked for.
+/// How often to poll for a close while unread bytes keep the socket readable.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A connected byte stream. One task uses it at a time.
@@ -39,12 +39,12 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// TCP, which is unencrypted until a handshake of [`crate::tls`] has run on it.
+    /// Wraps a TCP stream, which is unencrypted until a handshake of [`crate::tls`] has run on it.
     pub fn plaintext(stream: TcpStream) -> Self {
         Transport { stream, send_blocked: AtomicBool::new(false), buffers: None, tls: OnceLock::new() }
     }
 
-    /// Everything from now on passes through `session`.
+    /// Installs a TLS session, through which all later reads and writes pass.
     pub(crate) fn secure(&self, mut session: Session) {
         session.unsent_limit = sockopt::unsent_limit(&self.stream);
         assert!(self.tls.set(Box::new(AssertUnwindSafe(session))).is_ok(), "a connection has one handshake");
@@ -105,13 +105,13 @@ impl Transport {
         matches!(self.stream.peek(&mut [0]).await, Ok(1..))
     }
 
-    /// Copies the socket's own bytes without reading them.
+    /// Peeks at the socket's raw bytes without consuming them.
     pub(crate) fn peek_socket(&self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream
             .try_io(Interest::READABLE, || Ok(rustix::net::recv(&self.stream, buffer, RecvFlags::PEEK)?.0))
     }
 
-    /// Reads the socket's own bytes, which are encrypted under TLS.
+    /// Reads the socket's raw bytes, which are encrypted under TLS.
     pub(crate) fn read_socket(&self, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_with(buffer.len(), || Ok(rustix::net::recv(&self.stream, buffer, RecvFlags::empty())?.0))
     }
@@ -172,7 +172,7 @@ impl Transport {
         ready
     }
 
-    /// Sends the socket's own bytes, which are encrypted under TLS.
+    /// Sends raw bytes to the socket. Under TLS they must already be encrypted.
     pub(crate) fn send_socket(&self, bytes: &[u8], flags: SendFlags) -> io::Result<usize> {
         let flags = flags | sockopt::NO_SIGNAL;
         self.stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(&self.stream, bytes, flags)?))

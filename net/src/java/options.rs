@@ -29,7 +29,7 @@ pub(crate) struct JvmOptions {
 }
 
 impl JvmOptions {
-    /// It reads the argument files that the options name.
+    /// Collects the options from the environment, and reads the argument files that they name.
     pub(crate) fn of_environment() -> Self {
         Self::of(variable)
     }

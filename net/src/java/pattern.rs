@@ -20,7 +20,7 @@ const WHOLE: PatternID = PatternID::new_unchecked(1);
 #[derive(Debug)]
 pub(crate) struct Pattern {
     engine: PikeVM,
-    /// The standard mutex keeps the public types that hold a pattern unwind-safe.
+    /// The search state. The standard library's mutex keeps the public types that hold a pattern unwind-safe.
     cache: Mutex<Cache>,
     caveats: Caveats,
 }
@@ -36,7 +36,7 @@ enum Piece {
 pub(crate) struct Replacement(Vec<Piece>);
 
 impl Pattern {
-    /// Input is untrusted.
+    /// Compiles a pattern in Java's syntax. Input is untrusted.
     pub(crate) fn compile(java: &str) -> Result<Self, String> {
         let refuse = |why: &str| format!("the pattern {java:?} is not supported: {why}");
         let too_large = || refuse("it exceeds the size limit of 1 MiB when compiled");
@@ -56,7 +56,7 @@ impl Pattern {
         Ok(Pattern { cache: Mutex::new(engine.create_cache()), engine, caveats })
     }
 
-    /// Each search resets it, also after a panic.
+    /// Locks the search state. Poisoning is ignored, because each search resets the state.
     fn cache(&self) -> MutexGuard<'_, Cache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,19 +66,21 @@ impl Pattern {
         self.engine.get_nfa().group_info().group_len(ANYWHERE) - 1
     }
 
-    /// The memory to lease for it, with a half for spare capacity and the stack of a search.
+    /// The memory to lease for the pattern, including half as much again for spare capacity and the stack of
+    /// a search.
     pub(crate) fn heap_bytes(&self) -> usize {
         (self.engine.get_nfa().memory_usage() + self.cache().memory_usage()) * 3 / 2 + 1024
     }
 
-    /// `Matcher.matches`. It fails for a text on which Java could decide otherwise.
+    /// Java's `Matcher.matches`. Fails for a text on which Java could give another result.
     pub(crate) fn matches(&self, text: &str) -> Result<bool, &'static str> {
         self.caveats.check(text)?;
         let input = Input::new(text).anchored(Anchored::Pattern(WHOLE));
         Ok(self.engine.is_match(&mut self.cache(), input))
     }
 
-    /// `Matcher.replaceAll`, or else `replaceFirst`. It fails for a text on which Java could decide otherwise.
+    /// Java's `Matcher.replaceAll` if `is_all` is set, else `replaceFirst`. Fails for a text on which Java
+    /// could give another result.
     pub(crate) fn replace(
         &self,
         text: &str,
@@ -123,7 +125,8 @@ impl Pattern {
         })
     }
 
-    /// Fails where Java throws an exception when it uses the replacement. Input is untrusted.
+    /// Parses a replacement in Java's syntax. Fails where Java would throw an exception when using it. Input
+    /// is untrusted.
     pub(crate) fn replacement(&self, java: &str) -> Result<Replacement, String> {
         let refuse = |why: &str| format!("the replacement {java:?} {why}");
         let no_group =
@@ -139,7 +142,7 @@ impl Pattern {
                     Piece::Group(chars.next_if_eq(&'}').and(number).ok_or_else(no_group)?)
                 }
                 '$' => {
-                    // As many digits count as still name a group.
+                    // Consume digits for as long as the number still names a group.
                     let mut number = None;
                     while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10))
                         && let longer = 10 * number.unwrap_or(0) + digit as usize

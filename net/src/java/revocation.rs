@@ -11,14 +11,15 @@ const OCSP: &str = "ocsp.enable";
 /// The JVM would check certificates for revocation.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Revocation {
-    /// The variable that sets it.
+    /// The environment variable that enables the checks.
     variable: &'static str,
     /// The variable or the file that turns on OCSP.
     ocsp: Option<String>,
 }
 
 impl Revocation {
-    /// `None` if it would make no checks. It reads the files that the options name.
+    /// Reads the JVM options and the files that they name. Returns `None` if the JVM would not check for
+    /// revocation.
     pub(crate) fn of_environment() -> Result<Option<Self>, String> {
         Self::of(variable)
     }
@@ -44,7 +45,7 @@ impl Revocation {
         Ok(Some(Revocation { variable, ocsp }))
     }
 
-    /// Refuses settings that check less. The error is about `ssl.crl.location`.
+    /// Refuses settings that check less than the JVM would. The error is about `ssl.crl.location`.
     pub(crate) fn check(&self, has_crls: bool) -> Result<(), String> {
         let asks = format!("{} asks for certificate revocation checks (-D{CHECKS}=true)", self.variable);
         match &self.ocsp {
@@ -69,7 +70,7 @@ fn text_of(variable: &str, path: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// `None` if these security properties do not set it.
+/// Whether these Java security properties enable OCSP; `None` if they do not mention it.
 fn enables_ocsp(properties: &str) -> Option<bool> {
     let is_separator = |c: char| c.is_ascii_whitespace() || c == '=' || c == ':';
     let mut values =

@@ -10,7 +10,7 @@ type Parsed<T> = Result<T, &'static str>;
 
 const MAX_DEPTH: usize = 32;
 const LINE_ENDS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
-/// In Java, these are all ASCII.
+/// The names of the POSIX character classes, which in Java match only ASCII.
 const POSIX_CLASSES: [&str; 13] = [
     "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
     "XDigit", "Space",
@@ -22,13 +22,13 @@ const BAD_CLASS: &str = "it has an invalid or unclosed character class";
 /// The constructs of a pattern that mean the same as in Java only for some texts.
 #[derive(Debug, Default)]
 pub(super) struct Caveats {
-    /// `$` or `\Z`, which in Java also match before a final line terminator.
+    /// The pattern has `$` or `\Z`, which in Java also match before a final line terminator.
     has_end: bool,
-    /// `^` or `$` with the flag `m`.
+    /// The pattern has `^` or `$` with the flag `m`.
     has_line_anchor: bool,
-    /// `\b` or `\B`, whose letters depend on the JDK's version.
+    /// The pattern has `\b` or `\B`, whose word characters depend on the JDK's version.
     has_word_boundary: bool,
-    /// The flags `i` and `u`.
+    /// The pattern uses the flags `i` and `u` together.
     folds_unicode: bool,
     /// The groups in a repeated part that can match nothing. Only Java captures its last, empty repetition.
     pub(super) uncertain_groups: BTreeSet<usize>,
@@ -69,7 +69,7 @@ struct Flags {
 /// What follows a backslash, or a member of a class.
 enum Item {
     Char(char),
-    /// In Rust's syntax.
+    /// A character class in Rust's syntax.
     Class(String),
 }
 
@@ -178,7 +178,7 @@ impl<'a> Translator<'a> {
         Ok(any_is_empty || is_empty)
     }
 
-    /// `groups` and `lazy_parts` are the counts before the repeated part.
+    /// Translates a quantifier. `groups` and `lazy_parts` are the counts before the repeated part.
     fn quantifier(&mut self, is_optional: bool, (groups, lazy_parts): (usize, usize)) -> Parsed<bool> {
         const BAD_COUNT: &str = "it has an invalid repetition count";
         self.skip_comments()?;
@@ -213,7 +213,8 @@ impl<'a> Translator<'a> {
         Ok(is_optional || least == 0)
     }
 
-    /// `None` for flags, which cannot be repeated.
+    /// Translates one atom, and returns whether it can match the empty string; `None` for flags, which cannot
+    /// be repeated.
     fn atom(&mut self, depth: usize) -> Parsed<Option<bool>> {
         let anchors = [("^", "\\A"), ("$", "\\z"), ("\\A", "\\A"), ("\\z", "\\z"), ("\\Z", "\\z")];
         let boundaries = [("\\b", "(?-u:\\b)"), ("\\B", "(?-u:\\B)")];

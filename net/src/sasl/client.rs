@@ -109,7 +109,7 @@ impl Settings {
 pub struct LoginError {
     /// What went wrong.
     pub reason: String,
-    /// A token endpoint or a KDC could not be reached.
+    /// Whether a retry may succeed, because a token endpoint or a KDC could not be reached.
     pub is_retriable: bool,
 }
 

@@ -10,7 +10,8 @@ use ring::hmac;
 use super::Secret;
 use super::scram::{Credential, Hash, ITERATIONS};
 
-/// All executors of a job log in with one token. An entry takes about 300 bytes.
+/// The number of cached credentials, at about 300 bytes each. Few are needed, because all executors of a job
+/// log in with one token.
 const CACHED_CREDENTIALS: usize = 64;
 
 /// `delegation.token.secret.key`.
@@ -39,7 +40,7 @@ impl TokenKey {
         hmac::sign(&self.key, token_id.as_bytes()).as_ref().to_vec()
     }
 
-    /// Compares in constant time.
+    /// Whether `hmac` is the token's HMAC, compared in constant time.
     pub fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
         hmac::verify(&self.key, token_id.as_bytes(), hmac).is_ok()
     }

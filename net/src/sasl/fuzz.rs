@@ -5,7 +5,8 @@ use super::oauthbearer::{KeySet, Message, Validator};
 use super::scram::{self, Hash};
 use super::{jaas, plain};
 
-/// Lines that are each taken for a message of every mechanism. None may authenticate, for there is no account and no key.
+/// Feeds each line to every mechanism as a message. None may authenticate, because there is no account and no
+/// key.
 pub fn fuzz_sasl_messages(bytes: &[u8]) {
     let mut server: Option<scram::Server> = None;
     let (client, _) =
@@ -24,7 +25,7 @@ pub fn fuzz_sasl_messages(bytes: &[u8]) {
     }
 }
 
-/// A JAAS module, a JAAS file, a key set, or Kerberos rules.
+/// Parses the input as a JAAS module, a JAAS file, a key set and Kerberos rules.
 pub fn fuzz_sasl_configuration(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = (jaas::parse_module(&text), jaas::parse_sections(&text), KeySet::parse(bytes));

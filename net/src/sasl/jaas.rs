@@ -19,7 +19,7 @@ pub struct Module {
 }
 
 impl Module {
-    /// Whether it configures `mechanism`.
+    /// Whether this module configures `mechanism`.
     pub fn is_for(&self, mechanism: Mechanism) -> bool {
         self.class == mechanism.login_module()
     }

@@ -22,13 +22,13 @@ pub const MAX_NAME_BYTES: usize = 1024;
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
-    /// RFC 4616.
+    /// PLAIN (RFC 4616).
     Plain,
-    /// RFC 5802 and 7677.
+    /// SCRAM (RFC 5802 and 7677).
     Scram(scram::Hash),
-    /// RFC 7628.
+    /// OAUTHBEARER (RFC 7628).
     OAuthBearer,
-    /// RFC 4752.
+    /// GSSAPI with Kerberos (RFC 4752).
     Gssapi,
 }
 
@@ -52,7 +52,7 @@ impl Mechanism {
         }
     }
 
-    /// The JAAS login module that configures it.
+    /// The JAAS login module that configures this mechanism.
     pub fn login_module(self) -> &'static str {
         match self {
             Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -77,7 +77,7 @@ impl std::str::FromStr for Mechanism {
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// The text.
+    /// The secret text itself.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -100,7 +100,7 @@ impl fmt::Debug for Secret {
 pub struct Identity {
     /// The user's name.
     pub name: String,
-    /// When its credential expires, in milliseconds since 1970.
+    /// When the client's credential expires, in milliseconds since 1970.
     pub expires_ms: Option<i64>,
 }
 

@@ -14,7 +14,8 @@ use super::{Identity, Refusal, Step};
 pub struct Accounts(BTreeMap<String, ring::digest::Digest>);
 
 impl Accounts {
-    /// The `user_<name>` options of `modules`; the first of a name counts.
+    /// Builds the accounts from the `user_<name>` options of `modules`. If a name repeats, the first one
+    /// counts.
     pub fn of<'a>(modules: impl IntoIterator<Item = &'a Module>) -> Self {
         let mut accounts = BTreeMap::new();
         for (name, password) in modules.into_iter().flat_map(|module| module.prefixed("user_")) {

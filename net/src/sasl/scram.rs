@@ -111,7 +111,7 @@ impl fmt::Debug for Credential {
 pub struct Server {
     hash: Hash,
     name: String,
-    /// `None` for an unknown user, whose exchange looks like any other until it fails.
+    /// The user's credential; `None` for an unknown user, whose exchange looks like any other until it fails.
     credential: Option<Credential>,
     header: String,
     client_nonce_bytes: usize,
@@ -221,7 +221,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// The client and its first message. With `is_token` the name is the id of a delegation token.
+    /// Begins an exchange, and returns the client and its first message. With `is_token` the name is the id
+    /// of a delegation token.
     pub(super) fn start(
         hash: Hash,
         name: &str,

@@ -26,19 +26,22 @@ use crate::{ConnectionState, Principal, Receiver};
 
 /// rustls's state and the future of an admitted handshake, beside what either end has sent.
 const BASE_BYTES: u64 = 8 * 1024;
-/// What rustls keeps of each byte received: a certificate, and the transcript with its spare capacity.
+/// The bytes that rustls keeps per byte received, for a certificate and for the transcript with its spare
+/// capacity.
 const KEPT_PER_BYTE: u64 = 3;
-/// Parsing makes a list entry of as few as two bytes.
+/// The bytes that parsing may allocate per byte received, because as few as two bytes can become a list
+/// entry.
 const PARSED_PER_BYTE: u64 = 24;
-/// Key exchange, signatures and the copies of a flight, beside its certificates.
+/// The memory for key exchange, signatures and the copies of a handshake flight, besides its certificates.
 const COMPUTE_BYTES: u64 = 16 * 1024;
-/// Left free by admission, so that admitted handshakes can finish.
+/// The memory that admission leaves free, so that admitted handshakes can finish.
 const HEADROOM_BYTES: u64 = 256 * 1024;
 /// A handshake that has run this long and waits for its peer can be evicted.
 const STALLED: Duration = Duration::from_secs(1);
-/// The same before admission, and for one that was admitted only after waiting for [`STALLED`].
+/// The shorter stall time for a handshake that is not admitted yet, or was admitted only after waiting for
+/// [`STALLED`].
 const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
-/// Evictions before the next look at the budget.
+/// The maximum number of evictions before the budget is checked again.
 const EVICTED_AT_ONCE: usize = 16;
 const RETRY_EVERY: Duration = Duration::from_millis(2);
 /// How long an admitted handshake waits for more memory. It holds some meanwhile, so others may be waiting for it.
@@ -49,23 +52,23 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Limits on the handshakes of all listeners together.
 #[derive(Debug, Clone, Copy)]
 pub struct HandshakeLimits {
-    /// With this many in progress, each new one evicts stalled ones.
+    /// The number of handshakes in progress at which each new one evicts stalled ones.
     pub count: usize,
-    /// How many may compute at once.
+    /// The maximum number of handshakes that compute at once.
     pub threads: usize,
-    /// How long one may take.
+    /// The maximum duration of one handshake.
     pub timeout: Duration,
 }
 
 #[derive(Debug)]
 struct Entry {
     state: Arc<ConnectionState>,
-    /// From then on it can be evicted.
+    /// The time from which the handshake can be evicted.
     stalls_at: Instant,
     is_admitted: bool,
 }
 
-/// Lets one newcomer at a time look for memory.
+/// Lets one new handshake at a time try to lease memory.
 #[derive(Debug, Default)]
 struct Entrance {
     holder: Option<u64>,
@@ -83,7 +86,7 @@ impl Entrance {
         Poll::Ready(())
     }
 
-    /// Gives up the entrance or the place in its queue. Returns whom to wake.
+    /// Releases the entrance, or leaves its queue. Returns the waker of the handshake that may enter next.
     fn leave(&mut self, id: u64) -> Option<Waker> {
         self.waiting.remove(&id);
         self.holder.take_if(|holder| *holder == id);
@@ -97,7 +100,7 @@ pub struct Acceptor {
     memory: TlsMemory,
     budget: Budget,
     limits: HandshakeLimits,
-    /// By connection id, so the oldest comes first.
+    /// The handshakes in progress by connection id, so the oldest comes first.
     pending: Mutex<BTreeMap<u64, Entry>>,
     entrance: Mutex<Entrance>,
     turns: Semaphore,
@@ -107,7 +110,7 @@ pub struct Acceptor {
 struct Ticket<'a> {
     acceptor: &'a Acceptor,
     id: u64,
-    /// What it holds before the peer's bytes.
+    /// The bytes that the handshake holds before the peer has sent anything.
     base_bytes: u64,
     lease: Option<Lease>,
 }
@@ -124,7 +127,7 @@ impl Acceptor {
         self.pending.lock().len()
     }
 
-    /// Closes a few of the oldest stalled handshakes, for a caller that needs their connections' places.
+    /// Closes a few of the oldest stalled handshakes, for a caller that needs their connection slots.
     pub fn evict_stalled(&self) {
         self.evict(2, false);
     }
@@ -254,7 +257,8 @@ impl Throttle for Ticket<'_> {
             drop(turn);
             self.cover_or_evict(needed).await?;
         };
-        // With the turn held, so that only `threads` handshakes are ever ahead of another task that is ready.
+        // Yield while holding the permit, so that at most `threads` handshakes are ever ahead of another
+        // ready task.
         requeue().await;
         let outcome = work();
         if let Some(lease) = &mut self.lease {

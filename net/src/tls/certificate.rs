@@ -25,11 +25,11 @@ const KEYWORDS: [(&str, &str); 9] = [
 pub struct Certificate {
     /// The subject in RFC 2253 form, as Java's `X500Principal` spells it.
     pub subject: String,
-    /// The end of its validity, in seconds since 1970.
+    /// The end of the validity period, in seconds since 1970.
     pub not_after: i64,
     pub(super) not_before: i64,
     pub(super) alternative_names: Vec<String>,
-    /// The most specific one.
+    /// The subject's most specific common name.
     pub(super) common_name: Option<String>,
     pub(super) public_key: Vec<u8>,
     pub(super) is_version_1: bool,
@@ -58,12 +58,12 @@ impl Certificate {
         })
     }
 
-    /// The end of its validity, for people.
+    /// The end of the validity period as a readable date.
     pub fn expiry(&self) -> String {
         date(self.not_after)
     }
 
-    /// The reason why it is not valid at `now`, in seconds since 1970.
+    /// Checks that the certificate is valid at `now`, in seconds since 1970.
     pub(super) fn check_validity(&self, now: i64) -> Result<(), String> {
         match now {
             _ if now > self.not_after => {
@@ -114,7 +114,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     out
 }
 
-/// `None` for other types and for invalid text, which are shown in hex, so that no two names look alike.
+/// The text of an attribute value. Returns `None` for other types and for invalid text, which are shown in
+/// hex so that no two names look alike.
 fn text_of(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {

@@ -41,16 +41,16 @@ const BUILT_IN: [(&str, &[&str], &str); 7] = [
     ("ssl.keystore.type", &["JKS", "PKCS12", "PEM"], CONVERT),
     ("ssl.truststore.type", &["JKS", "PKCS12", "PEM"], CONVERT),
 ];
-/// A parsed key, the settings' names and rustls's own structures.
+/// The memory of a parsed key, the settings' names and rustls's own structures.
 const CONFIG_BYTES: u64 = 16 * 1024;
 
 /// The TLS configuration of a listener.
 pub struct ServerTls {
     pub(super) config: Arc<ServerConfig>,
-    /// About the size of what it sends in a handshake.
+    /// The approximate bytes that the listener sends in a handshake.
     pub(super) flight_bytes: u64,
     rules: Rules,
-    /// `None` unless it asks for client certificates.
+    /// The trust store; `None` unless the listener requests client certificates.
     trust: Option<Arc<Trust>>,
     certificate: Certificate,
     warnings: Vec<TlsConfigError>,
@@ -58,7 +58,7 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// Reads the stores, which blocks.
+    /// Builds the configuration. It reads the key store and the trust store, which blocks.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
         const RULES: &str = "ssl.principal.mapping.rules";
         let mut warnings = Vec::new();
@@ -134,17 +134,17 @@ impl ServerTls {
         &self.certificate
     }
 
-    /// What the operator should know, though it is no error.
+    /// Problems in the settings that the operator should know about but that are not errors.
     pub fn warnings(&self) -> &[TlsConfigError] {
         &self.warnings
     }
 
-    /// Whether it asks for client certificates.
+    /// Whether the listener requests client certificates.
     pub fn verifies_clients(&self) -> bool {
         self.trust.is_some()
     }
 
-    /// Whether it checks client certificates against revocation lists.
+    /// Whether the listener checks client certificates against revocation lists.
     pub fn has_crls(&self) -> bool {
         self.trust.as_ref().is_some_and(|trust| trust.crls().is_some())
     }
@@ -154,7 +154,7 @@ impl ServerTls {
         self.trust.as_ref()?.crl_problem(now_seconds())
     }
 
-    /// The memory to lease for it.
+    /// The memory to lease for this configuration.
     pub fn heap_bytes(&self) -> u64 {
         self.heap_bytes
     }
@@ -208,7 +208,8 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Reads the stores, which blocks. Without a trust store it trusts the system's authorities.
+    /// Builds the configuration. It reads the stores, which blocks. Without a trust store, the system's
+    /// authorities are trusted.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsConfigError> {
         const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
         let (provider, versions) = cryptography(settings, false, &mut Vec::new())?;
@@ -299,7 +300,7 @@ fn cryptography(
         settings.choice("ssl.protocol", &["TLS", "SSL", "TLSv1.2", "TLSv1.3"], "use TLSv1.2 or TLSv1.3")?;
     let all = [("TLSv1.3".to_owned(), &TLS13), ("TLSv1.2".to_owned(), &TLS12)];
     let mut versions = select(settings, "ssl.enabled.protocols", &all, warnings)?;
-    // As in Java, it limits only a client.
+    // As in Java, `ssl.protocol` limits only a client.
     if !is_server && protocol == Some("TLSv1.2") {
         versions.retain(|version| version.version == TLS12.version);
     }

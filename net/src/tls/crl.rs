@@ -19,7 +19,7 @@ const DELTA_OID: &[u8] = b"\x55\x1d\x1b";
 const SCOPE_OID: &[u8] = b"\x55\x1d\x1c";
 const MALFORMED: &str = "is malformed";
 
-/// At least one list.
+/// The loaded revocation lists, of which there is at least one.
 #[derive(Debug)]
 pub(super) struct Crls(Vec<Crl>);
 
@@ -27,7 +27,7 @@ pub(super) struct Crls(Vec<Crl>);
 struct Crl {
     der: Vec<u8>,
     issuer: Range<usize>,
-    /// In seconds since 1970.
+    /// When the list was issued, in seconds since 1970.
     this_update: i64,
     next_update: i64,
     /// Where the serial numbers begin in `der`, in their order.
@@ -40,7 +40,7 @@ struct Crl {
 /// The extension issuingDistributionPoint, which restricts a list to some of its issuer's certificates.
 #[derive(Debug, Default)]
 struct Scope {
-    /// Encoded GeneralNames.
+    /// The distribution point, as encoded GeneralNames.
     point: Option<Vec<u8>>,
     only_leaves: bool,
     only_authorities: bool,
@@ -93,7 +93,8 @@ impl Crls {
         })
     }
 
-    /// Any list that its issuer signed counts, whatever its dates and its scope. If `issuer` is unknown, the name decides.
+    /// Refuses a certificate that is on any list signed by its issuer, whatever the list's dates and scope.
+    /// If `issuer` is unknown, a matching issuer name is enough.
     pub(super) fn check_not_listed<'a>(
         &self,
         link: &Link<'_>,
@@ -108,7 +109,8 @@ impl Crls {
         Ok(())
     }
 
-    /// `links` begins with the trusted authority, which needs no list. `now` is in seconds since 1970.
+    /// Checks every certificate of a path for revocation. `links` begins with the trusted authority, which
+    /// needs no list. `now` is in seconds since 1970.
     pub(super) fn check_path(&self, links: &[Link<'_>], now: i64) -> Result<(), Refusal> {
         for (issuer, link) in links.iter().zip(links.iter().skip(1)) {
             self.check_not_listed(link, || Some(issuer.outline))?;
@@ -136,7 +138,7 @@ impl Crls {
 }
 
 impl Crl {
-    /// The error completes a sentence about the list.
+    /// Parses a CRL. The error completes a sentence about the list.
     fn parse(der: Vec<u8>) -> Result<Self, String> {
         let signed = Signed::parse(&der).ok_or(MALFORMED)?;
         let mut fields = Values(signed.body.content);

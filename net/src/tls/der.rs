@@ -15,12 +15,12 @@ pub(super) const CONTEXT: u8 = 0xa0;
 pub(super) struct Value<'a> {
     pub(super) tag: u8,
     pub(super) content: &'a [u8],
-    /// With the tag and the length.
+    /// The whole encoding, including the tag and the length.
     pub(super) encoded: &'a [u8],
 }
 
 impl Value<'_> {
-    /// Where it is in `whole`, which it was read from.
+    /// The value's byte range in `whole`, which it must have been read from.
     pub(super) fn position_in(&self, whole: &[u8]) -> Range<usize> {
         let start = self.encoded.as_ptr().addr() - whole.as_ptr().addr();
         start..start + self.encoded.len()
@@ -54,12 +54,12 @@ impl<'a> Values<'a> {
         if self.0.first() == Some(&tag) { self.next() } else { None }
     }
 
-    /// `None` if bytes are left.
+    /// Checks that all bytes were consumed; `None` if some are left.
     pub(super) fn end(&self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
 
-    /// `None` unless all the values are well-formed.
+    /// Returns these values if all are well-formed.
     pub(super) fn checked(self) -> Option<Self> {
         let mut rest = self;
         rest.by_ref().for_each(drop);
@@ -76,7 +76,7 @@ impl<'a> Values<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Signed<'a> {
     pub(super) body: Value<'a>,
-    /// The content of its AlgorithmIdentifier.
+    /// The content of the signature's AlgorithmIdentifier.
     pub(super) algorithm: &'a [u8],
     pub(super) signature: &'a [u8],
 }
@@ -93,7 +93,7 @@ impl<'a> Signed<'a> {
 /// A SubjectPublicKeyInfo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PublicKey<'a> {
-    /// The content of its AlgorithmIdentifier.
+    /// The content of the key's AlgorithmIdentifier.
     pub(super) algorithm: &'a [u8],
     pub(super) bits: &'a [u8],
 }

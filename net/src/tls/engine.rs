@@ -43,7 +43,7 @@ macro_rules! either {
     };
 }
 
-/// What became of some input.
+/// The result of processing input records.
 #[derive(Default)]
 pub(super) struct Processed {
     /// The bytes to drop. The rest, which rustls may have changed, must begin the next input.
@@ -97,7 +97,7 @@ impl Engine {
     }
 }
 
-/// Returns whether there is more to do without more input.
+/// Handles one state of rustls, and returns whether there is more to do without more input.
 fn handle<Side>(
     status: UnbufferedStatus<'_, '_, Side>,
     processed: &mut Processed,

@@ -19,7 +19,7 @@ pub(super) enum Refusal {
     UnknownIssuer,
     #[error("is refused: {0}")]
     Because(String),
-    /// It has an alert of its own. In seconds since 1970.
+    /// The certificate expired at this time, in seconds since 1970. Expiry has a TLS alert of its own.
     #[error("expired on {}", date(*.0))]
     Expired(i64),
 }
@@ -66,7 +66,7 @@ pub enum TlsError {
     /// The peer closed the connection during the handshake.
     #[error("the peer closed the connection during the TLS handshake")]
     Closed,
-    /// The peer's first bytes are no TLS record.
+    /// The peer's first bytes are not a TLS record.
     #[error("the peer sent {0} instead of TLS")]
     NotTls(&'static str),
     /// One end rejected the other's certificate, versions, cipher suites or records.
@@ -102,7 +102,7 @@ impl From<TlsError> for io::Error {
     }
 }
 
-/// Describes it in terms of Kafka's properties.
+/// Describes a rustls error in terms of Kafka's properties.
 pub(super) fn explain(error: &Error) -> String {
     use AlertDescription as Alert;
     match error {

@@ -8,7 +8,7 @@ use super::mapping::Rules;
 use super::trust::Trust;
 use super::{policies, stores};
 
-/// A key store, a trust store, a certificate or a file of CRLs.
+/// Parses the input as a key store, a trust store, a certificate and a file of CRLs.
 pub fn fuzz_store(bytes: &[u8]) {
     let _ = stores::key_store(bytes, Some("password"), None);
     let mut chain = stores::trust_store(bytes, None).unwrap_or_default();
@@ -35,14 +35,14 @@ pub fn map_subject(rules: &str, subject: &str) -> Result<Result<Option<String>, 
     Rules::parse(rules).map(|rules| rules.apply(subject))
 }
 
-/// A line of `ssl.principal.mapping.rules`, then a subject.
+/// Parses the first line as `ssl.principal.mapping.rules`, and applies the rules to the rest as a subject.
 pub fn fuzz_mapping_rules(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (rules, subject) = text.split_once('\n').unwrap_or((&text, ""));
     let _ = map_subject(rules, subject);
 }
 
-/// The headers of records.
+/// Parses the input as TLS record headers.
 pub fn fuzz_records(bytes: &[u8]) {
     let rest = &bytes[whole_records(bytes)..];
     assert!(rest.len() < record_bytes(rest));

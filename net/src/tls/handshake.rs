@@ -14,7 +14,7 @@ const READ_BYTES: usize = 2048;
 
 /// What limits a handshake's memory and CPU time.
 pub(super) trait Throttle: Send {
-    /// The most that the peer may send.
+    /// The maximum bytes that the peer may send in a handshake.
     const MAX_RECEIVED_BYTES: usize;
 
     /// Waits until the handshake may hold `received` bytes of the peer's.
@@ -32,9 +32,9 @@ pub(super) trait Throttle: Send {
 pub(super) struct Unthrottled(pub(super) Lease);
 
 impl Unthrottled {
-    /// The key exchange and the client's own messages.
+    /// The memory for the key exchange and the client's own messages.
     pub(super) const BASE_BYTES: u64 = 16 * 1024;
-    /// The input, and the messages parsed from it.
+    /// The bytes held per byte received: the input, and the messages parsed from it.
     const HELD_PER_BYTE: u64 = 4;
 }
 

@@ -9,7 +9,7 @@ use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-/// `None` if its type or size is not supported.
+/// Loads a signing key; `None` if its type or size is not supported.
 pub(super) fn load(key: &PrivateKeyDer<'_>, provider: &CryptoProvider) -> Option<Arc<dyn SigningKey>> {
     let with_ring = |key| provider.key_provider.load_private_key(key).ok();
     macro_rules! secret_on {

@@ -63,7 +63,8 @@ pub(super) struct Link<'a> {
 }
 
 impl<'a> Link<'a> {
-    /// It allocates a multiple of the certificate's size, so a peer's certificate is verified first.
+    /// Parses a certificate in depth. That allocates a multiple of its size, so a peer's certificate must be
+    /// verified first.
     pub(super) fn parse(outline: Outline<'a>) -> Result<Self, Refusal> {
         let (_, x509) = x509_parser::parse_x509_certificate(outline.der).map_err(|_| Refusal::malformed())?;
         let link = Link { summary: Certificate::of(&x509).map_err(|_| Refusal::malformed())?, outline, x509 };
@@ -74,7 +75,7 @@ impl<'a> Link<'a> {
         Ok(link)
     }
 
-    /// `what` completes a sentence about this certificate.
+    /// Builds a refusal in which `what` completes a sentence about this certificate.
     pub(super) fn refuse(&self, what: impl std::fmt::Display) -> Refusal {
         Refusal::Because(format!("{:?} {what}", self.summary.subject))
     }
@@ -103,13 +104,13 @@ impl<'a> Link<'a> {
         extension!(self, BasicConstraints).is_some_and(|it| it.ca)
     }
 
-    /// How many authorities may follow it.
+    /// The maximum number of authorities below this certificate in a path.
     pub(super) fn path_length(&self) -> usize {
         let limit = extension!(self, BasicConstraints).and_then(|it| it.path_len_constraint);
         limit.map_or(usize::MAX, |limit| limit as usize)
     }
 
-    /// Whether it may issue certificates. The error completes a sentence about it.
+    /// Checks that this certificate may issue certificates. The error completes a sentence about it.
     pub(super) fn check_authority(&self) -> Result<(), &'static str> {
         let may_sign = extension!(self, KeyUsage).is_some_and(|it| it.key_cert_sign());
         match self.is_ca() {
@@ -121,7 +122,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Whether its authority key identifier, if it has one, allows this issuer.
+    /// Whether this certificate's authority key identifier, if it has one, matches `issuer`.
     pub(super) fn identifies(&self, issuer: &Link<'_>) -> bool {
         extension!(self, AuthorityKeyIdentifier).is_none_or(|expected| {
             let keys = expected.key_identifier.as_ref().zip(extension!(issuer, SubjectKeyIdentifier));
@@ -131,7 +132,7 @@ impl<'a> Link<'a> {
         })
     }
 
-    /// `now` is in seconds since 1970.
+    /// Checks the validity period at `now`, in seconds since 1970.
     pub(super) fn check_validity(&self, now: i64, is_leaf: bool) -> Result<(), Refusal> {
         if is_leaf && now > self.summary.not_after {
             return Err(Refusal::Expired(self.summary.not_after));
@@ -139,7 +140,7 @@ impl<'a> Link<'a> {
         self.summary.check_validity(now).map_err(Refusal::Because)
     }
 
-    /// Refuses extensions that restrict it in a way that cannot be honoured.
+    /// Refuses a certificate with an unsupported critical extension or a malformed known one.
     pub(super) fn check_extensions(&self) -> Result<(), Refusal> {
         for it in self.x509.extensions() {
             let is_processed = matches!(it.oid.as_bytes(), [0x55, 0x1d, id] if PROCESSED.contains(id));

@@ -7,7 +7,8 @@ const SYNTAX: &str = "expected DEFAULT or RULE:pattern/replacement/[LU], separat
 #[derive(Debug)]
 enum Rule {
     Default,
-    /// Kafka starts with an invalid replacement, and refuses the subjects that match its pattern.
+    /// A replacement rule. As in Kafka, an invalid replacement does not prevent startup, but the subjects
+    /// that match its pattern are refused.
     Replace {
         pattern: Box<Pattern>,
         replacement: Result<Replacement, String>,
@@ -20,7 +21,7 @@ enum Rule {
 pub(super) struct Rules(Vec<Rule>);
 
 impl Rules {
-    /// Input is untrusted.
+    /// Parses the value of `ssl.principal.mapping.rules`. Input is untrusted.
     pub(super) fn parse(mut text: &str) -> Result<Self, String> {
         let mut rules = Vec::new();
         loop {
@@ -49,7 +50,8 @@ impl Rules {
         }
     }
 
-    /// `None` if no rule matches. After an error no later rule is tried: it could give a name that Kafka does not.
+    /// Maps a subject to a user name; `None` if no rule matches. After an error no later rule is tried: it
+    /// could give a name that Kafka does not.
     pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, String> {
         for rule in &self.0 {
             let Rule::Replace { pattern, replacement, case } = rule else {
@@ -67,7 +69,7 @@ impl Rules {
         Ok(None)
     }
 
-    /// Why some rules can give no name.
+    /// The errors of the rules whose replacement is invalid.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &String> {
         self.0.iter().filter_map(|rule| match rule {
             Rule::Default => None,

@@ -21,9 +21,11 @@ const PRINTABLE_STRING: u8 = 0x13;
 const EMAIL_ADDRESS_OID: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x09\x01";
 const UID_OID: &[u8] = b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x01";
 const DC_OID: &[u8] = b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x19";
-/// Comparing two sets of attributes takes quadratic time.
+/// The maximum number of attributes in one part of a name, because comparing two sets of them takes quadratic
+/// time.
 const MAX_ATTRIBUTES_PER_PART: usize = 8;
-/// A peer's name is compared with each of the trust store, so longer text must be identical.
+/// The longest text that is normalized for comparison. Longer text must be identical, because a peer's name
+/// is compared with every name in the trust store.
 const MAX_TEXT_BYTES: usize = 256;
 /// The comparisons of a name with a constraint that one handshake may cost.
 const MAX_COMPARISONS: usize = 250_000;
@@ -54,13 +56,14 @@ fn is_same_part(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
     }
 }
 
-/// The type and the value.
+/// Splits an attribute into its type and its value.
 fn attribute(attribute: Value<'_>) -> Option<(&[u8], Value<'_>)> {
     let mut fields = Values(attribute.content);
     Some((fields.next()?.content, fields.next()?))
 }
 
-/// Case and repeated spaces do not count in the text of an attribute that has a keyword in RFC 2253.
+/// Whether two attributes are equal. Case and repeated spaces are ignored in the text of an attribute that
+/// has a keyword in RFC 2253.
 fn is_same_attribute(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
     fn words(text: &[u8]) -> impl Iterator<Item = u8> {
         let words = text.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
@@ -85,7 +88,7 @@ fn is_same_attribute(a: Value<'_>, b: Value<'_>, in_doubt: bool) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Names<'a> {
     pub(super) subject: Value<'a>,
-    /// `None` without the extension subjectAltName.
+    /// The alternative names; `None` without the extension subjectAltName.
     pub(super) alternatives: Option<Values<'a>>,
     pub(super) common_name: Option<&'a str>,
 }
@@ -101,7 +104,7 @@ impl<'a> Names<'a> {
         self.alternatives_of(DNS).chain(fallback.map(str::as_bytes))
     }
 
-    /// The error lists the names that the certificate is valid for.
+    /// Checks that the certificate is valid for `host`. The error lists the names that it is valid for.
     pub(super) fn check_host(&self, host: &ServerName<'_>) -> Result<(), Vec<String>> {
         let is_valid = match host {
             ServerName::DnsName(host) => {
@@ -120,9 +123,10 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Checks them against the value of a nameConstraints extension. With `is_implied`, the subject's common name and
-    /// email addresses stand for the alternative names that are missing. The error completes a sentence about the certificate.
-    /// Each pair of a name and a constraint is added to `comparisons`, the count of a handshake.
+    /// Checks these names against the value of a nameConstraints extension. With `is_implied`, the subject's
+    /// common name and email addresses stand for the alternative names that are missing. The error completes
+    /// a sentence about the certificate. Each pair of a name and a constraint is added to `comparisons`, the
+    /// count of a handshake.
     pub(super) fn check_constraints(
         &self,
         constraints: &[u8],
@@ -230,7 +234,8 @@ fn may_match(name: &[u8], base: &[u8]) -> bool {
         && pairs.all(|(label, other)| label.contains(&b'*') || label.eq_ignore_ascii_case(other))
 }
 
-/// One wildcard is allowed, in the first of at least three labels.
+/// Whether a certificate's name matches `host`. One wildcard is allowed, in the first of at least three
+/// labels.
 fn matches_host(name: &[u8], host: &[u8]) -> bool {
     let Some(star) = name.iter().position(|byte| *byte == b'*') else {
         return name.eq_ignore_ascii_case(host);

@@ -12,7 +12,7 @@ use super::{policies, signatures};
 
 /// The JDK's limit for a path that it has to search for.
 const MAX_SEARCHED_INTERMEDIATES: usize = 5;
-/// The candidates for an issuer and the signatures that one chain may cost.
+/// The maximum number of issuer candidates and signature checks that one chain may cost.
 const MAX_STEPS: usize = 40;
 
 /// Validates a chain whose first certificate is not itself trusted. `now` is in seconds since 1970.
@@ -32,7 +32,8 @@ pub(super) fn validate(trust: &Trust, chain: &[Outline<'_>], role: Role, now: i6
     }
 }
 
-/// If the chain leads to the trust store in the order it was sent, the JDK tries no other path.
+/// The path to the trust store in the order in which the chain was sent, if there is one. The JDK then tries
+/// no other path.
 fn ordered_path<'a, 'b>(trust: &Trust, chain: &'a [Outline<'b>]) -> Option<&'a [Outline<'b>]> {
     for (index, (below, above)) in chain.iter().zip(chain.iter().skip(1)).enumerate() {
         if !is_same(below.issuer, above.subject) {
@@ -51,7 +52,7 @@ struct Search<'a> {
     now: i64,
     is_searched: bool,
     steps: usize,
-    /// Of names with name constraints.
+    /// The number of comparisons of names with name constraints so far.
     comparisons: usize,
     /// The first reason that is more specific than an unknown issuer.
     refusal: Refusal,
@@ -139,7 +140,7 @@ impl Search<'_> {
     }
 }
 
-/// The JDK does not apply a trusted authority's own limit.
+/// Checks the path length constraints. Like the JDK, it does not apply a trusted authority's own limit.
 fn check_lengths(intermediates: &[Link<'_>]) -> Result<(), Refusal> {
     for (index, it) in intermediates.iter().enumerate() {
         let below = intermediates[index + 1..].iter().filter(|it| !it.is_self_issued()).count();

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use super::error::Refusal;
 use super::link::{Link, extension, id};
 
-/// 2.5.29.32.0
+/// The object identifier of anyPolicy, 2.5.29.32.0.
 const ANY_POLICY: &[u8] = b"\x55\x1d\x20\x00";
 
-/// `path` begins below the trusted authority and ends with the peer's certificate.
+/// Checks the policies of `path`, which begins below the trusted authority and ends with the peer's
+/// certificate.
 pub(super) fn check(path: &[Link<'_>]) -> Result<(), Refusal> {
     let mut expected = BTreeSet::from([ANY_POLICY]);
     // The certificates that may follow before a policy is required, mappings are ignored, and anyPolicy is ignored.
@@ -56,7 +57,7 @@ pub(super) fn check(path: &[Link<'_>]) -> Result<(), Refusal> {
             until_required = until_required.min(limits.require_explicit_policy.unwrap_or(u32::MAX));
             until_unmapped = until_unmapped.min(limits.inhibit_policy_mapping.unwrap_or(u32::MAX));
         }
-        // The JDK ignores this one unless it is critical, as the RFC says it must be.
+        // The JDK ignores inhibitAnyPolicy unless it is critical, as the RFC says it must be.
         if let Some(limit) = extension!(link, InhibitAnyPolicy)
             && link.find(id::INHIBIT_ANY_POLICY).is_some_and(|it| it.critical)
         {

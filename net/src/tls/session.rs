@@ -20,19 +20,20 @@ use super::engine::{Engine, PLAINTEXT_BYTES, RECORD_BYTES, record_bytes, whole_r
 use super::error::{TlsError, explain};
 use crate::transport::Transport;
 
-/// An idle session: rustls's state and keys. The peer's certificates are charged in addition.
+/// The memory of an idle session: rustls's state and keys. The peer's certificates are charged in addition.
 pub const SESSION_BYTES: u64 = 5 * 1024;
-/// One incoming record in up to two allocations.
+/// The memory of one incoming record, in up to two allocations.
 const INCOMING_BYTES: u64 = 24 * 1024;
 /// The most plaintext in one send.
 const SEND_BYTES: usize = 8 * PLAINTEXT_BYTES;
 /// Plaintext begins here in the window. Its records are written from the window's start, and never catch up with it.
 const PLAINTEXT_START: usize = PLAINTEXT_BYTES + 1024;
-/// A window; each thread uses at most one at a time.
+/// The size of the buffer in which records are encrypted and decrypted. Each thread uses at most one at a
+/// time.
 pub const TLS_WINDOW_BYTES: usize = PLAINTEXT_START + SEND_BYTES;
 /// A send up to this size does not ask the socket for its free space first.
 const SMALL_SEND_BYTES: usize = 4096;
-/// Reads of the socket in one call, so that records without plaintext cannot occupy a thread.
+/// The maximum number of socket reads in one call, so that records without plaintext cannot occupy a thread.
 const MAX_READS: usize = 16;
 
 /// The memory that sessions share.
@@ -50,7 +51,7 @@ impl TlsMemory {
         TlsMemory { sessions, buffers, windows: ChunkPool::of(TLS_WINDOW_BYTES) }
     }
 
-    /// Other budgets, with the same windows.
+    /// Returns a copy that leases from other budgets and shares the same pool of windows.
     #[must_use]
     pub fn with_budgets(&self, sessions: Budget, buffers: Budget) -> Self {
         TlsMemory { sessions, buffers, windows: self.windows.clone() }
@@ -76,17 +77,17 @@ struct State {
     engine: Box<Engine>,
     /// Received bytes that rustls has not consumed: fragments of a handshake message, then a partial record.
     partial: Vec<u8>,
-    /// Where that record begins in `partial`.
+    /// Where the partial record begins in `partial`.
     boundary: usize,
     /// Plaintext that the last read had no capacity for, from `taken` on.
     decrypted: Vec<u8>,
     taken: usize,
     incoming: Option<Lease>,
-    /// The wait for `incoming`.
+    /// The pending lease request for `incoming`, while memory is short.
     starved: Option<LeaseFuture>,
     /// Records that the socket has not taken.
     unsent: Vec<u8>,
-    /// The plaintext bytes in them, which are reported as sent when they have left.
+    /// The plaintext bytes in `unsent`, which are reported as sent once the socket has taken those records.
     accepted: usize,
     outgoing: Option<Lease>,
     /// While a buffer is held: when it last made a record's worth of progress, and the bytes since.
@@ -103,7 +104,7 @@ struct Destination<'a, 'b> {
 }
 
 impl Destination<'_, '_> {
-    /// Returns how much of `bytes` it took.
+    /// Copies as much of `bytes` as fits, and returns how many bytes that was.
     fn put(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.capacity);
         let mut rest = &bytes[..count];
@@ -176,7 +177,7 @@ impl Session {
         }
     }
 
-    /// For how long it has held a buffer without progress.
+    /// How long the session has held a buffer without progress.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
         self.state.try_lock()?.progress.map(|(since, _)| since.elapsed())
     }
@@ -359,7 +360,8 @@ impl State {
 
     /// Decrypts the complete records of `input`, which begins with the former `partial`, and keeps the rest.
     fn decrypt(&mut self, input: &mut [u8], socket: &Transport, out: &mut Destination<'_, '_>) {
-        // Before rustls sees them: it overwrites headers when it joins fragments.
+        // Find the record boundary before rustls processes the input, because it overwrites headers when it
+        // joins fragments.
         let boundary = self.boundary + whole_records(&input[self.boundary..]);
         self.boundary = 0;
         let processed = self.engine.process(input, &mut self.unsent, &mut |plaintext| {
@@ -379,7 +381,7 @@ impl State {
             }
             Err(error) => self.failure = Some(explain(&error)),
         }
-        // An alert. If the socket does not take it now, the next send does.
+        // The output is an alert. If the socket does not take it now, the next send flushes it.
         if self.accepted == 0 {
             let _ = self.flush(socket);
         }

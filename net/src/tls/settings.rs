@@ -47,7 +47,7 @@ impl TlsSettings {
     ];
     /// The file of certificate revocation lists. Kafka has no such property; the name is librdkafka's.
     pub const CRL_LOCATION: &str = "ssl.crl.location";
-    /// Those that only a client has; all but the first are librdkafka's.
+    /// The properties that only a client has; all but the first are librdkafka's.
     const CLIENT_PROPERTIES: [&str; 4] = [
         "ssl.endpoint.identification.algorithm",
         "enable.ssl.certificate.verification",

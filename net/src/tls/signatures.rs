@@ -130,7 +130,8 @@ pub(super) fn verify(key: PublicKey<'_>, signed: &Signed<'_>) -> bool {
         .is_some_and(|it| it.verify_signature(key.bits, signed.body.encoded, signed.signature).is_ok())
 }
 
-/// The error completes a sentence about a certificate or a CRL.
+/// Checks that the signature algorithm is supported. The error completes a sentence about a certificate or a
+/// CRL.
 pub(super) fn check_algorithm(signed: &Signed<'_>) -> Result<(), String> {
     if ALL.iter().any(|it| *it.signature_alg_id() == *signed.algorithm) {
         return Ok(());
@@ -141,7 +142,7 @@ pub(super) fn check_algorithm(signed: &Signed<'_>) -> Result<(), String> {
     ))
 }
 
-/// The error completes a sentence about a certificate.
+/// Checks that the key's type and size are supported. The error completes a sentence about a certificate.
 pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), String> {
     let kind = if *key.algorithm == *alg_id::RSA_ENCRYPTION {
         let modulus = Values::of_sequence(key.bits).and_then(|mut it| it.tagged(INTEGER));
@@ -159,7 +160,7 @@ pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), String> {
 }
 
 fn name_of(algorithm: &[u8]) -> String {
-    // A longer identifier is no algorithm's, and would fill the log.
+    // No algorithm has a longer identifier, and printing one would fill the log.
     let oid = Oid::from_der(algorithm).ok().filter(|(_, oid)| oid.as_bytes().len() <= 32);
     let oid = oid.map_or_else(|| "?".to_owned(), |(_, oid)| oid.to_id_string());
     let known = NAMES.iter().find(|(known, _)| *known == oid);

@@ -15,7 +15,8 @@ use super::der::{SEQUENCE, Values};
 use super::error::TlsConfigError;
 use super::settings::TlsSettings;
 
-/// Several times a bundle of all public authorities; the limit stops a wrong path.
+/// The maximum size of a store, several times that of a bundle of all public authorities. It guards against a
+/// wrong path.
 const MAX_STORE_BYTES: u64 = 1 << 20;
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// What the JDK puts between the password and the content in the checksum of a JKS store.
@@ -84,7 +85,7 @@ pub(super) fn crls(settings: &TlsSettings) -> Result<Option<Crls>, TlsConfigErro
     crl_file(&bytes).map(Some).map_err(|reason| settings.error(property, reason))
 }
 
-/// Any number of lists, either as PEM or as DER.
+/// Parses any number of revocation lists, as PEM or as DER.
 pub(super) fn crl_file(bytes: &[u8]) -> Result<Crls, String> {
     Crls::parse(match bytes {
         [SEQUENCE, 0x80..=0x84, ..] => {
@@ -168,7 +169,8 @@ pub(super) fn key_store(
     }
 }
 
-/// As in Java, a key's entry makes its own certificate trusted, but not the rest of its chain.
+/// Parses a trust store. As in Java, a key's entry makes its own certificate trusted, but not the rest of its
+/// chain.
 pub(super) fn trust_store(bytes: &[u8], password: Option<&str>) -> Result<Certificates, String> {
     const PASSWORD: &str = "ssl.truststore.password";
     match format_of(bytes)? {
@@ -207,7 +209,7 @@ fn pkcs12_error(error: &p12_keystore::error::Error, password: &str) -> String {
     }
 }
 
-/// Without a password the store's integrity is not checked, as in Java.
+/// Parses a JKS store. Without a password its integrity is not checked, as in Java.
 fn jks(bytes: &[u8], password: Option<&str>, property: &str) -> Result<jks::KeyStore, String> {
     check_jks_lengths(bytes).ok_or("it is a truncated or corrupt JKS store")?;
     // The crate's own check of the store knows only passwords in ISO 8859-1.

@@ -14,17 +14,18 @@ use super::link::{Link, Role};
 use super::stores::Certificates;
 use super::{names, path, signatures};
 
-/// The JDK's limit. A session keeps its peer's chain.
+/// The longest accepted chain, as in the JDK. It bounds memory, because a session keeps its peer's chain.
 const MAX_CHAIN_LENGTH: usize = 10;
-/// Java clients refuse a larger list of authorities; without a list they offer any certificate.
+/// The maximum size of the list of authorities sent to clients. Java clients refuse a larger one; without a
+/// list they offer any certificate.
 const MAX_HINT_BYTES: usize = 24 * 1024;
-/// A bundle of public authorities would fill the log.
+/// The maximum number of warnings, because a bundle of public authorities would fill the log.
 const MAX_WARNINGS: usize = 10;
 
 #[derive(Debug)]
 struct Entry {
     der: CertificateDer<'static>,
-    /// Where its subject is in `der`.
+    /// The byte range of the certificate's subject in `der`.
     subject: Range<usize>,
 }
 

@@ -69,7 +69,7 @@ fn check_configuration_file() -> Result<(), String> {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Context,
-    /// The server's last context token is on its way.
+    /// The server has sent its last context token and waits for the client to confirm it.
     Confirmation,
     Layer,
 }
@@ -131,7 +131,7 @@ pub(super) struct Initiator {
 }
 
 impl Initiator {
-    /// The client and its first message.
+    /// Begins an exchange with `host`, and returns the client and its first message.
     pub(super) fn start(&self, host: &str) -> Result<(Client, Vec<u8>), String> {
         check_configuration_file()?;
         let mut context = Context::initiator(self, host)?;

@@ -6,7 +6,7 @@ use crate::java::{self, Pattern, Replacement};
 
 const GRAMMAR: &str = r"^RULE:\[([0-9]):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?$";
 
-/// The rules, of which the first that applies counts.
+/// A list of rules. The first one that applies gives the user name.
 #[derive(Debug)]
 pub struct Rules(Vec<Option<Rule>>);
 
@@ -80,7 +80,7 @@ impl Rule {
         Ok(Self { components, format: format.to_owned(), filter, substitution, case })
     }
 
-    /// `parts` is the realm followed by the components.
+    /// Applies the rule to `parts`, the principal's realm followed by its components.
     fn apply(&self, parts: &[&str]) -> Result<Option<String>, &'static str> {
         let Some(mut name) = expand(&self.format, parts).filter(|_| parts.len() == self.components + 1)
         else {

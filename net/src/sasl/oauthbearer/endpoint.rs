@@ -38,7 +38,7 @@ enum Place {
 #[derive(Clone)]
 enum Tls {
     Loaded(Arc<rustls::ClientConfig>),
-    /// With CRLs, which expire and are replaced.
+    /// Settings that are loaded for each request, because they have CRLs, which expire and are replaced.
     PerRequest(Arc<TlsSettings>),
 }
 
@@ -51,7 +51,8 @@ pub(in crate::sasl) struct Failure {
 }
 
 impl Endpoint {
-    /// For a broker's endpoint that was created with `module`: see [`TlsSettings::check_jvm_revocation`].
+    /// Checks the revocation settings of a broker's endpoint that was created with `module`. See
+    /// [`TlsSettings::check_jvm_revocation`].
     pub fn check_jvm_revocation(&self, module: Option<&Module>) -> Result<(), String> {
         if !matches!(&self.place, Place::Http(uri, _) if uri.scheme_str() == Some("https")) {
             return Ok(());
@@ -137,7 +138,7 @@ fn settings_of(module: &Module) -> Result<TlsSettings, String> {
     Ok(settings)
 }
 
-/// `None` without such options.
+/// The TLS configuration from the `ssl.*` options of `module`; `None` if it has none.
 fn tls_of(module: &Module) -> Result<Option<Tls>, String> {
     let settings = settings_of(module)?;
     let tls = settings.first().map(|_| ClientTls::load(&settings)).transpose();

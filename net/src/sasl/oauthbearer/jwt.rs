@@ -21,9 +21,9 @@ fn json_bytes(encoded_bytes: usize) -> usize {
 /// Why a token is not accepted.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Invalid {
-    /// The key set lacks its key; a newer set may have it.
+    /// The key set lacks the token's key; a newer set may have it.
     UnknownKey,
-    /// For any other reason.
+    /// The token is refused for any other reason.
     Refused(Refusal),
 }
 
@@ -32,7 +32,7 @@ pub enum Invalid {
 pub struct Validator {
     /// The claim that names the user.
     pub subject_claim: String,
-    /// One of these must be in `aud`, unless there are none.
+    /// The accepted audiences. Unless the list is empty, the token's `aud` must contain one of them.
     pub audiences: Vec<String>,
     /// The required `iss`.
     pub issuer: Option<String>,
@@ -40,7 +40,7 @@ pub struct Validator {
     pub clock_skew_ms: i64,
     /// The claim that lists scopes.
     pub scope_claim: String,
-    /// All of these must be among the scopes.
+    /// The scopes that the token must all have.
     pub required_scopes: Vec<String>,
 }
 
@@ -167,7 +167,8 @@ fn time_ms(claims: &Map<String, Value>, name: &str) -> Option<i64> {
     Some((claims.get(name)?.as_f64()? * 1000.0).round() as i64)
 }
 
-/// Kafka's rule for a signed token. A claim that is neither a string nor a list counts as no scopes.
+/// Checks the scopes of a signed token by Kafka's rule. A claim that is neither a string nor a list counts as
+/// no scopes.
 fn has_valid_scopes(claims: &Map<String, Value>, name: &str) -> bool {
     let is_mixed =
         claims.get(name).and_then(Value::as_array).is_some_and(|all| !all.iter().all(Value::is_string));

@@ -23,7 +23,7 @@ pub struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Parses it. Extensions are ignored, as Kafka's validators do. Input is untrusted.
+    /// Parses a client's first message. Extensions are ignored, as Kafka's validators do. Input is untrusted.
     pub fn parse(message: &'a [u8]) -> Result<Self, Refusal> {
         let parse = || {
             let (id, pairs) = std::str::from_utf8(message).ok()?.strip_prefix("n,")?.split_once(",\x01")?;

@@ -16,9 +16,9 @@ const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 #[derive(Debug)]
 pub(in crate::sasl) enum TokenSource {
-    /// Read for every login, so that another process can replace it.
+    /// A token file, which is read for every login so that another process can replace it.
     File(Endpoint),
-    /// `cached` is the last token and when to replace it.
+    /// The client credentials grant. `cached` holds the last token and the time to replace it.
     Grant {
         endpoint: Endpoint,
         authorization: Secret,
