@@ -5,7 +5,7 @@ use std::sync::Arc;
 /// `host:port`, with an IPv6 host in brackets.
 pub type Address = Arc<str>;
 
-/// Escapes `host`, which may come from a peer.
+/// Formats `host:port`. The host is escaped, because it may come from a peer.
 pub fn address_of(host: &str, port: i32) -> Address {
     let host = host.escape_debug();
     if host.clone().any(|c| c == ':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }.into()

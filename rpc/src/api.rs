@@ -11,7 +11,7 @@ const NO_VERSIONS: RangeInclusive<i16> = RangeInclusive::new(0, -1);
 pub trait Request: Sync {
     /// The decoded response.
     type Response: Send;
-    /// The API.
+    /// The API key.
     const KEY: ApiKey;
     /// The versions that a client sends; empty if it does not call the API.
     const CLIENT_VERSIONS: RangeInclusive<i16> = NO_VERSIONS;
@@ -48,7 +48,8 @@ impl<R: Request> Request for &R {
     }
 }
 
-/// A row that a broker sends to the active controller ends with the error code that can be `NOT_CONTROLLER`.
+/// Implements the request trait for each row. A row for a request to the active controller ends with a
+/// closure that extracts the error code that can be `NOT_CONTROLLER`.
 macro_rules! apis {
     ($($request:ident $response:ident $(client($client:expr))? $(broker($broker:expr))? $(|$it:ident| $code:expr)?;)*) => {$(
         impl Request for $request {

@@ -98,7 +98,8 @@ impl Connection {
         let version = self.writer.version::<R>()?;
         let sent = self.writer.send(&build(version), version).await?;
         self.reader.receive::<R>(sent).await.map_err(|error| match error {
-            // The first request after ApiVersions.
+            // This was the first request after ApiVersions, which is where a SASL listener disconnects an
+            // unauthenticated client.
             Error::Connection { address, cause }
                 if sent.correlation_id == 2 && is_hangup(&cause) && R::KEY == ApiKey::Metadata =>
             {
@@ -135,7 +136,8 @@ async fn handshake(tls: &ClientTls, address: &Address, receiver: &Receiver) -> R
     })
 }
 
-/// For an error before the first response: another attempt would be rejected too.
+/// Makes a TLS rejection before the first response non-retriable, because another attempt would be rejected
+/// too.
 fn final_if_rejected(error: Error) -> Error {
     let Error::Connection { address, cause } = &error else { return error };
     match cause.get_ref().and_then(|cause| cause.downcast_ref()) {

@@ -9,7 +9,7 @@ use crate::Address;
 /// The result of a step on a connection.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// After any of these, drop the connection.
+/// Why a step on a connection failed. After any of these errors, drop the connection.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each message names its fields")]

@@ -10,9 +10,10 @@ use weir_protocol::messages::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeR
 use crate::address::host_of;
 use crate::{Connection, Error, Result};
 
-/// The part of a session after which it is renewed. It is above the part after which a token is replaced.
+/// The fraction of a session's lifetime after which it is renewed. It exceeds the fraction after which a
+/// token is replaced.
 const RENEW_AFTER: f64 = 0.85;
-/// About 30 years, which an [`Instant`] can hold.
+/// The longest session lifetime: about 30 years, which an [`Instant`] can hold.
 const MAX_SESSION: Duration = Duration::from_secs(1 << 30);
 
 impl Connection {

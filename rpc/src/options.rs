@@ -9,11 +9,11 @@ use weir_net::{SocketBuffers, WINDOW_BYTES};
 /// Read windows that connections share. A connection that gets none reads through 1 KiB of its own.
 const WINDOWS: usize = 8;
 
-/// Connections that are opened with the same options share their memory.
+/// The settings of a connection. Connections that are opened with the same options share their memory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// `None` for plaintext.
+    /// The TLS configuration; `None` for plaintext.
     pub tls: Option<ClientTls>,
     /// Whether TCP keepalive probes are sent. Default: true.
     pub keepalive: bool,
@@ -30,15 +30,16 @@ pub struct Options {
 }
 
 impl Options {
-    /// With budgets of their own. Responses are received and decoded within `response_memory_bytes`.
+    /// Creates options with their own memory budgets. Responses are received and decoded within
+    /// `response_memory_bytes`.
     pub fn new(client_id: &str, response_memory_bytes: usize) -> Self {
         let windows = Budget::root("windows", (WINDOWS * WINDOW_BYTES) as u64);
         let responses = Budget::root("control", response_memory_bytes as u64);
         Self::with_budgets(client_id, windows, ChunkPool::of(WINDOW_BYTES), responses)
     }
 
-    /// Read windows are `chunks`, leased from `windows`. The limit of `responses` applies to every response except a
-    /// streamed Fetch response.
+    /// Creates options with the caller's budgets. Read windows are `chunks`, leased from `windows`. The limit
+    /// of `responses` applies to every response except a streamed Fetch response.
     pub fn with_budgets(client_id: &str, windows: Budget, chunks: ChunkPool, responses: Budget) -> Self {
         Self {
             tls: None,

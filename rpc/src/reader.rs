@@ -102,7 +102,7 @@ impl ResponseReader {
         matches!(Frame::new(&mut self.receiver, 1).read_arrived(&mut [0]), Ok(0))
     }
 
-    /// Names the peer in an error of a [`ResponseReader::body`].
+    /// Converts an error from reading a [`ResponseReader::body`] into one that names the peer.
     pub fn error(&self, error: FrameError) -> Error {
         match error {
             FrameError::Receive(ReceiveError::Io(cause)) => Error::connection(&self.address, cause),

@@ -144,7 +144,7 @@ impl RequestWriter {
             .map_err(|cause| Error::connection(&self.address, cause))
     }
 
-    /// Writes a frame that lies in several buffers.
+    /// Writes a frame that is split across several buffers.
     pub async fn write_vectored(&self, parts: &mut [io::IoSlice<'_>]) -> Result<()> {
         self.transport.send_vectored(parts).await.map_err(|cause| Error::connection(&self.address, cause))
     }

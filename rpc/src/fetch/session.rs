@@ -6,9 +6,9 @@ use weir_protocol::messages::ErrorCode;
 #[derive(Debug, Default, Clone, Copy)]
 #[non_exhaustive]
 pub struct SessionEpoch {
-    /// 0 for none.
+    /// The fetch session's id; 0 if there is no session.
     pub id: i32,
-    /// 0 asks for a new session.
+    /// The epoch of the next request; 0 requests a new session.
     pub epoch: i32,
 }
 
@@ -31,7 +31,8 @@ impl SessionEpoch {
         ErrorCode::NONE
     }
 
-    /// The broker's state is unknown. The next request is a full one, which also closes the old session.
+    /// Restarts the session when the broker's state is unknown. The next request is a full one, which also
+    /// closes the old session.
     pub fn restart(&mut self) {
         self.epoch = 0;
     }

@@ -16,7 +16,7 @@ pub struct ResponseStream {
     pub throttle_time_ms: i32,
     /// An error of the whole request or its session.
     pub error: ErrorCode,
-    /// 0 if the broker keeps no session.
+    /// The fetch session's id; 0 if the broker keeps no session.
     pub session_id: i32,
     /// The current partition's topic, up to version 12.
     pub topic: Option<Arc<str>>,
@@ -29,29 +29,29 @@ pub struct ResponseStream {
     version: i16,
     is_flexible: bool,
     topics_left: usize,
-    /// `None` before the first topic.
+    /// The partitions left in the current topic; `None` before the first topic.
     partitions_left: Option<usize>,
     /// Bytes of the frame after the current partition's records.
     after_records: usize,
 }
 
-/// What precedes a partition's records.
+/// The fields that precede a partition's records in a Fetch response.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PartitionHeader {
-    /// Its number in the topic.
+    /// The partition index.
     pub index: i32,
-    /// Its error.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// -1 if unknown.
+    /// The high watermark; -1 if unknown.
     pub high_watermark: i64,
-    /// -1 if unknown.
+    /// The last stable offset; -1 if unknown.
     pub last_stable_offset: i64,
-    /// -1 if unknown.
+    /// The log start offset; -1 if unknown.
     pub log_start_offset: i64,
     /// First offsets and producer ids of aborted transactions; `None` if there are more than were asked for.
     pub aborted: Option<Vec<(i64, i64)>>,
-    /// -1 for none.
+    /// The replica that the consumer should fetch from (KIP-392); -1 for none.
     pub preferred_replica: i32,
     /// The size of the records, which come next in the frame. The last batch may be partial.
     pub records_bytes: usize,

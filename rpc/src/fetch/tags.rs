@@ -2,7 +2,7 @@
 
 use weir_net::{Frame, FrameError};
 
-/// What follows a partition's records, from version 12.
+/// The tagged fields that follow a partition's records, from version 12.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionTags {
@@ -38,7 +38,7 @@ impl PartitionTags {
     }
 }
 
-/// `None` for the default of these fields.
+/// The pair of values, or `None` if both have their default of -1.
 fn known<A: Copy + Into<i64>, B: Copy + Into<i64>>(first: A, second: B) -> Option<(A, B)> {
     ((first.into(), second.into()) != (-1, -1)).then_some((first, second))
 }

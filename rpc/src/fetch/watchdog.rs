@@ -24,12 +24,12 @@ impl Drop for Stopped<'_> {
 }
 
 impl Watchdog {
-    /// Bytes have arrived.
+    /// Records that bytes have arrived, which restarts the timeout.
     pub fn progress(&self) {
         self.has_progress.store(true, Relaxed);
     }
 
-    /// Time does not count until the result is dropped.
+    /// Suspends the timeout until the result is dropped.
     pub fn stop(&self) -> impl Send {
         self.is_stopped.store(true, Relaxed);
         Stopped(self)
