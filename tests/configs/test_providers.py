@@ -80,6 +80,21 @@ def test_a_stored_reference_that_fails_blocks_a_tls_listener(test):
     test.prove("the plan and startup name the reference, and dynamic.config.ignore is the way out")
 
 
+def test_a_stored_retention_that_cannot_be_resolved_refuses_startup(test):
+    name, secrets = "log.retention.ms", test.scratch / "secrets"
+    server = Weir(test)
+    accept(server.wire(), BROKER, "", PROVIDER | references(secrets, {name: -1, "num.io.threads": 8}))
+    server.stop()
+    for file in list(secrets.iterdir()):
+        file.unlink()
+    test.expect_errors("cannot resolve the dynamic config")
+    for said in (run(test, "plan", "--takeover", server.dir / "server.properties", code=3).stdout, server.start_fails()):
+        contains(" ".join(said.split()), f"cannot resolve the dynamic config {name}", "dynamic.config.ignore")
+    server.command += ["--override", f"dynamic.config.ignore={name}"]
+    server.start()
+    test.prove("the default retention never replaces a reference silently; a config without effect does not refuse startup")
+
+
 def test_what_a_request_may_read(test):
     allowed, package = test.scratch / "allowed", DIRECTORY_PROVIDER.rpartition(".")[0]
     inside, outside = (references(it, {PREFIX: CANARY}) for it in (allowed, test.scratch / "other"))

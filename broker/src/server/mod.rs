@@ -30,6 +30,7 @@ mod own_quorum;
 mod pressure;
 mod publisher;
 mod recovery;
+mod references;
 mod release;
 mod source;
 mod standalone;

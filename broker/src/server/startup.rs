@@ -30,7 +30,7 @@ use super::listeners::{HeldListener, bind_listeners, start_http};
 use super::source::{MetadataSource, Registered};
 use super::{
     Server, background, budget, combined, coordinators, cordon, hung_directories, membership, own_quorum,
-    recovery, release, tiering, tls,
+    recovery, references, release, tiering, tls,
 };
 use crate::api::table;
 use crate::broker::{AdvertisedListener, Broker, Role};
@@ -238,6 +238,7 @@ impl Locked {
         let (stored, _) = config.with_dynamic(&configs.broker_default(), &configs.broker(config.node_id()));
         cordon::apply(&self.logs, &stored, source.image());
         let (tls, config) = tls::load(config, &stored, layout, budgets)?;
+        references::check(&stored).map_err(ServerError::Metadata)?;
         let remote = tiering::open(&config, &self.logs, source.image(), budgets, *descriptor_limit).await?;
         self.planned.config = config;
         Ok(Checked { source, identity, remote, tls, locked: self })
@@ -388,6 +389,8 @@ impl Recovered {
             failure,
         });
         broker.follow(&MetadataImage::empty(), &image);
+        // The references were read again, perhaps long after the first check. Retention has not started yet.
+        references::check(&broker.config.load()).map_err(ServerError::Metadata)?;
         if broker.layout().plan.limit > broker.config.load().memory_budget_bytes() {
             // The dynamic value that the broker started with was deleted or lowered meanwhile.
             broker.follow_budget(BrokerConfig::clone(&broker.config.load()));

@@ -180,10 +180,12 @@ impl BrokerConfig {
         self.layers().iter().any(|it| it.provided.iter().next().is_some() || !it.failures.is_empty())
     }
 
-    /// The dynamic configs whose references could not be resolved, each with the reason.
+    /// The dynamic configs whose references could not be resolved, each with the reason. A config of all
+    /// brokers is omitted if this broker has its own value.
     pub fn unresolved_dynamic(&self) -> impl Iterator<Item = (&str, &str)> {
-        let failures = self.layers().into_iter().flat_map(|layer| &layer.failures);
-        failures.map(|(name, reason)| (name.as_str(), reason.as_str()))
+        let [own, all] = self.layers();
+        let inherited = all.failures.iter().filter(move |(name, _)| own.applied(name).is_none());
+        own.failures.iter().chain(inherited).map(|(name, reason)| (name.as_str(), reason.as_str()))
     }
 
     /// Redacts `message`: each static or dynamic value from a config provider is replaced with its reference.

@@ -23,6 +23,8 @@ pub(super) const THROTTLE_RATES: [&str; 3] = [
 /// The listener properties that may be set for all brokers at once.
 const OF_ALL_LISTENERS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
+/// A previous value of up to this length is kept even if other references have used up their common limit.
+const ALWAYS_KEPT_BYTES: usize = 256;
 /// The prefixes of key store and trust store properties, which are dynamic only with a listener prefix.
 const OF_STORES: [&str; 3] = ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"];
 
@@ -112,7 +114,12 @@ impl Layer {
             } else if !name.starts_with("listener.name.")
                 && let Err(error) = parse(Release::Kafka3_9, name, text)
             {
-                layer.skip(name, error.to_string(), notes);
+                if found.is_empty() {
+                    layer.skip(name, error.to_string(), notes);
+                } else {
+                    let reason = format!("{PROVIDERS} does not declare its provider: {error}");
+                    layer.keep(name, reason, previous, &context.resolver, notes);
+                }
             }
         }
         layer
@@ -145,7 +152,10 @@ impl Layer {
         resolver: &Resolver<'_>,
         notes: &mut Vec<Note>,
     ) {
-        match previous.applied(name).filter(|text| resolver.admits(text.len())) {
+        match previous
+            .applied(name)
+            .filter(|text| resolver.admits(text.len()) || text.len() <= ALWAYS_KEPT_BYTES)
+        {
             Some(text) => {
                 self.provided.insert(name, text, Origin::Override);
                 self.provided.copy_from(&previous.provided, name);

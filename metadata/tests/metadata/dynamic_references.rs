@@ -59,6 +59,17 @@ fn a_reference_that_fails_keeps_the_value_in_effect() {
         config = next;
         vault.0.lock().unwrap().clear();
     }
+    // The provider is no longer declared.
+    let undeclared = map(&[("log.retention.ms", "${v:ms}")]);
+    let (next, _) = config.with_dynamic(&undeclared, &none);
+    assert_eq!((next.topic_defaults().retention_ms, next.unresolved_dynamic().count()), (-1, 1));
+    let (next, _) = config.with_dynamic(&configs, &map(&[("log.retention.ms", "7")]));
+    assert_eq!(next.unresolved_dynamic().count(), 0);
+    // Another reference uses up the limit on provided bytes.
+    vault.put("all", &"x".repeat(1 << 20));
+    let crowded =
+        configs.update("errors.deadletterqueue.topic.name.prefix".to_owned(), "${v:all}".to_owned());
+    assert_eq!(config.with_dynamic(&crowded, &none).0.topic_defaults().retention_ms, -1);
     vault.put("ms", "5");
     assert_eq!(config.with_dynamic(&configs, &none).0.topic_defaults().retention_ms, 5);
 }

@@ -26,7 +26,7 @@ use weir_storage::log_dir::META_PROPERTIES;
 
 pub use self::plugin::{decline_plugin, try_plugin};
 pub use self::sizing::Budget;
-use super::{children, config, plan_of, release, tiering};
+use super::{children, config, plan_of, references, release, tiering};
 use crate::cluster::member::check_features;
 use crate::cluster::quorum::{self, Inspected};
 use crate::net::peer::Dialer;
@@ -291,6 +291,9 @@ fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report
 fn check_dynamic_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Report) -> BrokerConfig {
     let configs = image.configs();
     let (dynamic, notes) = config.with_dynamic(&configs.broker_default(), &configs.broker(config.node_id()));
+    if let Err(reason) = references::check(&dynamic) {
+        report.block("properties", reason);
+    }
     for note in notes {
         report.warn("properties", format!("a dynamic config is not applied; move it to the file: {note}"));
     }
