@@ -3,19 +3,42 @@
 use std::time::Duration;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, keys};
+use weir_metadata::properties::{BrokerConfig, Origin, keys};
 use weir_net::Principal;
+use weir_net::sasl::Secret;
 use weir_net::sasl::delegation::TokenKey;
 
 use crate::cluster::quorum::ControllerHandle;
 use crate::runtime::now_ms;
 
+/// The bytes 0x80 to 0x9F in Windows-1252.
+const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
 /// The key for delegation tokens, or `None` if they are disabled.
 pub(crate) fn key(config: &BrokerConfig) -> Option<TokenKey> {
-    let secret = config
-        .get(keys::DELEGATION_TOKEN_SECRET_KEY)
-        .or_else(|| config.get(keys::DELEGATION_TOKEN_MASTER_KEY));
-    secret.filter(|it| !it.is_empty()).map(|secret| TokenKey::new(&secret.into()))
+    let (name, secret) = [keys::DELEGATION_TOKEN_SECRET_KEY, keys::DELEGATION_TOKEN_MASTER_KEY]
+        .into_iter()
+        .find_map(|key| Some((key.name, config.get(key)?)))
+        .filter(|(_, secret)| !secret.is_empty())?;
+    let older = older_readings(config, name, &secret);
+    Some(TokenKey::new(&secret.into()).with_older(&older))
+}
+
+/// The keys other than `secret` under which a standalone server of 0.2.0 may have issued tokens. That version did not trim
+/// the property `name`, and read its file as Windows-1252, or as UTF-8 after a byte order mark.
+fn older_readings(config: &BrokerConfig, name: &str, secret: &str) -> Vec<Secret> {
+    let Some(setting) = config.written().get(name).filter(|_| !config.is_cluster_member()) else {
+        return Vec::new();
+    };
+    let mut readings = vec![setting.value.clone()];
+    if matches!(setting.origin, Origin::File(_)) && !config.written().is_provided(name) {
+        let in_1252 = |c: char| (c as usize).checked_sub(0x80).and_then(|it| WINDOWS_1252.chars().nth(it));
+        readings.push(setting.value.chars().map(|c| in_1252(c).unwrap_or(c)).collect());
+        let bytes: Option<Vec<u8>> = setting.value.chars().map(|c| u8::try_from(c).ok()).collect();
+        readings.extend(bytes.and_then(|it| String::from_utf8(it).ok()));
+    }
+    readings.dedup();
+    readings.into_iter().filter(|it| it != secret).map(Secret::from).collect()
 }
 
 /// The owner and the expiration timestamp of a token that is valid now.
@@ -30,5 +53,31 @@ pub(crate) async fn remove_expired(controller: ControllerHandle, interval: Durat
     loop {
         tokio::time::sleep(interval).await;
         while let Ok(Ok(true)) = controller.run(|it| it.remove_expired_tokens(now_ms())).await {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_metadata::properties::PropertySet;
+
+    use super::*;
+
+    #[test]
+    fn tokens_of_0_2_0_are_accepted_and_new_ones_use_kafkas_key() {
+        let hmac = |secret: &str| TokenKey::new(&secret.into()).hmac("id");
+        for (written, kafkas, older) in [
+            ("key\\n", "key", "key\n"),
+            ("\u{dc}", "\u{c3}\u{9c}", "\u{c3}\u{153}"),
+            ("\u{dc}\\n", "\u{c3}\u{9c}", "\u{dc}\n"),
+        ] {
+            let file =
+                PropertySet::parse(format!("delegation.token.secret.key={written}").as_bytes()).unwrap();
+            let key = key(&BrokerConfig::from_properties(&file).unwrap().config).unwrap();
+            assert_eq!(key.hmac("id"), hmac(kafkas));
+            assert_eq!(
+                [kafkas, older, "other"].map(|it| key.is_hmac_of("id", &hmac(it))),
+                [true, true, false]
+            );
+        }
     }
 }

@@ -18,6 +18,8 @@ const CACHED_CREDENTIALS: usize = 64;
 pub struct TokenKey {
     key: hmac::Key,
     derived: Mutex<VecDeque<(String, Hash, Credential)>>,
+    /// Other readings of the same secret, under which tokens may have been issued.
+    older: Vec<TokenKey>,
 }
 
 impl std::fmt::Debug for TokenKey {
@@ -32,7 +34,13 @@ impl TokenKey {
         TokenKey {
             key: hmac::Key::new(hmac::HMAC_SHA512, secret.expose().as_bytes()),
             derived: Mutex::default(),
+            older: Vec::new(),
         }
+    }
+
+    /// Also accepts a token's HMAC under each of `secrets`. [`TokenKey::hmac`] does not use them.
+    pub fn with_older(self, secrets: &[Secret]) -> Self {
+        TokenKey { older: secrets.iter().map(Self::new).collect(), ..self }
     }
 
     /// A token's HMAC.
@@ -43,6 +51,12 @@ impl TokenKey {
     /// Whether `hmac` is the token's HMAC, compared in constant time.
     pub fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
         hmac::verify(&self.key, token_id.as_bytes(), hmac).is_ok()
+            || self.older.iter().any(|key| key.is_hmac_of(token_id, hmac))
+    }
+
+    /// As [`TokenKey::credential`], for each secret of [`TokenKey::with_older`].
+    pub fn older_credentials(&self, token_id: &str, hash: Hash, salt: &[u8]) -> Vec<Credential> {
+        self.older.iter().map(|key| key.credential(token_id, hash, salt)).collect()
     }
 
     /// The SCRAM credential whose password is the token's HMAC in Base64. Unless it is cached, it takes a few milliseconds.
@@ -67,6 +81,29 @@ impl TokenKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sasl::Step;
+    use crate::sasl::scram::{Client, Server, check_verifier};
+
+    #[test]
+    fn a_token_of_an_older_key_logs_in() {
+        let (key, hash) = (TokenKey::new(&"key".into()).with_older(&["key\n".into()]), Hash::Sha256);
+        for (secret, is_valid) in [("key", true), ("key\n", true), ("key ", false)] {
+            let password = BASE64.encode(TokenKey::new(&secret.into()).hmac("id"));
+            let (client, first) = Client::start(hash, "id", password.into(), true, "c".to_owned());
+            let lookup = |_: &str| Some(key.credential("id", hash, b"salt"));
+            let lookup_token = |id: &str, _: &[u8]| Ok(lookup(id));
+            let (server, challenge) =
+                Server::start_with_tokens(hash, &first, "s", &"decoy".into(), |_| None, lookup_token)
+                    .unwrap();
+            let (last, verifier) = client.respond(&challenge).unwrap();
+            match server.with_alternatives(key.older_credentials("id", hash, b"salt")).finish(&last) {
+                Ok(Step::Done(_, Some(response))) if is_valid => {
+                    check_verifier(&verifier, &response).unwrap()
+                }
+                step => assert!(!is_valid && step.is_err(), "{secret:?}"),
+            }
+        }
+    }
 
     #[test]
     fn the_cache_is_bounded_and_returns_what_would_be_derived() {

@@ -113,6 +113,7 @@ pub struct Server {
     name: String,
     /// The user's credential; `None` for an unknown user, whose exchange looks like any other until it fails.
     credential: Option<Credential>,
+    alternatives: Vec<Credential>,
     header: String,
     client_nonce_bytes: usize,
     nonce: String,
@@ -170,12 +171,18 @@ impl Server {
             hash,
             name,
             credential,
+            alternatives: Vec::new(),
             header: BASE64.encode(&message[..message.len() - bare.len()]),
             client_nonce_bytes: client_nonce.len(),
             nonce,
             transcript: [bare, &first].join(","),
         };
         Ok((server, first.into_bytes()))
+    }
+
+    /// Also accepts the passwords of `alternatives`, which have the salt and the iterations of the user's credential.
+    pub fn with_alternatives(self, alternatives: Vec<Credential>) -> Self {
+        Self { alternatives, ..self }
     }
 
     /// Checks a client's final message. Input is untrusted.
@@ -196,12 +203,17 @@ impl Server {
             return Err(refuse("wrong SCRAM nonce"));
         }
         let transcript = [&self.transcript, signed].join(",");
+        let is_proven = |stored_key: &[u8]| {
+            let signature = self.hash.hmac(stored_key, transcript.as_bytes());
+            let matches: bool = self.hash.digest(&xor(&proof, &signature)).ct_eq(stored_key).into();
+            matches && proof.len() == signature.len()
+        };
         let stored_key = self.credential.as_ref().map_or(&[][..], |it| &it.stored_key);
-        let signature = self.hash.hmac(stored_key, transcript.as_bytes());
-        let matches: bool = self.hash.digest(&xor(&proof, &signature)).ct_eq(stored_key).into();
-        let credential = self.credential.as_ref().ok_or_else(|| refuse("unknown user"))?;
-        if !matches || proof.len() != signature.len() {
-            return Err(refuse("wrong password"));
+        let matches = is_proven(stored_key);
+        let mut credential = self.credential.as_ref().ok_or_else(|| refuse("unknown user"))?;
+        if !matches {
+            let alternative = self.alternatives.iter().find(|it| is_proven(&it.stored_key));
+            credential = alternative.ok_or_else(|| refuse("wrong password"))?;
         }
         let verifier = BASE64.encode(self.hash.hmac(&credential.server_key, transcript.as_bytes()));
         Ok(Step::Done(

@@ -64,12 +64,20 @@ impl Exchange {
                 None => {
                     let nonce = scram::random_text().map_err(Refusal::new)?;
                     let lookup = |name: &str| credential(&image(), *hash, name);
+                    let mut older = Vec::new();
                     let lookup_token = |id: &str, salt: &[u8]| {
                         let key = token_key
                             .ok_or_else(|| Refusal::of(id, "delegation.token.secret.key is not set"))?;
                         self.is_with_token = true;
                         let is_known = image().security().tokens().contains_key(id);
-                        Ok(is_known.then(|| block_in_place(|| key.credential(id, *hash, salt))))
+                        if !is_known {
+                            return Ok(None);
+                        }
+                        let (current, others) = block_in_place(|| {
+                            (key.credential(id, *hash, salt), key.older_credentials(id, *hash, salt))
+                        });
+                        older = others;
+                        Ok(Some(current))
                     };
                     let (server, challenge) = scram::Server::start_with_tokens(
                         *hash,
@@ -79,7 +87,7 @@ impl Exchange {
                         lookup,
                         lookup_token,
                     )?;
-                    self.scram = Some(Box::new(server));
+                    self.scram = Some(Box::new(server.with_alternatives(older)));
                     Ok(Step::Challenge(challenge))
                 }
             },
