@@ -12,7 +12,7 @@ use crate::commands::connection::read_text;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Kafka's system property with the classes that dynamic configs may use. Unset, they may use all.
+/// Kafka's system property with the classes that dynamic configs may declare or configure. Unset, all are allowed.
 const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
 
 /// The providers that need no JVM.
@@ -67,6 +67,17 @@ impl ConfigProviders for BuiltIn {
     ) -> Result<Box<dyn ConfigProvider>, String> {
         Ok(Box::new(Provider::new(name, settings, is_dynamic)?))
     }
+
+    fn check_dynamic_class(&self, class: &str) -> Result<(), String> {
+        if let Some(allowed) = weir_net::jvm_property(ALLOWLIST)
+            && !list(&allowed).any(|it| it == class)
+        {
+            return Err(format!(
+                "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Provider {
@@ -84,14 +95,6 @@ impl Provider {
         };
         let class = get("class")
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
-        if is_dynamic
-            && let Some(allowed) = weir_net::jvm_property(ALLOWLIST)
-            && !list(&allowed).any(|it| it == class)
-        {
-            return Err(format!(
-                "{class:?} is not allowed in dynamic configs; add it to the system property {ALLOWLIST}"
-            ));
-        }
         match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
                 // Alone first: an unbalanced parenthesis would escape the anchors.

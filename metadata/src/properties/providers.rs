@@ -1,8 +1,8 @@
 //! The interface to config providers, and the resolution of the references in dynamic configs through it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::RefUnwindSafe;
 
 use super::file::{Origin, PropertySet};
@@ -22,13 +22,21 @@ pub trait ConfigProviders: Send + Sync + RefUnwindSafe {
     /// configs, which clients write.
     ///
     /// # Errors
-    /// The class is unknown or not allowed, or a parameter is wrong.
+    /// The class is unknown, or a parameter is wrong.
     fn open(
         &self,
         name: &str,
         settings: &PropertySet,
         is_dynamic: bool,
     ) -> Result<Box<dyn ConfigProvider>, String>;
+
+    /// Checks the class of a provider whose class or parameters are dynamic configs. By default, all are allowed.
+    ///
+    /// # Errors
+    /// Clients may not configure a provider of this class.
+    fn check_dynamic_class(&self, _class: &str) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// A configured provider. It is dropped once a set of properties is resolved.
@@ -59,6 +67,8 @@ fn class_property(provider: &str) -> String {
 pub(super) struct Resolver<'a> {
     providers: Option<&'a dyn ConfigProviders>,
     settings: PropertySet,
+    /// The names in `settings` that are dynamic configs.
+    dynamic_names: BTreeSet<String>,
     opened: RefCell<BTreeMap<String, Box<dyn ConfigProvider>>>,
     references: Cell<usize>,
     provided_bytes: Cell<usize>,
@@ -75,14 +85,16 @@ impl<'a> Resolver<'a> {
     ) -> Self {
         let written = written.iter().map(|(name, setting)| (name, &setting.value));
         let dynamic = layers.into_iter().flatten().filter(|(name, _)| !ignored.contains(name));
-        let mut settings = PropertySet::new();
-        for (name, value) in written.chain(dynamic.map(|(name, value)| (name.as_str(), value))) {
-            if name.starts_with(PROVIDERS) {
-                settings.insert(name, value, Origin::Override);
-            }
+        let (mut settings, mut dynamic_names) = (PropertySet::new(), BTreeSet::new());
+        for (name, value) in written.filter(|(name, _)| name.starts_with(PROVIDERS)) {
+            settings.insert(name, value, Origin::Override);
+        }
+        for (name, value) in dynamic.filter(|(name, _)| name.starts_with(PROVIDERS)) {
+            settings.insert(name, value, Origin::Override);
+            dynamic_names.insert(name.clone());
         }
         let (opened, references, provided_bytes) = Default::default();
-        Self { providers, settings, opened, references, provided_bytes }
+        Self { providers, settings, dynamic_names, opened, references, provided_bytes }
     }
 
     /// Whether `provider` is declared. A reference to any other name is literal text, as in Kafka.
@@ -103,7 +115,15 @@ impl<'a> Resolver<'a> {
     }
 
     fn open(&self, provider: &str) -> Result<Box<dyn ConfigProvider>, String> {
-        self.providers.ok_or("this server has no config providers")?.open(provider, &self.settings, true)
+        let providers = self.providers.ok_or("this server has no config providers")?;
+        // As in Kafka, a provider that only the file configures may have any class.
+        let prefix = format!("{PROVIDERS}.{provider}.");
+        if self.dynamic_names.range(prefix.clone()..).next().is_some_and(|name| name.starts_with(&prefix))
+            && let Some(class) = self.settings.get(&class_property(provider))
+        {
+            providers.check_dynamic_class(class.value.trim())?;
+        }
+        providers.open(provider, &self.settings, true)
     }
 
     pub(super) fn get(&self, reference: &Reference<'_>) -> Result<String, String> {
