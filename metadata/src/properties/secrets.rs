@@ -100,10 +100,24 @@ impl PropertySet {
                 }
             }
         }
-        // Replace the longest values first.
-        pieces
-            .iter()
-            .fold(message.to_owned(), |message, ((_, piece), reference)| message.replace(piece, reference))
+        // By start, the end and the reference of the longest value. Only `message` is searched, never an inserted reference.
+        let mut found = BTreeMap::new();
+        for ((_, piece), reference) in &pieces {
+            for (start, _) in message.match_indices(piece.as_str()) {
+                found.entry(start).or_insert((start + piece.len(), reference.as_str()));
+            }
+        }
+        let (mut hidden, mut position) = (String::new(), 0);
+        for (start, (end, reference)) in found {
+            // Values that overlap are hidden together, by the reference of the first.
+            if start >= position {
+                hidden.push_str(&message[position..start]);
+                hidden.push_str(reference);
+            }
+            position = position.max(end);
+        }
+        hidden.push_str(&message[position..]);
+        hidden
     }
 
     /// The properties whose values still hold a reference.
@@ -133,6 +147,15 @@ mod tests {
         assert!(format!("{notes:?}").contains("taken literally"), "{notes:?}");
         let error = load("listeners=SSL://:9093\nssl.key.password=${env:KEY}").unwrap_err().to_string();
         assert!(error.contains("ssl.key.password refers to a config provider"), "{error}");
+    }
+
+    #[test]
+    fn an_inserted_reference_is_not_searched_for_values() {
+        let mut set = PropertySet::parse(b"a=${env:secret}\nb=${env:env}\nc=${env:retry}").unwrap();
+        for name in ["a", "b", "c"] {
+            set.resolve(name, |it| Ok::<_, ()>(it.key.to_owned())).unwrap();
+        }
+        assert_eq!(set.hide("secret, env, secretry."), "${env:secret}, ${env:env}, ${env:secret}.");
     }
 
     #[test]
