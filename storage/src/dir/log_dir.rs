@@ -390,7 +390,8 @@ impl LogDir {
     }
 
     /// Whether the free space was smaller than the reserve at the last
-    /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves).
+    /// [`LogManager::maintain_reserves`](crate::LogManager::maintain_reserves), or a log's write lacked space in the
+    /// last few seconds.
     pub fn is_nearly_full(&self) -> bool {
         self.reserve.is_nearly_full()
     }

@@ -14,6 +14,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -29,6 +30,8 @@ pub(crate) const CLOSE_BYTES: u64 = 3 * BLOCK_BYTES;
 const FILE_SYSTEM_DIVISOR: u64 = 16;
 /// The bytes released when a call first lacks space. Each further release is twice as large.
 const FIRST_STEP_BYTES: u64 = 4 * BLOCK_BYTES;
+/// How long a directory counts as nearly full after a write lacked space. It spans several probes of a read-only log.
+const FULL_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 thread_local! {
     static CURRENT: RefCell<Option<(Arc<Reserve>, Need)>> = const { RefCell::new(None) };
@@ -114,6 +117,7 @@ pub(crate) struct Reserve {
     was_released: AtomicBool,
     is_short: AtomicBool,
     is_nearly_full: AtomicBool,
+    lacked_space_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -137,6 +141,7 @@ impl Reserve {
             was_released: AtomicBool::new(false),
             is_short: AtomicBool::new(false),
             is_nearly_full: AtomicBool::new(false),
+            lacked_space_at: Mutex::default(),
         })
     }
 
@@ -152,8 +157,15 @@ impl Reserve {
         }
     }
 
+    /// Notes that a write lacked space. That is the only sign of a full quota, which `statvfs` may not show.
+    pub(crate) fn note_lack_of_space(&self) {
+        *self.lacked_space_at.lock() = Some(Instant::now());
+    }
+
     pub(crate) fn is_nearly_full(&self) -> bool {
-        self.is_nearly_full.load(Ordering::Relaxed) || self.is_short.load(Ordering::Relaxed)
+        self.is_nearly_full.load(Ordering::Relaxed)
+            || self.is_short.load(Ordering::Relaxed)
+            || self.lacked_space_at.lock().is_some_and(|at| at.elapsed() < FULL_AFTER_FAILURE)
     }
 
     /// The free bytes outside the reserve file, once [`Self::maintain`] has been called.

@@ -401,7 +401,7 @@ impl Log {
         }
         read_only.last_probe_ms = now_ms;
         if read_only.rewrite_unflushed {
-            self.rewrite_unflushed(writer)?;
+            self.rewrite_unflushed(writer).inspect_err(|error| self.note_if_out_of_space(error))?;
         }
         // First write the index entries that an earlier failure left in memory. If that fails again, so does the append.
         let place = self.place(writer.active.base_offset);
@@ -409,6 +409,13 @@ impl Log {
         flushed
             .and_then(|()| writer.active.time_index.0.flush_tail(place))
             .map_err(|error| self.io_error("index", place.base_offset, error))
+            .inspect_err(|error| self.note_if_out_of_space(error))
+    }
+
+    fn note_if_out_of_space(&self, error: &StorageError) {
+        if error.is_out_of_space() {
+            self.log_dir.reserve.note_lack_of_space();
+        }
     }
 
     /// Tests whether a read-only log can be written again, without waiting for an append. Truncates any partial write and
@@ -442,6 +449,7 @@ impl Log {
             }
             Err(error) => {
                 writer.torn = true;
+                self.note_if_out_of_space(&error);
                 tracing::debug!(partition = %self.topic_partition, %error, "the log is still read-only");
                 false
             }
@@ -468,6 +476,7 @@ impl Log {
             return error;
         }
         count(&self.shared.counters.failed_appends, 1);
+        self.note_if_out_of_space(&error);
         let free_bytes = if error.is_out_of_space() { self.log_dir.reserve.free_bytes() } else { None };
         match &mut writer.read_only {
             Some(read_only) => (read_only.last_probe_ms, read_only.free_bytes) = (now_ms, free_bytes),

@@ -16,6 +16,7 @@ mod preallocation;
 mod producer_quota;
 mod recovery;
 mod replicated;
+mod reserve;
 mod segment_quota;
 mod spool;
 mod tiered;

@@ -1,0 +1,39 @@
+//! A full disk or quota, and the reserve of disk space.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::common::{Batch, NOW};
+use weir_protocol::wire::Uuid;
+use weir_storage::disk::{Disk, Op};
+use weir_storage::faults::{EIO, ENOSPC, Faults};
+use weir_storage::{Claim, Log, LogConfig, LogManager, LogManagerConfig, TopicPartition};
+
+/// Two directories on one file system.
+fn open(root: &Path) -> (LogManager, Faults) {
+    let faults = Faults::new();
+    let disk = Disk::with_hook(Arc::new(faults.clone()));
+    let config = LogManagerConfig { probe_interval_ms: 0, ..LogManagerConfig::default() };
+    let manager = LogManager::lock(&disk, &[root.join("d0"), root.join("d1")], &config).unwrap();
+    let claim = |_: &TopicPartition| Claim::Open { config: Arc::new(LogConfig::default()), topic_id: None };
+    manager.load(&claim, NOW, &|_, _| {}).unwrap();
+    (manager, faults)
+}
+
+fn create(manager: &LogManager, topic: &str) -> Arc<Log> {
+    let (name, config) = (TopicPartition::new(topic, 0), Arc::new(LogConfig::default()));
+    manager.get_or_create(&name, Some(Uuid([9; 16])), None, config, NOW).unwrap()
+}
+
+#[test]
+fn a_quota_that_statvfs_does_not_show_makes_the_directory_nearly_full() {
+    for (errno, is_full) in [(libc::EDQUOT, true), (ENOSPC, true), (EIO, false)] {
+        let root = tempfile::tempdir().unwrap();
+        let (manager, faults) = open(root.path());
+        let log = create(&manager, "t");
+        faults.fail(&[Op::Write], ".log", errno, 0);
+        Batch::new(1, 10, NOW).append(&log).unwrap_err();
+        manager.maintain_reserves();
+        assert_eq!(log.log_dir().is_nearly_full(), is_full, "errno {errno}");
+    }
+}
