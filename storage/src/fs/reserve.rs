@@ -3,6 +3,7 @@
 //! Retention, deletions and a startup must write a little before they can free anything. A thread that does such work holds a
 //! [`ReserveGuard`]. When one of its calls fails for lack of space, the file is shortened and the call is repeated. The file
 //! takes the space back when the guard is dropped. While it is short, appends are refused, or they would take what was freed.
+//! That includes appends in the other log directories of the same file system.
 //!
 //! Kafka ignores the file.
 
@@ -12,8 +13,8 @@ use std::io;
 use std::marker::PhantomData;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -111,13 +112,23 @@ fn release(bytes: u64) -> bool {
 #[derive(Debug)]
 pub(crate) struct Reserve {
     disk: Disk,
-    dir: PathBuf,
+    status: Arc<Status>,
+    /// The manager's other directories.
+    others: OnceLock<Vec<Arc<Status>>>,
     state: Mutex<State>,
     is_maintained: AtomicBool,
     was_released: AtomicBool,
-    is_short: AtomicBool,
     is_nearly_full: AtomicBool,
     lacked_space_at: Mutex<Option<Instant>>,
+}
+
+/// The part of a reserve that the other directories read.
+#[derive(Debug)]
+struct Status {
+    dir: PathBuf,
+    /// The directory's `st_dev`, or 0 before [`Reserve::maintain`].
+    device: AtomicU64,
+    is_short: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -135,11 +146,15 @@ impl Reserve {
     pub(crate) fn new(disk: &Disk, dir: &Path) -> Arc<Self> {
         Arc::new(Self {
             disk: disk.clone(),
-            dir: dir.to_path_buf(),
+            status: Arc::new(Status {
+                dir: dir.to_path_buf(),
+                device: AtomicU64::new(0),
+                is_short: AtomicBool::new(false),
+            }),
+            others: OnceLock::new(),
             state: Mutex::default(),
             is_maintained: AtomicBool::new(false),
             was_released: AtomicBool::new(false),
-            is_short: AtomicBool::new(false),
             is_nearly_full: AtomicBool::new(false),
             lacked_space_at: Mutex::default(),
         })
@@ -149,9 +164,24 @@ impl Reserve {
         ReserveGuard::enter(Some((Arc::clone(self), need)))
     }
 
-    /// Refuses a write while the reserve is below its target, unless this thread may use the reserve.
+    /// Tells this reserve about all reserves of its manager. Only the first call has an effect.
+    pub(crate) fn link<'a>(&self, all: impl Iterator<Item = &'a Self>) {
+        let others = all.map(|it| &it.status).filter(|status| !Arc::ptr_eq(status, &self.status));
+        self.others.get_or_init(|| others.cloned().collect());
+    }
+
+    /// Stops refusing writes until the next [`Self::maintain`]. Nothing refills the reserve of an offline directory.
+    pub(crate) fn abandon(&self) {
+        self.status.is_short.store(false, Ordering::Relaxed);
+    }
+
+    /// Refuses a write while a reserve on this file system is below its target, unless this thread may use a reserve.
     pub(crate) fn admit(&self) -> io::Result<()> {
-        match self.is_short.load(Ordering::Relaxed) && !is_in_use() {
+        let mut others = self.others.get().into_iter().flatten();
+        let is_short = self.status.is_short.load(Ordering::Relaxed)
+            || others
+                .any(|other| other.is_short.load(Ordering::Relaxed) && self.status.shares_space_with(other));
+        match is_short && !is_in_use() {
             true => Err(rustix::io::Errno::NOSPC.into()),
             false => Ok(()),
         }
@@ -164,27 +194,36 @@ impl Reserve {
 
     pub(crate) fn is_nearly_full(&self) -> bool {
         self.is_nearly_full.load(Ordering::Relaxed)
-            || self.is_short.load(Ordering::Relaxed)
+            || self.status.is_short.load(Ordering::Relaxed)
             || self.lacked_space_at.lock().is_some_and(|at| at.elapsed() < FULL_AFTER_FAILURE)
     }
 
     /// The free bytes outside the reserve file, once [`Self::maintain`] has been called.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        if self.is_maintained.load(Ordering::Relaxed) { self.space().map(|(_, free)| free) } else { None }
+        if self.is_maintained.load(Ordering::Relaxed) {
+            self.status.space().map(|(_, free)| free)
+        } else {
+            None
+        }
     }
 
     /// The bytes that work of this kind could write now.
     pub(crate) fn available_bytes(&self, need: Need) -> u64 {
         let floor_bytes = self.state.lock().floor_bytes(need);
-        self.length().saturating_sub(floor_bytes).saturating_add(self.space().map_or(0, |(_, free)| free))
+        self.length()
+            .saturating_sub(floor_bytes)
+            .saturating_add(self.status.space().map_or(0, |(_, free)| free))
     }
 
     /// Sizes the file for this many logs. With `has_child`, a part of it is given up as the disk fills, for a child process
     /// that writes in the directory and cannot ask for space.
     pub(crate) fn maintain(&self, logs: usize, has_child: bool) {
-        let Some((total_bytes, free_bytes)) = self.space() else {
+        if let Ok(metadata) = fs::metadata(&self.status.dir) {
+            self.status.device.store(metadata.dev(), Ordering::Relaxed);
+        }
+        let Some((total_bytes, free_bytes)) = self.status.space() else {
             // A file that came with the directory may have been used.
-            if self.is_short.load(Ordering::Relaxed) {
+            if self.status.is_short.load(Ordering::Relaxed) {
                 self.refill(&mut self.state.lock());
             }
             return;
@@ -199,7 +238,7 @@ impl Reserve {
         }
         self.refill(&mut state);
         self.is_nearly_full.store(free_bytes < state.target_bytes, Ordering::Relaxed);
-        let (is_short, dir) = (self.is_short.load(Ordering::Relaxed), self.dir.display());
+        let (is_short, dir) = (self.status.is_short.load(Ordering::Relaxed), self.status.dir.display());
         match (std::mem::replace(&mut state.is_reported, is_short), is_short) {
             (false, true) => tracing::warn!(
                 %dir,
@@ -214,7 +253,7 @@ impl Reserve {
     /// Makes space for the startup of a child process, if the disk is full.
     pub(crate) fn release_for_child(&self) {
         let bytes = self.length() / 2;
-        if self.space().is_some_and(|(_, free_bytes)| free_bytes < bytes) {
+        if self.status.space().is_some_and(|(_, free_bytes)| free_bytes < bytes) {
             let mut state = self.state.lock();
             state.headroom_bytes = bytes;
             self.release(&mut state, 0, Need::Essential);
@@ -227,12 +266,13 @@ impl Reserve {
         if state.target_bytes == 0 {
             state.target_bytes = length;
         }
-        let lacking_bytes = state.headroom_bytes.saturating_sub(self.space().map_or(0, |(_, free)| free));
+        let lacking_bytes =
+            state.headroom_bytes.saturating_sub(self.status.space().map_or(0, |(_, free)| free));
         let rest = whole_blocks(length.saturating_sub(bytes.max(lacking_bytes))).max(state.floor_bytes(need));
         if rest >= length {
             return false;
         }
-        self.is_short.store(true, Ordering::Relaxed);
+        self.status.is_short.store(true, Ordering::Relaxed);
         self.was_released.store(true, Ordering::Relaxed);
         self.disk.open_write(&path).and_then(|file| self.disk.set_length(&file, &path, rest)).is_ok()
     }
@@ -243,7 +283,7 @@ impl Reserve {
             tracing::debug!(path = %self.path().display(), %error, "cannot fill the reserve");
         }
         // Only lack of space blocks appends. They detect any other failure themselves.
-        self.is_short.store(outcome.is_err_and(|error| is_out_of_space(&error)), Ordering::Relaxed);
+        self.status.is_short.store(outcome.is_err_and(|error| is_out_of_space(&error)), Ordering::Relaxed);
     }
 
     /// Brings the file to its target, or as near as the free space allows.
@@ -261,7 +301,7 @@ impl Reserve {
             self.disk.set_length(&file, &path, length)?;
         }
         state.is_checked = true;
-        let free_bytes = self.space().map_or(0, |(_, free)| free).saturating_sub(state.headroom_bytes);
+        let free_bytes = self.status.space().map_or(0, |(_, free)| free).saturating_sub(state.headroom_bytes);
         // The first attempt may exceed the free space, because root can use more than that.
         let mut step_bytes = if state.headroom_bytes > 0 { whole_blocks(free_bytes) } else { u64::MAX };
         let mut left_bytes = step_bytes;
@@ -292,17 +332,30 @@ impl Reserve {
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.join(FILE_NAME)
+        self.status.dir.join(FILE_NAME)
     }
 
     fn length(&self) -> u64 {
         fs::metadata(self.path()).map_or(0, |metadata| metadata.len())
     }
+}
 
+impl Status {
     /// The size of the file system and its free bytes. Some network and FUSE file systems report none.
     fn space(&self) -> Option<(u64, u64)> {
         let stat = rustix::fs::statvfs(&self.dir).ok().filter(|stat| stat.f_blocks > 0)?;
         Some((stat.f_blocks.saturating_mul(stat.f_frsize), stat.f_bavail.saturating_mul(stat.f_frsize)))
+    }
+
+    /// Whether writes in this directory can take space that `other` releases.
+    fn shares_space_with(&self, other: &Self) -> bool {
+        let device = self.device.load(Ordering::Relaxed);
+        if device == 0 || device != other.device.load(Ordering::Relaxed) {
+            return false;
+        }
+        // Project quotas divide a file system. One directory is then full while the other has free space.
+        let is_other_full = other.space().is_some_and(|(_, free)| free < BASE_BYTES);
+        !is_other_full || self.space().is_none_or(|(_, free)| free < 2 * BASE_BYTES)
     }
 }
 

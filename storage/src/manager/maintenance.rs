@@ -50,6 +50,7 @@ impl LogManager {
     /// Creates each directory's reserve of disk space, sizes it for the directory's logs, and refills it after use. Without
     /// this call there is no reserve. It is cheap enough to call every second.
     pub fn maintain_reserves(&self) {
+        self.dirs.iter().filter(|dir| !dir.is_online()).for_each(|dir| dir.reserve.abandon());
         for dir in self.dirs.iter().filter(|dir| dir.is_online() && !dir.is_hung()) {
             let logs = self.logs.read().values().filter(|log| Arc::ptr_eq(log.log_dir(), dir)).count();
             dir.maintain_reserve(logs);

@@ -177,6 +177,9 @@ impl LogManager {
             return Err(StorageError::NoLogDir { reason: "log.dirs is empty".to_owned() });
         }
         let dirs = LogDir::lock_all(disk, paths)?.into_iter().map(Arc::new).collect::<Vec<_>>();
+        for dir in &dirs {
+            dir.reserve.link(dirs.iter().map(|other| &*other.reserve));
+        }
         let handles = FileHandles::new(disk.clone(), config.max_open_files);
         let mut shared = LogShared::new(handles, producer_ids);
         shared.producer_id_expiration_ms = AtomicI64::new(config.producer_id_expiration_ms);

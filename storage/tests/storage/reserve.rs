@@ -37,3 +37,24 @@ fn a_quota_that_statvfs_does_not_show_makes_the_directory_nearly_full() {
         assert_eq!(log.log_dir().is_nearly_full(), is_full, "errno {errno}");
     }
 }
+
+#[test]
+fn a_short_reserve_refuses_appends_on_its_whole_file_system_while_it_is_online() {
+    for goes_offline in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let (manager, faults) = open(root.path());
+        let (log, batch) = (create(&manager, "t"), Batch::new(1, 10, NOW));
+        let other = manager.dirs().iter().find(|dir| !Arc::ptr_eq(dir, log.log_dir())).unwrap();
+        faults.fail(&[Op::Allocate], other.path().join("weir-reserve").to_str().unwrap(), ENOSPC, 0);
+        manager.maintain_reserves();
+        batch.append(&log).unwrap_err();
+        assert!(log.log_dir().is_nearly_full());
+        if goes_offline {
+            other.mark_offline("the disk failed");
+        } else {
+            faults.lift();
+        }
+        manager.maintain_reserves();
+        batch.append(&log).unwrap();
+    }
+}
