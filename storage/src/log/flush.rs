@@ -365,6 +365,11 @@ impl Log {
         self.flush_due.load(Ordering::Acquire) || self.writer.lock().touched
     }
 
+    /// Whether a sync has failed and the records have not been rewritten since. No later sync makes those records durable.
+    pub(crate) fn has_failed_sync(&self) -> bool {
+        self.writer.lock().read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed)
+    }
+
     fn end_service(&self) {
         self.writer.lock().closed = true;
         // Wait for any removal of segment files that is in progress.

@@ -58,3 +58,19 @@ fn a_short_reserve_refuses_appends_on_its_whole_file_system_while_it_is_online()
         batch.append(&log).unwrap();
     }
 }
+
+#[test]
+fn a_shutdown_fails_if_records_cannot_be_synced_for_lack_of_space() {
+    for failed_before in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let (manager, faults) = open(root.path());
+        let log = create(&manager, "t");
+        Batch::new(1, 10, NOW).append(&log).unwrap();
+        faults.fail(&[Op::Sync], ".log", ENOSPC, 0);
+        if failed_before {
+            log.flush(NOW).unwrap_err();
+        }
+        manager.close(1, NOW).unwrap_err();
+        assert!(log.log_dir().is_nearly_full());
+    }
+}
