@@ -371,3 +371,22 @@ impl State {
 fn whole_blocks(bytes: u64) -> u64 {
     bytes / BLOCK_BYTES * BLOCK_BYTES
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::disk::Op;
+    use crate::fs::faults::{EROFS, Faults};
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        // procfs reports no size. The hook keeps the reserve from creating a file there.
+        let faults = Faults::new();
+        faults.fail(&[Op::OpenWrite], "", EROFS, 0);
+        let reserve = Reserve::new(&Disk::with_hook(Arc::new(faults)), Path::new("/proc"));
+        assert_eq!(reserve.status.space(), None);
+        reserve.status.is_short.store(true, Ordering::Relaxed);
+        reserve.maintain(1, true);
+        assert!(reserve.admit().is_ok() && !reserve.is_nearly_full());
+    }
+}

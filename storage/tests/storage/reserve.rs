@@ -74,3 +74,16 @@ fn a_shutdown_fails_if_records_cannot_be_synced_for_lack_of_space() {
         assert!(log.log_dir().is_nearly_full());
     }
 }
+
+#[test]
+fn a_follower_appends_remote_log_metadata_while_the_reserve_is_short() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, faults) = open(root.path());
+    let (metadata, other) = (create(&manager, "__remote_log_metadata"), create(&manager, "t"));
+    faults.fail(&[Op::Allocate], "weir-reserve", ENOSPC, 0);
+    manager.maintain_reserves();
+    let bytes = Batch::new(1, 10, NOW).stored(0, 0);
+    other.append_replicated(&bytes, 0, NOW).unwrap_err();
+    metadata.append_replicated(&bytes, 0, NOW).unwrap();
+    assert_eq!(metadata.log_end_offset().get(), 1);
+}
