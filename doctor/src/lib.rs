@@ -21,6 +21,7 @@ pub mod language;
 mod pattern;
 pub mod report;
 pub mod secrets;
+mod temporary;
 pub mod verify;
 
 pub use error::DoctorError;

@@ -299,7 +299,7 @@ fn is_clutter(path: &Path) -> bool {
 
 /// Copies input that needs random access into a temporary file without a name.
 fn spool(input: &mut dyn Read) -> io::Result<File> {
-    let mut file = tempfile::tempfile()
+    let mut file = tempfile::tempfile_in(crate::temporary::directory())
         .map_err(|error| io::Error::other(format!("cannot create a temporary file (set TMPDIR): {error}")))?;
     io::copy(input, &mut file)?;
     file.rewind()?;

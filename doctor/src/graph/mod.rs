@@ -28,6 +28,7 @@ use crate::hprof::{Header, Origin};
 use crate::known_holders::KnownHolder;
 use crate::language::{Text, text};
 use crate::report::{bytes, plain, size};
+use crate::temporary;
 
 use census::Census;
 use classes::Classes;
@@ -141,8 +142,9 @@ pub(crate) fn most_telling(heaps: &[HeapUse]) -> Option<&HeapUse> {
 /// As [`Bundle::read_dump`], and also finds what holds the heap, for [`crate::diagnosis::Diagnosis`] and
 /// [`crate::compare::Growth`].
 ///
-/// The graph is kept in an unnamed file in [`std::env::temp_dir`]. `tell` gets its size before it is created, and the reason if
-/// that fails; the dump is then analyzed without holders.
+/// The graph is kept in an unnamed file in [`std::env::temp_dir`], or in `/var/tmp` if `TMPDIR` is unset and `/tmp` is in
+/// memory. `tell` gets its size before it is created, and the reason if that fails; the dump is then analyzed without
+/// holders.
 pub fn read_dump(
     bundle: &mut Bundle,
     file: usize,
@@ -212,12 +214,21 @@ fn find(
     };
     let of_tree = Tree::NUMBERS_PER_OBJECT * lengths.objects;
     let file_bytes = 8 * lengths.objects as u64 + 4 * (of_tree as u64 + lengths.numbers() as u64);
-    let directory = std::env::temp_dir();
+    let directory = temporary::directory();
     let (needed, place) = (size(file_bytes), plain(&directory.display().to_string()));
+    let warning = if temporary::is_in_memory(&directory) {
+        text!(
+            ", which is in memory and counts toward a container's limit; set TMPDIR to a directory on a disk to avoid that",
+            "；该目录位于内存中，会计入容器的内存限制；把 TMPDIR 设为磁盘上的目录即可避免"
+        )
+    } else {
+        Text::verbatim("")
+    };
     tell(&text!(
-        "the graph of {objects} objects takes {needed} of temporary space in {place}",
-        "{objects} 个对象的引用图需要 {place} 中 {needed} 的临时空间",
-        objects = bytes(classes.census.objects)
+        "the graph of {objects} objects takes {needed} of temporary space in {place}{warning}",
+        "{objects} 个对象的引用图需要 {place} 中 {needed} 的临时空间{warning}",
+        objects = bytes(classes.census.objects);
+        warning
     ));
     let mut scratch = match Scratch::new(&directory, file_bytes) {
         Ok(scratch) => scratch,

@@ -219,6 +219,8 @@ fn the_graphs_file_is_announced_leaves_nothing_and_is_not_required() {
     let (whole, told) = run("100000", temporary.path());
     assert!(told.contains("of temporary space in") && !told.contains("cannot"), "{told}");
     assert!(whole["heaps"][0]["live_bytes"].as_u64() > Some(0), "{whole:#}");
+    let (_, told) = run("100000", Path::new("/dev/shm"));
+    assert!(told.contains("in /dev/shm, which is in memory"), "{told}");
     for (limit, directory) in [("1", temporary.path()), ("100000", &temporary.path().join("missing"))] {
         let (report, told) = run(limit, directory);
         assert!(told.contains("set TMPDIR") && report["heaps"][0]["problem"].is_string(), "{told}");
