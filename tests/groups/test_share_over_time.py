@@ -272,6 +272,7 @@ def test_a_reassignment_and_a_stalled_follower_leave_a_group_alone(test):
         cluster[3].pause()
         sessions["noisy"].begin_fetch({index: [(0, 0, [REJECT])] for index in range(48)}, max_records=0)
         time.sleep(1)
+        wait_until(lambda: float(cluster[1].metrics()['weir_memory_use_bytes{use="share calls"}']) > 0, "stalled writes in their own budget")
         began = time.monotonic()
         equal(sessions["quiet"].acknowledge({0: [(0, 0, [REJECT])]}), {0: 0}, "the quiet group's acknowledgement")
         other = Connection(cluster[2].bootstrap)

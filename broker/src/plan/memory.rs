@@ -73,8 +73,8 @@ pub(crate) struct Memory {
     pub(crate) producers: Budget,
     pub(crate) sessions: Budget,
     pub(crate) cleaner: Budget,
-    /// The budget for connections to other brokers. This budget and the next six have a limit of 0 on a standalone
-    /// server.
+    /// The budget for connections to other brokers. This budget and the other budgets of a cluster have a limit of 0
+    /// on a standalone server.
     pub(crate) peers: Budget,
     /// Replica fetches, and other requests between brokers. No client request leases from it.
     pub(crate) replication: Budget,
@@ -82,6 +82,9 @@ pub(crate) struct Memory {
     pub(crate) followers: Budget,
     /// Transaction markers and verifications on their way to other brokers, and requests for which `waiting` is full.
     pub(crate) markers: Budget,
+    /// Requests to other brokers for share groups. These can stall, so they do not use `replication`. They do not use
+    /// `shares` either, because an acknowledgement must be written while that budget is full.
+    pub(crate) share_calls: Budget,
     /// Existing groups and transactional ids beyond `groups`, and the estimates of those on other brokers.
     pub(crate) failover: Budget,
     /// Share sessions, and the share partitions that this broker leads.
@@ -151,6 +154,7 @@ impl Memory {
             replication: of_cluster(Use::Replication),
             followers: of_cluster(Use::Followers),
             markers: of_cluster(Use::Transactions),
+            share_calls: of_cluster(Use::ShareCalls),
             failover: of_cluster(Use::Failover),
             shares: uses[&Use::Shares].clone(),
             controller_link: of_cluster(Use::ControllerLink),

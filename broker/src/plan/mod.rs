@@ -429,8 +429,15 @@ mod tests {
         let layout = Layout::with_features(&inputs(32 * MIB), &[Feature::Cluster, Feature::Tls]).unwrap();
         let memory = layout.memory().unwrap();
         let fill = |budget: &Budget| budget.try_lease(budget.available(), Default::default()).unwrap();
-        let _held = [&memory.connections, &memory.groups, &memory.receive, &memory.work].map(fill);
-        for budget in [&memory.peers, &memory.replication, &memory.controller_link, &memory.controller] {
+        let _held =
+            [&memory.connections, &memory.groups, &memory.shares, &memory.receive, &memory.work].map(fill);
+        for budget in [
+            &memory.peers,
+            &memory.replication,
+            &memory.share_calls,
+            &memory.controller_link,
+            &memory.controller,
+        ] {
             assert!(budget.reserve() > 0 && budget.available() >= budget.reserve(), "{budget:?}");
         }
         assert_eq!(Layout::new(&inputs(32 * MIB)).unwrap().memory().unwrap().replication.limit(), 0);

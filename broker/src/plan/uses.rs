@@ -40,6 +40,7 @@ pub(super) enum Use {
     Replication,
     Followers,
     Transactions,
+    ShareCalls,
     Failover,
     ControllerLink,
     Controller,
@@ -120,6 +121,7 @@ pub(super) const USES: &[Row] = &[
     row(Use::Replication,    "replication", Transient, 1024, 4, "replica fetches and requests to brokers"),
     row(Use::Followers,      "followers",   State,      256, 2, "fetch sessions of followers"),
     row(Use::Transactions,   "markers",     Transient,  256, 2, "transaction markers and verifications"),
+    row(Use::ShareCalls,     "share calls", Transient,  128, 4, "share state and dead-letter requests"),
     row(Use::Failover,       "failover",    State,        0, 2, "groups inherited from another broker"),
     row(Use::ControllerLink, "quorum link", State,      256, 1, "connections to controllers"),
     row(Use::Controller,     "controller",  Transient,  512, 6, "metadata fetches and controller requests"),
@@ -149,6 +151,7 @@ impl Use {
             | Use::Replication
             | Use::Followers
             | Use::Transactions
+            | Use::ShareCalls
             | Use::Failover
             | Use::ControllerLink
             | Use::Controller => Some(Feature::Cluster),

@@ -319,7 +319,7 @@ impl Recovered {
                 layout.counts.session_partitions as usize,
                 &budgets.sessions,
             ),
-            share_states: ShareStates::beside(&groups, &config, peers.as_ref()),
+            share_states: ShareStates::beside(&groups, &config, peers.as_ref(), &budgets.share_calls),
             share_sessions: ShareSessions::new(
                 config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS).max(0) as usize,
                 &budgets.shares,

@@ -4,6 +4,7 @@ mod persister;
 
 use std::sync::Arc;
 
+use weir_budget::Budget;
 use weir_coordinator::share::{ShareEffects, ShareKey, ShareShard, ShareState, StateCommand};
 use weir_coordinator::{AppendError, AppendId, ReplayError, Token, UncommittedIds, Usage};
 use weir_metadata::properties::{BrokerConfig, keys};
@@ -35,15 +36,21 @@ pub(crate) struct ShareCoordinator {
 }
 
 impl ShareStates {
-    /// Creates the share coordinator. Its state is charged together with that of `groups`.
-    pub(crate) fn beside(groups: &Groups, config: &BrokerConfig, peers: Option<&Peers>) -> Arc<Self> {
+    /// Creates the share coordinator. Its state is charged together with that of `groups`, and its requests to
+    /// `peers` are leased from `calls`.
+    pub(crate) fn beside(
+        groups: &Groups,
+        config: &BrokerConfig,
+        peers: Option<&Peers>,
+        calls: &Budget,
+    ) -> Arc<Self> {
         let coordinator = ShareCoordinator {
             usage: Arc::clone(&groups.coordinator.usage),
             charge: Arc::clone(&groups.coordinator.charge),
             services: groups.services.clone(),
             node_id: config.node_id(),
-            peers: peers.map(Peers::for_share_groups),
-            dead_letter_peers: peers.map(Peers::for_dead_letters),
+            peers: peers.map(|it| it.for_share_groups(calls)),
+            dead_letter_peers: peers.map(|it| it.for_dead_letters(calls)),
             updates_per_snapshot: config.get(keys::SHARE_UPDATES_PER_SNAPSHOT).unsigned_abs(),
             snapshot_interval_ms: config.get(keys::SHARE_SNAPSHOT_INTERVAL_MS).into(),
         };

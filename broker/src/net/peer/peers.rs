@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use weir_budget::Budget;
 
 use super::{Dialer, Endpoint, PeerConnection, PeerError, PeerRequest, PeerResponse, within};
 
@@ -80,19 +81,19 @@ impl Peers {
         }
     }
 
-    /// The same brokers, for share state.
-    pub(crate) fn for_share_groups(&self) -> Self {
+    /// The same brokers, for share state. Messages are leased from `budget`.
+    pub(crate) fn for_share_groups(&self, budget: &Budget) -> Self {
         Self {
-            dialer: self.dialer.named("share-groups"),
+            dialer: self.dialer.named("share-groups").charging(budget),
             purpose: Purpose::ShareGroups,
             brokers: Arc::clone(&self.brokers),
         }
     }
 
-    /// The same brokers, for the dead letters of share groups.
-    pub(crate) fn for_dead_letters(&self) -> Self {
+    /// The same brokers, for the dead letters of share groups. Messages are leased from `budget`.
+    pub(crate) fn for_dead_letters(&self, budget: &Budget) -> Self {
         Self {
-            dialer: self.dialer.named("dead-letters"),
+            dialer: self.dialer.named("dead-letters").charging(budget),
             purpose: Purpose::DeadLetters,
             brokers: Arc::clone(&self.brokers),
         }
