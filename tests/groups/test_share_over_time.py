@@ -121,7 +121,13 @@ def test_locks_survive_a_move_between_log_directories(test):
         write(client, "t", [0])
         equal(acquired(second.take()), {(0, offset): 1 for offset in range(10, 20)}, "the second member's records")
         equal(first.acknowledge(accept_all(held)), {0: 0}, "the first member's acknowledgement")
-    test.prove("a member keeps its records while their replica moves")
+
+        # As after a fetch that failed during the move, this session has the partition but has not opened it.
+        leaving = Session(server.bootstrap, "g", "b", topic)
+        leaving.fetch(max_records=0)
+        leaving.acknowledge({}, share_session_epoch=-1)
+        equal(set(acquired(first.fetch(max_wait_ms=10_000))), {(0, offset) for offset in range(10, 20)}, "the records of the member that left")
+    test.prove("a member keeps its records while their replica moves, and releases them when it leaves")
 
 
 def test_dead_letters_follow_the_configs_of_their_topic(test):

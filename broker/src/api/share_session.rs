@@ -72,7 +72,7 @@ impl SessionRequest {
         if let Some(ended) =
             known.take_if(|it| it.connection_id != request.connection.id && is_disconnected(broker, it))
         {
-            sessions.close(&ended, &settings);
+            sessions.close(&ended, &broker.share_leaders, &settings);
         }
         let session = match known {
             _ if epoch == INITIAL_EPOCH => {
@@ -83,7 +83,7 @@ impl SessionRequest {
                     for ended in
                         sessions.select(|it| **it.group_id() == *group_id && is_disconnected(broker, it))
                     {
-                        sessions.close(&ended, &settings);
+                        sessions.close(&ended, &broker.share_leaders, &settings);
                     }
                     open()
                 })
@@ -134,7 +134,7 @@ impl SessionRequest {
     /// Closes the session if the request asks for that, and waits until the acknowledgements are durable.
     pub(super) async fn confirm(&mut self, request: &Request, may_wait: bool) {
         if self.epoch == FINAL_EPOCH {
-            request.broker.share_sessions.close(&self.session, &self.settings);
+            request.broker.share_sessions.close(&self.session, &request.broker.share_leaders, &self.settings);
         }
         let began = Instant::now();
         let deadline = if may_wait { began + WRITE_TIMEOUT } else { began };

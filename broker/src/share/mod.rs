@@ -33,7 +33,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         loop {
             timer.tick().await;
             for session in broker.share_sessions.select(|it| is_disconnected(&broker, it)) {
-                broker.share_sessions.close(&session, &broker.groups.configs().delivery(session.group_id()));
+                let settings = broker.groups.configs().delivery(session.group_id());
+                broker.share_sessions.close(&session, &broker.share_leaders, &settings);
             }
             if broker.share_leaders.evict_idle(broker.share_sessions.accounts.excess_bytes()) {
                 broker.share_sessions.drop_evicted();

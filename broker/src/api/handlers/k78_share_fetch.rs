@@ -171,7 +171,9 @@ impl Fetch {
         if share.epoch != FINAL_EPOCH {
             let updated =
                 broker.share_sessions.update(&share.session, named().map(|(id, _)| id), forgotten.collect());
-            updated.inspect_err(|_| broker.share_sessions.close(&share.session, &share.settings))?;
+            updated.inspect_err(|_| {
+                broker.share_sessions.close(&share.session, &broker.share_leaders, &share.settings)
+            })?;
         }
         for (id, batches) in named() {
             let batches =

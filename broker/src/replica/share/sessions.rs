@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_budget::Budget;
-use weir_coordinator::share::DeliverySettings;
+use weir_coordinator::share::{DeliverySettings, ShareKey};
 use weir_metadata::properties::keys;
 use weir_protocol::messages::ErrorCode;
 
 use super::memory::{Account, Accounts, Charge, Purpose};
-use super::{PartitionId, ShareLeader};
+use super::{PartitionId, ShareLeader, ShareLeaders};
 use crate::telemetry::Telemetry;
 
 /// The session epoch that opens a session.
@@ -238,13 +238,14 @@ impl ShareSessions {
     }
 
     /// Ends a session and releases its member's records.
-    pub(crate) fn close(&self, session: &Arc<Session>, settings: &DeliverySettings) {
+    pub(crate) fn close(&self, session: &Arc<Session>, leaders: &ShareLeaders, settings: &DeliverySettings) {
         let mut table = self.table.lock();
         if table.get(&session.key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             table.remove(&session.key);
         }
-        for (_, slot) in session.clear() {
-            let Slot::Open(leader) = slot else { continue };
+        for (id, _slot) in session.clear() {
+            // The member can hold locks although its slot is closed: after a failed fetch, or from its former session.
+            let Some(leader) = leaders.get(&ShareKey::new(session.group_id(), id)) else { continue };
             // A closed share partition has no locks.
             let _ = leader.change(settings, |records, _| records.release(session.owner, settings));
         }
