@@ -146,6 +146,19 @@ def test_a_copy_that_cannot_be_read_back_is_checked_again_and_not_repeated(test)
         test.prove("the plug-in gets the segment once, and the copy counts as soon as it can be read")
 
 
+def test_a_broken_copy_is_replaced_although_it_cannot_be_deleted(test):
+    with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
+        server.store.set_fault("short")
+        client = server.wire()
+        small_topic(client, "t")
+        write(client, "t", 0, 33)
+        wait_until(lambda: total(server, "copyerrors_total") > 0, "the failed check of an empty copy")
+        server.store.set_fault("undeletable")
+        await_offloaded(server, "t")
+        check_history(client, "t", 0, 33)
+        test.prove("a partition is tiered while every deletion fails")
+
+
 @pytest.mark.seconds(10)
 @pytest.mark.parametrize("heap", [None, 64 * MIB])
 def test_four_partitions_are_copied_through_upload_buffers_of_25_mib(test, heap):

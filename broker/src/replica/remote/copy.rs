@@ -114,7 +114,16 @@ impl RemoteLogManager {
             Ok(()) => self.finish_copy(remote, &described).await.map(|()| true),
             // The replacement copy gets other custom metadata, so this is the last chance to delete this one.
             Err(_) if unchecked.is_given_up(self.plugin_timeout, Instant::now()) => {
-                self.delete_objects(remote, &described).await.map(|()| false)
+                // A plug-in may never be able to delete a broken copy, and that must not stop the partition's copies.
+                if let Err(error) = self.delete_objects(remote, &described).await {
+                    tracing::warn!(
+                        partition = %remote.id,
+                        base_offset = segment.start_offset,
+                        "cannot delete an unreadable copy, which may stay in the store: {error}"
+                    );
+                    self.forget_cached(remote, &segment);
+                }
+                Ok(false)
             }
             Err(error) => Err(error),
         };
