@@ -18,13 +18,27 @@ pub(super) fn configured(config: &BrokerConfig) -> Vec<Endpoint> {
     endpoints
 }
 
+/// The advertised address comes first, because TLS certificates and Kerberos principals name that host.
 fn own_controller(config: &BrokerConfig) -> Option<Endpoint> {
     let (name, _) = cluster::controller_listener(config).filter(|_| config.is_combined_node())?;
     let listener = config.listeners().controller.iter().find(|it| it.name == name)?;
-    let is_any =
-        listener.host.is_empty() || listener.host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
-    let host = if is_any { "localhost" } else { &listener.host };
-    Some(Endpoint { node_id: -1, host: host.to_owned(), port: listener.port })
+    let bound_host = if is_wildcard(&listener.host) { "localhost" } else { &listener.host };
+    let (host, port) = advertised_address(config, &name).unwrap_or((bound_host, listener.port));
+    Some(Endpoint { node_id: -1, host: host.to_owned(), port })
+}
+
+/// The host and port of a controller listener in `advertised.listeners`. The parsed listeners omit these entries.
+fn advertised_address<'a>(config: &'a BrokerConfig, listener_name: &str) -> Option<(&'a str, u16)> {
+    let written = &config.written().get("advertised.listeners")?.value;
+    let mut entries = written.split(',').filter_map(|entry| entry.trim().split_once("://"));
+    let (_, address) = entries.find(|(name, _)| name.eq_ignore_ascii_case(listener_name))?;
+    let (host, port) = address.rsplit_once(':')?;
+    let (host, port) = (host.trim_start_matches('[').trim_end_matches(']'), port.parse::<u16>().ok()?);
+    (!is_wildcard(host) && port != 0).then_some((host, port))
+}
+
+fn is_wildcard(host: &str) -> bool {
+    host.is_empty() || host.parse().is_ok_and(|it: IpAddr| it.is_unspecified())
 }
 
 #[derive(Debug)]
@@ -93,10 +107,34 @@ impl Discovery {
 
 #[cfg(test)]
 mod tests {
+    use weir_metadata::properties::PropertySet;
+
     use super::*;
 
     fn at(node_id: i32, port: u16) -> Endpoint {
         Endpoint { node_id, host: "h".to_owned(), port }
+    }
+
+    #[test]
+    fn a_combined_node_asks_its_own_controller_at_the_advertised_address() {
+        for (bound, advertised, host, port) in [
+            ("", ", c://own:4", "own", 4),
+            ("10.0.0.1", ",C://own:3", "own", 3),
+            ("0.0.0.0", ",C://[::1]:3", "::1", 3),
+            ("", ",C://:3", "localhost", 3),
+            ("", "", "localhost", 3),
+            ("own", "", "own", 3),
+        ] {
+            let text = format!(
+                "process.roles=broker,controller\nnode.id=2\ncontroller.listener.names=C\n\
+                 controller.quorum.bootstrap.servers=a:3,b:3\nlisteners=PLAINTEXT://:2,C://{bound}:3\n\
+                 advertised.listeners=PLAINTEXT://x:2{advertised}"
+            );
+            let properties = PropertySet::parse(text.as_bytes()).unwrap();
+            let config = BrokerConfig::from_properties(&properties).unwrap().config;
+            let own = Endpoint { node_id: -1, host: host.to_owned(), port };
+            assert_eq!(configured(&config).last(), Some(&own), "{text}");
+        }
     }
 
     #[test]
