@@ -282,7 +282,7 @@ mod tests {
         fails("max.connections.per.ip.overrides=nonsense", "address:count");
         fails("http.listener=9404", "expected host:port");
         fails("listeners=PLAINTEXT://127.0.0.1:9404", "the same address");
-        fails("log.dirs=/a,/b,/a", "listed once");
+        fails("log.dirs=/a,,/b", "none may be empty");
         fails("log.dirs=", "empty value for log.dirs: at least one directory");
     }
 
@@ -332,6 +332,9 @@ mod tests {
         let set = PropertySet::parse(b"log.dir=/a\nlog.dirs=/b").unwrap();
         let loaded = BrokerConfig::from_properties(&set).unwrap();
         assert_eq!(loaded.config.log_dirs(), ["/b"]);
+        let repeated = PropertySet::parse(b"log.dirs=/a,/b,/a").unwrap();
+        let repeated = BrokerConfig::from_properties(&repeated).unwrap();
+        assert_eq!(repeated.config.log_dirs(), ["/a", "/b"], "Kafka 4 drops a repeated element");
         assert!(loaded.notes.iter().any(|note| note.property == "log.dir"), "{:?}", loaded.notes);
     }
 

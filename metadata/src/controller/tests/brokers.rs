@@ -134,6 +134,7 @@ fn an_eligible_replica_or_the_last_known_leader_becomes_the_isr() {
         assert_eq!((unsupported_features(world.image()), world.create(topic("t", 1, 1))), (None, ok()));
         let topic_id = world.image().topics().by_name("t").unwrap().id();
         let stopped = PartitionChangeRecord {
+            partition_id: 0,
             topic_id,
             leader: NO_LEADER,
             isr: Some(Vec::new()),
