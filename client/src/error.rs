@@ -22,7 +22,7 @@ pub enum Error {
     #[error("invalid {name}: {reason}")]
     #[non_exhaustive]
     Config {
-        /// The property.
+        /// The property's name.
         name: &'static str,
         /// What is wrong, and what is expected.
         reason: String,
@@ -54,7 +54,7 @@ pub enum Error {
     Authentication {
         /// The broker's host and port.
         address: Arc<str>,
-        /// `sasl.mechanism`.
+        /// The `sasl.mechanism` that was used.
         mechanism: &'static str,
         /// The broker's explanation, or what went wrong on this side.
         reason: String,
@@ -83,7 +83,7 @@ pub enum Error {
         api: &'static str,
         /// The size on the wire. Decoding takes several times as much.
         size_bytes: usize,
-        /// `control.memory`.
+        /// The configured `control.memory`.
         limit_bytes: usize,
     },
     /// The broker responded with an error code.
@@ -105,7 +105,7 @@ pub enum Error {
     Timeout {
         /// What was attempted.
         operation: String,
-        /// The timeout.
+        /// The timeout that expired.
         after: Duration,
         /// The failure of the last attempt.
         last: Option<Box<Error>>,
@@ -124,13 +124,13 @@ pub enum Error {
     BudgetHeld {
         /// Bytes that delivered records keep alive.
         held_bytes: usize,
-        /// The number of buffers they refer to.
+        /// The number of buffers that the delivered records refer to.
         leases: usize,
         /// How long the oldest buffer has been held.
         oldest_age: Duration,
-        /// What the next step needs.
+        /// The bytes that the consumer needs to make progress.
         needed_bytes: usize,
-        /// `buffer.memory`.
+        /// The configured `buffer.memory`.
         limit_bytes: usize,
     },
     /// A batch or record can never fit in `buffer.memory`. The partition stops until a seek; the others continue.
@@ -140,7 +140,7 @@ pub enum Error {
     )]
     #[non_exhaustive]
     RecordTooLarge {
-        /// The partition.
+        /// The partition that stopped.
         partition: TopicPartition,
         /// The first offset of the batch that was not delivered.
         base_offset: i64,
@@ -148,14 +148,14 @@ pub enum Error {
         last_offset: i64,
         /// The `buffer.memory` that would be enough.
         needed_bytes: usize,
-        /// `buffer.memory`.
+        /// The configured `buffer.memory`.
         limit_bytes: usize,
     },
     /// A batch is corrupt, or in a message format before v2. The partition stops until a seek; the others continue.
     #[error("{partition}: cannot read offsets {base_offset} to {last_offset}: {reason}")]
     #[non_exhaustive]
     UnreadableBatch {
-        /// The partition.
+        /// The partition that stopped.
         partition: TopicPartition,
         /// The first offset of the batch that was not delivered.
         base_offset: i64,
@@ -173,7 +173,7 @@ pub enum Error {
     )]
     #[non_exhaustive]
     CommitFailed {
-        /// The group.
+        /// The id of the consumer's group.
         group_id: String,
         /// The coordinator's error code, if the commit was sent.
         code: Option<ErrorCode>,
@@ -185,9 +185,9 @@ pub enum Error {
     #[error("{partition}: offset {offset} is out of range and auto.offset.reset is none")]
     #[non_exhaustive]
     OffsetOutOfRange {
-        /// The partition.
+        /// The partition that stopped.
         partition: TopicPartition,
-        /// The position.
+        /// The position that is out of range.
         offset: i64,
     },
     /// Records that were delivered are no longer in the log (KIP-320), and `auto.offset.reset` is `none`. The partition stops
@@ -197,9 +197,9 @@ pub enum Error {
     )]
     #[non_exhaustive]
     LogTruncated {
-        /// The partition.
+        /// The partition whose log was truncated.
         partition: TopicPartition,
-        /// The position.
+        /// The consumer's position when the truncation was detected.
         position: i64,
         /// The first offset at which the new leader's log differs.
         divergent_offset: i64,
@@ -209,18 +209,18 @@ pub enum Error {
     #[error("the record needs {needed_bytes} bytes, but {property} is {limit_bytes}; raise it")]
     #[non_exhaustive]
     SendTooLarge {
-        /// `max.request.size` or `buffer.memory`.
+        /// The property that is too low: `max.request.size` or `buffer.memory`.
         property: &'static str,
         /// The value of the property that would be enough.
         needed_bytes: usize,
-        /// Its current value.
+        /// The current value of the property.
         limit_bytes: usize,
     },
     /// Records failed, and their [`Delivery`](crate::Delivery) has not returned the error to anybody.
     #[error("{records} {} not delivered: {first}", if *records == 1 { "record was" } else { "records were" })]
     #[non_exhaustive]
     Undelivered {
-        /// How many.
+        /// The number of records that failed.
         records: u64,
         /// The first failure.
         first: Box<Error>,
@@ -242,9 +242,9 @@ pub enum Error {
     )]
     #[non_exhaustive]
     NotOwned {
-        /// The partition.
+        /// The partition that the offset belongs to.
         partition: TopicPartition,
-        /// The offset.
+        /// The offset that was not stored.
         offset: i64,
     },
 }

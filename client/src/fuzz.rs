@@ -3,12 +3,13 @@
 pub use crate::consumer::fuzz::{fuzz_batch, fuzz_fetch_response};
 use crate::{ConsumerConfig, ProducerConfig};
 
-/// A member's subscription or assignment in a classic group.
+/// Decodes `bytes` as a member's subscription and as an assignment in a classic group.
 pub fn fuzz_group_protocol(bytes: &[u8]) {
     crate::group::fuzz(bytes);
 }
 
-/// A properties file. Every error is one line, and the addresses of `bootstrap.servers` parse to themselves.
+/// Parses `bytes` as a properties file. It checks that every error is one line, and that the addresses of
+/// `bootstrap.servers` parse to themselves.
 pub fn fuzz_properties(bytes: &[u8]) {
     let (mut consumer, mut producer) = (ConsumerConfig::default(), ProducerConfig::default());
     for (name, value) in &crate::config::file::parse(bytes).unwrap_or_default() {

@@ -35,7 +35,7 @@ pub struct OffsetAndMetadata {
     pub offset: i64,
     /// The leader epoch of the last record read, which lets a consumer detect truncation (KIP-320).
     pub leader_epoch: Option<i32>,
-    /// The application's own text.
+    /// Free-form text that the application commits with the offset.
     pub metadata: String,
 }
 
@@ -65,7 +65,7 @@ pub enum OffsetSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedOffset {
-    /// The offset.
+    /// The offset that was found.
     pub offset: i64,
     /// The record's timestamp, for a lookup by time.
     pub timestamp_ms: Option<i64>,

@@ -5,7 +5,7 @@ use weir_protocol::messages::{FetchRequest, FetchResponse};
 use crate::cluster::{Address, Cluster, address_of};
 use crate::{ClientConfig, Result};
 
-/// One broker. A response is decoded whole, within `control.memory`.
+/// A client for Fetch requests to one broker. A response is decoded whole, within `control.memory`.
 #[derive(Debug)]
 pub struct Fetcher {
     cluster: Cluster,
@@ -16,7 +16,7 @@ impl Fetcher {
     /// Connects to a broker with the security of `config`.
     ///
     /// # Errors
-    /// Those of a connection.
+    /// If the configuration is invalid, or the connection fails.
     pub async fn connect(config: ClientConfig, host: &str, port: i32) -> Result<Self> {
         let fetcher = Self { cluster: Cluster::new(config)?, address: address_of(host, port) };
         fetcher.fetch(&FetchRequest { max_wait_ms: 0, session_epoch: -1, ..FetchRequest::default() }).await?;
@@ -26,7 +26,7 @@ impl Fetcher {
     /// Sends a request that names its topics by name.
     ///
     /// # Errors
-    /// Those of a connection.
+    /// If the connection fails, or the response does not arrive in time or cannot be decoded.
     pub async fn fetch(&self, request: &FetchRequest) -> Result<FetchResponse> {
         self.cluster.call(&self.address, |_| request.clone()).await
     }

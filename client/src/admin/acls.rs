@@ -112,15 +112,15 @@ pub struct Acl {
     pub resource_type: AclResourceType,
     /// A name or a prefix. The literal `*` matches all; the cluster's name is `kafka-cluster`.
     pub resource_name: String,
-    /// Literal or prefixed.
+    /// Whether `resource_name` is a literal name or a prefix.
     pub pattern_type: AclPatternType,
-    /// Such as `User:alice`; `User:*` is everyone.
+    /// The principal, such as `User:alice`. `User:*` matches every user.
     pub principal: String,
     /// The client's IP address, or `*`.
     pub host: String,
-    /// The operation.
+    /// The operation that the ACL allows or denies.
     pub operation: AclOperation,
-    /// Allow or deny.
+    /// Whether the ACL allows or denies the operation.
     pub permission: AclPermission,
 }
 
@@ -143,19 +143,19 @@ impl Acl {
         }
     }
 
-    /// Sets whether it allows or denies.
+    /// Sets whether the ACL allows or denies the operation.
     #[must_use]
     pub fn permission(self, permission: AclPermission) -> Self {
         Self { permission, ..self }
     }
 
-    /// Sets how its name is compared.
+    /// Sets how the ACL's resource name is matched.
     #[must_use]
     pub fn pattern_type(self, pattern_type: AclPatternType) -> Self {
         Self { pattern_type, ..self }
     }
 
-    /// Restricts it to one client address.
+    /// Restricts the ACL to one client address.
     #[must_use]
     pub fn host(self, host: impl Into<String>) -> Self {
         Self { host: host.into(), ..self }

@@ -26,13 +26,13 @@ pub struct ClusterDescription {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Broker {
-    /// Its `node.id`.
+    /// The broker's `node.id`.
     pub id: i32,
     /// The advertised host.
     pub host: String,
     /// The advertised port.
     pub port: i32,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
 }
 
@@ -40,11 +40,11 @@ pub struct Broker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BrokerMemory {
-    /// Its `memory.budget.bytes`.
+    /// The broker's `memory.budget.bytes`.
     pub budget_bytes: u64,
-    /// What it uses now. Older brokers do not report it.
+    /// The memory that the broker uses now. Older brokers do not report it.
     pub used_bytes: Option<u64>,
-    /// The most that it has used.
+    /// The most memory that the broker has used.
     pub peak_bytes: Option<u64>,
 }
 

@@ -16,7 +16,7 @@ use crate::{Error, Result};
 /// Keeps a response well below `control.memory`: the configs of a topic take about 4 KiB.
 const RESOURCES_PER_REQUEST: usize = 100;
 
-/// What has configs.
+/// A resource that has configs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ConfigResource {
@@ -79,13 +79,13 @@ pub type Configs = BTreeMap<String, ConfigEntry>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigEntry {
-    /// `None` if it is unset or sensitive.
+    /// The value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
     /// Whether the broker withholds the value.
     pub is_sensitive: bool,
-    /// Whether it cannot be changed at run time.
+    /// Whether the config cannot be changed at run time.
     pub is_read_only: bool,
     /// All settings that apply, in order of precedence.
     pub synonyms: Vec<ConfigSynonym>,
@@ -95,11 +95,11 @@ pub struct ConfigEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigSynonym {
-    /// Its name, such as `log.retention.ms` for a topic's `retention.ms`.
+    /// The setting's name, such as `log.retention.ms` for a topic's `retention.ms`.
     pub name: String,
-    /// `None` if it is unset or sensitive.
+    /// The setting's value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where it is set.
+    /// Where the value is set.
     pub source: ConfigSource,
 }
 
@@ -107,19 +107,19 @@ pub struct ConfigSynonym {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigSource {
-    /// On the topic.
+    /// A config of the topic.
     DynamicTopic,
-    /// On one broker, at run time.
+    /// A dynamic config of one broker.
     DynamicBroker,
-    /// On all brokers, at run time.
+    /// A dynamic default for all brokers.
     DynamicDefaultBroker,
-    /// In the broker's properties file.
+    /// The broker's properties file.
     StaticBroker,
-    /// Nowhere: it is the built-in default.
+    /// The built-in default.
     Default,
     /// A source that this client does not know.
     Unknown,
-    /// On the group.
+    /// A config of the group.
     DynamicGroup,
 }
 

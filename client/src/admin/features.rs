@@ -15,11 +15,11 @@ use crate::cluster::Request;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Feature {
-    /// Its name, such as `group.version`.
+    /// The feature's name, such as `group.version`.
     pub name: String,
     /// The levels that the broker supports.
     pub supported: RangeInclusive<i16>,
-    /// The level in force; 0 if it is disabled.
+    /// The finalized level, or 0 if the feature is disabled.
     pub level: i16,
 }
 

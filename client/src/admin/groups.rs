@@ -20,11 +20,11 @@ use crate::{Error, Result, TopicPartition};
 pub struct GroupListing {
     /// The group's id.
     pub group_id: String,
-    /// `consumer`, `connect` and so on. Empty for a group that only stores offsets.
+    /// The protocol type, such as `consumer` or `connect`. It is empty for a group that only stores offsets.
     pub protocol_type: String,
     /// As [`GroupDescription::state`]. `None` before Kafka 2.6.
     pub state: Option<String>,
-    /// `classic`, `consumer` (KIP-848), `share` or `streams`.
+    /// The group's type: `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
 }
 
@@ -34,9 +34,9 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// The group's id.
     pub group_id: String,
-    /// `classic`, `consumer` (KIP-848), `share` or `streams`.
+    /// The group's type: `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
-    /// `consumer`, `connect` and so on. Empty for a group that only stores offsets.
+    /// The protocol type, such as `consumer` or `connect`. It is empty for a group that only stores offsets.
     pub protocol_type: String,
     /// `Empty` or `Stable`; during a rebalance `PreparingRebalance`, `CompletingRebalance`, `Assigning` or `Reconciling`.
     pub state: String,
@@ -48,7 +48,7 @@ pub struct GroupDescription {
     pub coordinator_id: Option<i32>,
     /// The group epoch, for KIP-848.
     pub epoch: Option<i32>,
-    /// Ordered by member id.
+    /// The members, ordered by member id.
     pub members: Vec<MemberDescription>,
 }
 
@@ -60,14 +60,14 @@ pub struct MemberDescription {
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Its address, as the coordinator sees it.
+    /// The member's address, as the coordinator sees it.
     pub client_host: String,
-    /// Its partitions, ordered; in a streams group, the inputs of its active tasks. Empty if a classic group's protocol
-    /// type is not `consumer`, or the assignment is malformed.
+    /// The member's partitions, in order. In a streams group, they are the inputs of its active tasks. The
+    /// list is empty if a classic group's protocol type is not `consumer`, or if the assignment is malformed.
     pub assignment: Vec<TopicPartition>,
-    /// The partitions that it is converging to, for KIP-848.
+    /// The partitions that the member is converging to, for KIP-848.
     pub target_assignment: Option<Vec<TopicPartition>>,
     /// The member epoch, for KIP-848.
     pub epoch: Option<i32>,

@@ -164,7 +164,8 @@ impl Admin {
         .await
     }
 
-    /// Each call loads the leaders it needs, so a cache of every topic ever used would only grow.
+    /// Clears the cached topics. Each call loads the leaders it needs, so a cache of every topic ever used
+    /// would only grow.
     fn forget_topics(&self) {
         self.cluster.retain_topics(|_| false);
     }

@@ -15,11 +15,11 @@ const OPERATION: &str = "describing the quorum";
 pub struct Quorum {
     /// The active controller.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The epoch of the active controller.
     pub leader_epoch: i32,
     /// The end of the committed metadata.
     pub high_watermark: i64,
-    /// Ordered by id, including the leader.
+    /// The voters, including the leader, ordered by id.
     pub voters: Vec<Voter>,
 }
 
@@ -27,11 +27,11 @@ pub struct Quorum {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Voter {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub id: i32,
-    /// The end of its metadata log; `None` if it has not fetched from this leader.
+    /// The end offset of the voter's metadata log, or `None` if it has not fetched from this leader.
     pub log_end_offset: Option<i64>,
-    /// How long ago it had all of the leader's records; `None` if it never had.
+    /// How long ago the voter last had all of the leader's records, or `None` if it never had them.
     pub lag_ms: Option<i64>,
 }
 
@@ -52,7 +52,7 @@ impl Admin {
         check(OPERATION, response.error_code, None)?;
         let quorum = entry(OPERATION, response.topics.into_iter().flat_map(|topic| topic.partitions))?;
         check(OPERATION, quorum.error_code, None)?;
-        // The leader's own entry has its clock.
+        // The leader's own entry holds the leader's current time, which is the highest timestamp.
         let now_ms = quorum.current_voters.iter().map(|it| it.last_caught_up_timestamp).max().unwrap_or(0);
         let voter = |it: &DescribeQuorumResponseReplicaState| Voter {
             id: it.replica_id,

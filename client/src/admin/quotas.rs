@@ -39,7 +39,7 @@ impl QuotaEntity {
         self.with("ip", address)
     }
 
-    /// Its entity types, which are `user`, `client-id` and `ip`, with their names.
+    /// The entity's types, which are `user`, `client-id` and `ip`, with their names.
     pub fn parts(&self) -> impl DoubleEndedIterator<Item = (&str, Option<&str>)> {
         self.0.iter().map(|(entity_type, name)| (entity_type.as_str(), name.as_deref()))
     }

@@ -55,7 +55,8 @@ impl NewTopic {
         Self { replication_factor: Some(count), ..self }
     }
 
-    /// The broker ids of each partition's replicas, preferred leader first. It excludes the two counts.
+    /// The broker ids of each partition's replicas, preferred leader first. Do not combine it with a
+    /// partition count or a replication factor.
     #[must_use]
     pub fn replica_assignment(self, replicas: impl IntoIterator<Item = Vec<i32>>) -> Self {
         Self { replica_assignment: replicas.into_iter().collect(), ..self }
@@ -139,9 +140,9 @@ pub struct TopicDescription {
     pub name: String,
     /// The topic's id as Kafka prints it. `None` before Kafka 2.8.
     pub id: Option<String>,
-    /// Whether the brokers own it, as they do `__consumer_offsets`.
+    /// Whether the topic is internal, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Ordered by index.
+    /// The partitions, ordered by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
@@ -151,7 +152,7 @@ pub struct TopicDescription {
 pub struct PartitionDescription {
     /// The partition's index.
     pub partition: i32,
-    /// `None` while the partition is offline.
+    /// The leader's id, or `None` while the partition is offline.
     pub leader: Option<i32>,
     /// All replicas, preferred leader first.
     pub replicas: Vec<i32>,
@@ -206,7 +207,7 @@ impl Admin {
         Ok(())
     }
 
-    /// The version that was negotiated, and the broker's verdict.
+    /// Sends CreateTopics, and returns the negotiated version with the broker's result for the topic.
     async fn create_at(
         &self,
         controller: &Broker,
@@ -299,7 +300,7 @@ impl Admin {
         Ok(topics)
     }
 
-    /// One topic. This never creates it.
+    /// Describes one topic. This never creates it.
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION` if it does not exist.

@@ -51,7 +51,7 @@ pub struct ScramPassword {
 }
 
 impl ScramPassword {
-    /// With 4096 iterations.
+    /// A password for `user` that is hashed with 4096 iterations.
     pub fn new(user: impl Into<String>, mechanism: ScramMechanism, password: impl Into<String>) -> Self {
         Self {
             user: user.into(),
@@ -61,13 +61,13 @@ impl ScramPassword {
         }
     }
 
-    /// From 4096 to 16384.
+    /// Sets the iteration count, which must be from 4096 to 16384.
     #[must_use]
     pub fn iterations(self, iterations: u32) -> Self {
         Self { iterations, ..self }
     }
 
-    /// The request that sets it, with a new random salt.
+    /// The request that sets the password, with a new random salt.
     #[doc(hidden)]
     pub fn request(&self) -> Result<AlterUserScramCredentialsRequest> {
         let (hash, iterations, password) = (self.mechanism.hash(), self.iterations, self.password.expose());

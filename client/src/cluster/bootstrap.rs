@@ -6,7 +6,7 @@ use crate::{Error, Result, SecurityProtocol};
 
 const DEFAULT_PORT: u16 = 9092;
 
-/// A scheme that asks for more security than `protocol` gives is an error.
+/// Parses the list of addresses. A scheme that asks for more security than `protocol` gives is an error.
 pub(crate) fn parse_bootstrap(list: &str, protocol: SecurityProtocol) -> Result<Vec<Address>> {
     let invalid = |reason: String| Error::config("bootstrap.servers", reason);
     let mut addresses = Vec::new();

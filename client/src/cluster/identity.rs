@@ -12,7 +12,7 @@ use crate::{Error, Result};
 #[derive(Debug, Default)]
 pub(super) struct ClusterId(Mutex<Option<String>>);
 
-/// Why a connection was closed.
+/// The error for a connection that reached a broker of another cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("the broker belongs to cluster {found:.80?}, but this client's cluster is {own:.80?}")]
 struct OtherCluster {
@@ -30,7 +30,7 @@ impl ClusterId {
         self.check(connection.call(|_| request).await?.cluster_id.as_deref(), address)
     }
 
-    /// Learns the id, or compares it. A broker that names none is accepted.
+    /// Stores the first cluster id, and compares later ones with it. A broker that sends no id is accepted.
     pub(super) fn check(&self, found: Option<&str>, address: &Address) -> Result<()> {
         let Some(found) = found.filter(|id| !id.is_empty()) else { return Ok(()) };
         let mut own = self.0.lock();

@@ -23,13 +23,13 @@ pub struct ClusterInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BrokerInfo {
-    /// `node.id`.
+    /// The broker's `node.id`.
     pub id: i32,
     /// The advertised host.
     pub host: String,
     /// The advertised port.
     pub port: i32,
-    /// `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
 }
 
@@ -41,9 +41,9 @@ pub struct TopicInfo {
     pub name: String,
     /// The topic's error.
     pub error: ErrorCode,
-    /// Whether the brokers keep their own state in it.
+    /// Whether the topic is internal, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// In the order of their indexes.
+    /// The partitions, ordered by index.
     pub partitions: Vec<PartitionInfo>,
 }
 

@@ -18,11 +18,11 @@ pub(crate) struct Metadata {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Topic {
-    /// Zero before Kafka 2.8.
+    /// The topic's id, which is zero before Kafka 2.8.
     pub(crate) id: Uuid,
     pub(crate) error: ErrorCode,
     pub(crate) is_internal: bool,
-    /// By partition index.
+    /// The leader of each partition, by partition index.
     pub(crate) partitions: Vec<Leadership>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Topic {
 pub(crate) struct Leadership {
     /// The leader's id, or -1.
     pub(crate) leader: i32,
-    /// -1 if unknown.
+    /// The leader epoch, or -1 if it is unknown.
     pub(crate) epoch: i32,
 }
 

@@ -184,7 +184,8 @@ impl Cluster {
         opened.inspect_err(|error| self.warn_unreachable(address, error))
     }
 
-    /// Callers retry quietly, so this is what tells an unreachable broker from an idle one.
+    /// Logs a rate-limited warning. Callers retry quietly, so only this warning distinguishes an unreachable
+    /// broker from an idle one.
     fn warn_unreachable(&self, address: &Address, error: &Error) {
         let mut warned = self.0.warned.lock();
         warned.retain(|_, at| at.elapsed() < WARNING_INTERVAL);

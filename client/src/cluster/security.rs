@@ -45,7 +45,8 @@ pub(super) fn load_login(config: &ClientConfig) -> Result<Option<Login>> {
     }
 }
 
-/// The files that Amazon MSK prescribes for IAM name its Java classes, which no built-in mechanism replaces.
+/// Replaces the error for Amazon MSK's IAM settings with advice. Those settings name Java classes, which no
+/// built-in mechanism replaces.
 fn explain(reason: String) -> String {
     if !reason.contains("software.amazon.msk.") && !reason.contains("AWS_MSK_IAM") {
         return reason;

@@ -156,14 +156,15 @@ impl ClientConfig {
     }
 }
 
-/// Java's `String.trim`. Rust's also removes Unicode's white space, and would give another group id or path than Kafka's.
+/// Trims like Java's `String.trim`. Rust's `trim` also removes Unicode white space, and would give another
+/// group id or path than Kafka's.
 fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
 pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {
     let text = match trim(text) {
-        // Java's way to leave a socket buffer to the kernel.
+        // In Java, -1 leaves the size of a socket buffer to the kernel.
         "-1" if name.ends_with(".buffer.bytes") => "",
         "-1" if name == "connections.max.idle.ms" => "0",
         text => text,

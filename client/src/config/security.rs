@@ -9,7 +9,7 @@ pub enum SecurityProtocol {
     /// Neither encryption nor authentication.
     #[default]
     Plaintext,
-    /// TLS.
+    /// TLS without SASL.
     Ssl,
     /// SASL without encryption.
     SaslPlaintext,
@@ -46,7 +46,7 @@ impl Value for SecurityProtocol {
 pub(crate) struct SaslSettings(pub(crate) weir_net::sasl::client::Settings);
 
 impl SaslSettings {
-    /// Returns false for any other property.
+    /// Sets a `sasl.*` property. Returns false for any other property.
     pub(super) fn set(&mut self, property: &str, _: &str, value: &str) -> bool {
         self.0.set(property, value)
     }

@@ -7,7 +7,7 @@ use weir_net::tls;
 use super::file;
 
 const CA_LOCATION: &str = "ssl.ca.location";
-/// About twenty times all public authorities.
+/// The limit for a directory of certificates: about twenty times the size of all public CA certificates.
 const MAX_DIRECTORY_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// Returns false for any other property.
+    /// Sets a TLS property. Returns false for any other property.
     pub(super) fn set(&mut self, property: &str, name: &str, value: &str) -> bool {
         match property {
             CA_LOCATION => self.ca_location = Some(super::trim(value).to_owned()),

@@ -52,7 +52,7 @@ impl OAuthToken {
     }
 }
 
-/// Shows no secret.
+/// Omits the token, which is a secret.
 impl fmt::Debug for OAuthToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OAuthToken").finish_non_exhaustive()

@@ -23,7 +23,7 @@ pub(super) enum Lookups {
     AtOnce,
     /// Not before the application polls or asks for a position, as in Java. It may still commit the offset to start at.
     Deferred,
-    /// It has done so since it last assigned or sought a partition.
+    /// The application has polled or asked for a position since it last assigned or sought a partition.
     Requested,
 }
 
@@ -35,13 +35,15 @@ pub(super) struct Assignment {
     pub(super) decoder: Decoder,
     pub(super) returned: Returned,
     pub(super) consumed: Consumed,
-    /// For the next polls to return.
+    /// The errors that the next polls return.
     pub(super) errors: VecDeque<Error>,
     /// Whether a paused partition may have data.
     pub(super) has_paused_data: bool,
-    /// Revoked in a rebalance that has not ended. They are paused again if it gives them back.
+    /// Paused partitions that the current rebalance has revoked. They are paused again if it assigns them
+    /// back.
     pub(super) paused_when_revoked: BTreeSet<TopicPartition>,
-    /// The application has moved these since its last poll began. It may still be processing that poll's records.
+    /// The partitions that the application has sought since its last poll began. It may still be processing
+    /// that poll's records.
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
     pub(super) is_metadata_stale: bool,
@@ -105,7 +107,7 @@ impl Assignment {
         }
     }
 
-    /// The application has changed the partition's position.
+    /// Records that the application has changed the partition's position.
     pub(super) fn mark_sought(&mut self, id: &TopicPartition) {
         self.sought.insert(id.clone());
         self.defer_lookups();
@@ -117,7 +119,7 @@ impl Assignment {
         }
     }
 
-    /// Returns whether lookups were deferred.
+    /// Lets deferred lookups start, and returns whether lookups were deferred.
     pub(super) fn request_lookups(&mut self) -> bool {
         let was_deferred = self.lookups == Lookups::Deferred;
         if was_deferred {
@@ -317,7 +319,7 @@ impl Assignment {
         self.seek_to(id, spec);
     }
 
-    /// The new leader's log ends or differs at `end`, before the position.
+    /// Handles log truncation: the new leader's log ends or diverges at `end`, before the position.
     pub(super) fn truncate(&mut self, id: &TopicPartition, position: i64, end: Position) {
         let error = Error::LogTruncated { partition: id.clone(), position, divergent_offset: end.offset };
         if self.reset == OffsetReset::None {
@@ -414,7 +416,7 @@ impl Assignment {
         }
     }
 
-    /// What was fetched from the old leader may not be in the new one's log.
+    /// Handles a leader change. Data that was fetched from the old leader may not be in the new leader's log.
     fn change_leader(&mut self, id: &TopicPartition) {
         if self
             .partitions

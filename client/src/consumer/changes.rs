@@ -39,7 +39,7 @@ impl Slot {
         *self.0.lock() = Some(Parked { future, is_detached: false });
     }
 
-    /// No lock is held while the future runs. An empty slot is ready.
+    /// Polls the future without holding the lock. An empty slot is ready.
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         let Some(mut parked) = self.0.lock().take() else { return Poll::Ready(()) };
         let poll = parked.future.as_mut().poll(context);
@@ -138,7 +138,8 @@ impl Shared {
         })))
     }
 
-    /// Fails in a callback that runs beside the application, because it cannot know which records are processed.
+    /// Fails in a callback that continues in the background while the application is outside `poll`, because
+    /// the callback cannot know which records are processed.
     pub(super) fn check_may_commit(&self) -> Result<()> {
         if DETACHED.try_with(|_| ()).is_ok() && self.state.lock().idle_since.is_some() {
             return Err(Error::Usage(

@@ -27,7 +27,7 @@ impl Value for OffsetReset {
             let expected = || "by_duration: with an ISO 8601 duration such as P1DT12H".to_owned();
             return iso_duration(duration).map(Self::ByDuration).ok_or_else(expected);
         }
-        // librdkafka's synonyms.
+        // Accept librdkafka's synonyms.
         let text = match text {
             "smallest" | "beginning" => "earliest",
             "largest" | "end" => "latest",
@@ -38,7 +38,7 @@ impl Value for OffsetReset {
     }
 }
 
-/// Whole days, hours, minutes and seconds.
+/// Parses an ISO 8601 duration of whole days, hours, minutes and seconds.
 fn iso_duration(text: &str) -> Option<Duration> {
     let pattern =
         regex::Regex::new(r"^P(?:([0-9]+)D)?(?:T(?:([0-9]+)H)?(?:([0-9]+)M)?(?:([0-9]+)S)?)?$").ok()?;

@@ -11,7 +11,7 @@ const QUANTUM_BYTES: isize = 128 << 10;
 /// The most turns that a partition sits out after a large batch.
 const MAX_DEBT_TURNS: isize = 8;
 
-/// What else a delivery found.
+/// The side effects of a delivery that its caller must handle.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) shortage: Option<Shortage>,
@@ -86,7 +86,7 @@ impl Assignment {
         effects
     }
 
-    /// Returns false when no partition has anything to deliver.
+    /// Starts decoding the next chunk in the rotation. Returns false if there is nothing to deliver now.
     fn begin_next_chunk(&mut self, sink: &Sink<'_>, effects: &mut Effects) -> bool {
         while let Some(id) = self.ready.pop_front() {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };

@@ -29,7 +29,7 @@ pub(super) struct Driver {
     refresh_after: Instant,
     metadata_expires: Instant,
     housekeeping_at: Instant,
-    /// The number of the last poll at the last housekeeping.
+    /// The poll count at the last housekeeping.
     polls: u64,
 }
 
@@ -103,7 +103,7 @@ impl Driver {
         let has_paused_data = assignment.has_paused_data;
         drop(state);
         if has_paused_data {
-            // A pause may no longer be short.
+            // A pause may have become long enough for its data to be evicted, so waiters must check again.
             self.shared.account.pool.wake();
         }
         if let Some(callback) = self.shared.detach_callback() {

@@ -37,7 +37,7 @@ pub enum Start {
     End,
     /// At an offset.
     Offset {
-        /// The next record.
+        /// The offset of the next record to read.
         offset: i64,
         /// The epoch of the record before it, to detect truncation.
         leader_epoch: Option<i32>,
@@ -48,11 +48,11 @@ pub enum Start {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Selection {
-    /// These. An invalid name is an error of a later poll.
+    /// The named topics. An invalid name makes a later poll fail.
     Topics(Vec<String>),
-    /// Those whose whole name matches, except internal ones.
+    /// The topics whose whole name matches the regular expression, except internal topics.
     Regex(String),
-    /// Those that [`Host::match_topics`] selects.
+    /// The topics that [`Host::match_topics`] selects.
     Matched,
 }
 
@@ -60,33 +60,33 @@ pub enum Selection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionState {
-    /// The partition.
+    /// The topic and partition that this state describes.
     pub partition: TopicPartition,
     /// The offset of the next record.
     pub position: Option<i64>,
-    /// The leader epoch of the record before it.
+    /// The leader epoch of the record before the position.
     pub leader_epoch: Option<i32>,
     /// Whether the position has advanced since the partition was assigned or sought.
     pub has_consumed: bool,
-    /// Whether it is paused.
+    /// Whether the partition is paused.
     pub is_paused: bool,
-    /// As of the last fetch.
+    /// The log start offset as of the last fetch.
     pub log_start_offset: Option<i64>,
     /// The high watermark as of the last fetch, or the last stable offset under `read_committed`.
     pub end_offset: Option<i64>,
-    /// From the position to `end_offset`.
+    /// The number of offsets from the position to `end_offset`.
     pub lag: Option<i64>,
-    /// From `log_start_offset` to the position.
+    /// The number of offsets from `log_start_offset` to the position.
     pub lead: Option<i64>,
     /// The leader's id, or -1.
     pub leader: i32,
-    /// The follower that it is fetched from.
+    /// The follower from which the partition is fetched, if any (KIP-392).
     pub preferred_replica: Option<i32>,
-    /// Its prefetched batches.
+    /// The memory of the partition's prefetched batches.
     pub queued_bytes: usize,
-    /// Since it was assigned.
+    /// The number of records delivered since the partition was assigned.
     pub records_consumed: u64,
-    /// The uncompressed size of those records.
+    /// The uncompressed size of the delivered records.
     pub bytes_consumed: u64,
 }
 
@@ -117,11 +117,11 @@ impl PartitionState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
-    /// Delivered records.
+    /// The number of delivered records.
     pub records: u64,
-    /// Their uncompressed size.
+    /// The uncompressed size of the delivered records.
     pub bytes: u64,
-    /// Fetch responses.
+    /// The number of Fetch responses.
     pub fetches: u64,
 }
 
@@ -134,7 +134,7 @@ pub fn with_client(
     config
 }
 
-/// The polling half. Dropping it stops the consumer.
+/// The half of an embedded consumer that polls. Dropping it stops the consumer.
 #[derive(Debug)]
 pub struct Reader {
     consumer: Consumer,
@@ -168,7 +168,7 @@ impl Reader {
         self.consumer.shared.state.lock().assignment.lookups = Lookups::Deferred;
     }
 
-    /// The other half.
+    /// The handle for all operations other than polling.
     pub fn control(&self) -> Control {
         Control(self.consumer.handle())
     }
@@ -211,7 +211,8 @@ impl Reader {
     }
 }
 
-/// All but polling. It leaves it to the binding whether a subscription and a manual assignment exclude each other.
+/// The half of an embedded consumer that does everything except polling. The binding decides whether a
+/// subscription and a manual assignment exclude each other.
 #[derive(Debug, Clone)]
 pub struct Control(ConsumerHandle);
 
@@ -229,7 +230,7 @@ impl Control {
         self.group.is_some()
     }
 
-    /// What closing commits: nothing without a `group.id` and `enable.auto.commit`.
+    /// The offsets to commit on close. They are empty unless `group.id` and `enable.auto.commit` are set.
     pub fn final_offsets(&self) -> Offsets {
         if !self.has_group() || !self.shared.config.enable_auto_commit {
             return Offsets::new();
@@ -279,7 +280,7 @@ impl Control {
         })
     }
 
-    /// Seeks.
+    /// Seeks an assigned partition to `start`.
     pub fn move_to(&self, partition: &TopicPartition, start: Start) -> Result<()> {
         check_start(partition, start)?;
         self.seek_each(std::slice::from_ref(partition), |assignment, id| move_to(assignment, id, start))

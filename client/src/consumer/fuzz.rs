@@ -30,7 +30,8 @@ fn consumer() -> Arc<Shared> {
     Shared::new(config, cluster, MemoryPool::new(LIMIT_BYTES).expect("a valid limit"))
 }
 
-/// One batch. Each record that the consumer's decoder delivers is one that the broker's reads too, and no memory stays charged.
+/// Decodes `bytes` as one batch. It checks that the broker's decoder also reads each record that the consumer
+/// delivers, and that no memory stays charged.
 pub fn fuzz_batch(bytes: &[u8]) {
     let Some(Ok(header)) = BatchHeader::parse_prefix(bytes) else { return };
     let Some(bytes) = bytes.get(..header.size_bytes()).filter(|bytes| bytes.len() <= MAX_INPUT_BYTES) else {
@@ -72,8 +73,8 @@ pub fn fuzz_batch(bytes: &[u8]) {
     assert_eq!((metrics.used_bytes, metrics.detached_bytes), (0, 0));
 }
 
-/// A byte that selects the version, then the body of a Fetch response for partitions 0 and 1 of topic `t`. Offsets only grow,
-/// and no memory stays charged.
+/// Parses a byte that selects the version, then the body of a Fetch response for partitions 0 and 1 of topic
+/// `t`. It checks that offsets never decrease and that no memory stays charged.
 pub fn fuzz_fetch_response(bytes: &[u8]) {
     let Some((version, body)) = bytes.split_first().filter(|_| bytes.len() <= MAX_INPUT_BYTES) else {
         return;

@@ -8,7 +8,7 @@ use super::ConsumerHandle;
 use crate::TopicPartition;
 use crate::group::Rebalance;
 
-/// Told when a group changes the consumer's partitions.
+/// Callbacks that run when a group changes the consumer's partitions.
 ///
 /// A callback runs inside `poll`, `recv`, `unsubscribe` or `close`, on the application's task, so all records returned before
 /// have been processed. `poll` does not return until it ends, and heartbeats continue.

@@ -97,7 +97,7 @@ pub(super) async fn reset(shared: Arc<Shared>, leader: Address, targets: Vec<Tar
 
 pub(super) async fn validate(shared: Arc<Shared>, leader: Address, targets: Vec<Target>) {
     let results = match end_offsets(&shared, &leader, &targets).await {
-        // Consumers cannot ask before Kafka 2.3.
+        // Before Kafka 2.3, consumers cannot send OffsetForLeaderEpoch, so the position is accepted as it is.
         Err(Error::Unsupported(_)) => Ok(targets.iter().map(|target| Ok(target.position)).collect()),
         results => results,
     };

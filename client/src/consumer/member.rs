@@ -17,7 +17,8 @@ use crate::{Error, Offsets, TopicPartition};
 #[derive(Debug)]
 pub(super) struct GroupMember {
     pub(super) shared: Arc<Shared>,
-    /// The handle refers to the group, which refers to this, so the consumer clears it when it is dropped.
+    /// The listener and its handle. The handle refers to the group, which refers to this member, so the
+    /// consumer breaks the cycle when it is dropped.
     pub(super) listener: Mutex<Option<(Arc<dyn Listener>, ConsumerHandle)>>,
 }
 
@@ -35,7 +36,7 @@ impl Member for GroupMember {
     fn suspend(&self) -> BoxFuture<'static, ()> {
         self.shared.state.lock().is_suspended = true;
         let polled = self.polled();
-        // A stream that is being awaited shows that by polling again.
+        // Wake a pending stream. If it is still being awaited, it polls again.
         self.shared.deliverable.notify_waiters();
         polled
     }

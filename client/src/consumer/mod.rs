@@ -58,7 +58,7 @@ const MAX_POLL_RECORDS: u32 = 10_000;
 /// How long `recv` waits for the application to drop records before it returns [`Error::BudgetHeld`].
 const RECV_HELD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// As in Java.
+/// The default timeout of `close`, which is the same as in Java.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a pending stream wakes its task, to learn whether it is still being awaited.
 const STREAM_WAKE_INTERVAL: Duration = Duration::from_millis(250);
@@ -73,7 +73,7 @@ pub enum ConsumerEvent {
     /// reached again.
     #[non_exhaustive]
     EndOfPartition {
-        /// The partition.
+        /// The partition that was read to its end.
         partition: TopicPartition,
         /// The high watermark, or the last stable offset under `read_committed`.
         offset: i64,
@@ -93,7 +93,7 @@ pub struct Consumer {
     driver: JoinHandle<()>,
     poller: Poller,
     is_subscribed: bool,
-    /// Reused by `recv`; empty between calls.
+    /// The result buffer that `recv` reuses. It is empty between calls.
     single: Vec<Record>,
 }
 

@@ -47,17 +47,17 @@ pub(super) struct Partition {
     pub(super) phase: Phase,
     /// Changes whenever the results of requests in flight become invalid. No two partitions or assignments share a value.
     pub(super) version: u64,
-    /// After the last delivered record.
+    /// The position after the last delivered record.
     pub(super) position: Option<Position>,
     /// The number of the poll that last advanced `position`, and the position before it did.
     pub(super) before_poll: Option<(u64, Position)>,
     /// The position after the last seek or lookup.
     pub(super) start_offset: i64,
-    /// What the application has marked as processed since then.
+    /// The offset that the application has stored as processed since the last seek or lookup.
     pub(super) stored: Option<OffsetAndMetadata>,
     /// The end offset that `recv_event` last returned.
     pub(super) announced_end: Option<i64>,
-    /// After the last received batch.
+    /// The offset after the last received batch.
     pub(super) fetch_offset: i64,
     /// The high watermark, or the last stable offset under `read_committed`.
     pub(super) end_offset: Option<i64>,
@@ -85,13 +85,14 @@ pub(super) struct Partition {
     pub(super) queue: VecDeque<Chunk>,
     pub(super) queued_bytes: usize,
     pub(super) stop: Option<Stop>,
-    /// It was left out of a fetch for having more than its share queued, and rejoins below this many bytes.
+    /// Set if the partition was left out of a fetch for having more than its share queued. It is fetched
+    /// again below this many queued bytes.
     pub(super) rejoin_below: Option<usize>,
-    /// When it last received data, as a `version`. Fetches list the least recently served first.
+    /// When the partition last received data, as a `version`. Fetches list the least recently served first.
     pub(super) served: u64,
-    /// Whether it is in the delivery rotation.
+    /// Whether the partition is in the delivery rotation.
     pub(super) is_ready: bool,
-    /// Bytes that it may still deliver in this turn of the deficit round robin.
+    /// The bytes that the partition may still deliver in this turn of the deficit round robin.
     pub(super) credit: isize,
 }
 

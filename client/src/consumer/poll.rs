@@ -26,7 +26,7 @@ pub(super) struct Limits {
     pub(super) records: usize,
     /// The poll ends with the record that reaches this size.
     pub(super) bytes: usize,
-    /// Whether it also ends when a partition reaches its end.
+    /// Whether the poll also ends when a partition reaches its end.
     pub(super) announces_ends: bool,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Polling<'a> {
         Self { shared, has_ended: false }
     }
 
-    /// Leaves the application inside the poll, which a `Polling` of an earlier call ends.
+    /// Marks the application as inside `poll` again. The `Polling` of an earlier call ends that poll.
     pub(super) fn resume(shared: &'a Shared) {
         Self::begin(shared).has_ended = true;
     }
@@ -96,9 +96,9 @@ impl Drop for Collecting<'_> {
 /// What follows the records of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// More may be prefetched.
+    /// More records may already be prefetched.
     Records,
-    /// Nothing, until a fetch brings more.
+    /// No records follow until a fetch brings more.
     Fetch,
     /// A rebalance, an error or a lack of memory, which wait for these records to be returned.
     Return,

@@ -10,7 +10,8 @@ use crate::TopicPartition;
 #[derive(Debug, Default)]
 pub(super) struct Returned {
     records: VecDeque<Record>,
-    /// For each of their partitions, how many there are and the position after them, which may be past control records.
+    /// For each partition, the number of returned records and the position after them, which may be past
+    /// control records.
     ends: BTreeMap<TopicPartition, (usize, Position)>,
 }
 

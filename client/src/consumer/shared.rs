@@ -22,11 +22,11 @@ pub(super) struct Shared {
     pub(super) cluster: Cluster,
     pub(super) account: Account,
     pub(super) state: Mutex<State>,
-    /// For `poll`: there may be records or an error.
+    /// Wakes `poll` when there may be records or an error.
     pub(super) deliverable: Notify,
-    /// For the background tasks and `position`: partitions have changed.
+    /// Wakes the background tasks and `position` when partitions have changed.
     pub(super) changed: Notify,
-    /// For the group: the application has entered `poll`.
+    /// Wakes the group's task when the application enters `poll`.
     pub(super) polled: Notify,
     /// The step of a rebalance that polls have to run, and the listener's callback within it.
     pub(super) step: Slot,
@@ -180,7 +180,8 @@ impl Shared {
 }
 
 impl State {
-    /// A commit names the topic, so it would apply to a new topic of that name.
+    /// Removes the offsets of missing topics. A commit names the topic, so it would apply to a new topic of
+    /// that name.
     pub(super) fn without_missing_topics(&self, mut offsets: Offsets) -> Offsets {
         offsets.retain(|id, _| self.assignment.partitions.get(id).is_some_and(|it| !it.is_topic_missing()));
         offsets

@@ -41,9 +41,9 @@ impl Ahead {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Manual,
-    /// The last auto commit of these partitions.
+    /// The last auto commit before these partitions are given up.
     Final,
-    /// The next one is its retry.
+    /// A periodic auto commit. It is not retried, because the next one replaces it.
     Periodic,
 }
 
@@ -184,7 +184,7 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
         match (kind, code) {
             // The topic was deleted. The other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
-            // A binding's later commits wait for this one, so it decides about a retry.
+            // A binding's later commits wait for this one, so the binding decides whether to retry.
             (_, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if shared.settings.hosting.is_some() => {
                 return Err(error);
             }

@@ -46,7 +46,7 @@ impl Coordinator {
         self.address.send_replace(None);
     }
 
-    /// One attempt, of up to `request.timeout.ms`.
+    /// Makes one attempt, which takes up to `request.timeout.ms`.
     pub(super) async fn call<R: Request>(&self, build: impl FnOnce(i16) -> R) -> Result<R::Response> {
         self.call_within(self.cluster.config().request_timeout, build).await
     }

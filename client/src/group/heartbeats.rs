@@ -11,7 +11,7 @@ use super::shared::{End, Shared};
 use super::task::leave;
 use crate::Error;
 
-/// Dropping it stops the heartbeats.
+/// The task that sends the heartbeats. Dropping this handle stops it.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats(Option<JoinHandle<End>>);
 
@@ -77,7 +77,8 @@ async fn stalled(shared: &Shared) {
     }
 }
 
-/// Without this, a session that expires because the application blocks the runtime looks like a failure of the coordinator.
+/// Warns when timers run late. Otherwise a session that expires because the application blocks the runtime
+/// looks like a failure of the coordinator.
 async fn warn_of_delays(shared: &Shared) -> Infallible {
     let session = shared.settings.session_timeout;
     let interval = (session / 10).max(Duration::from_millis(10));

@@ -14,7 +14,7 @@ pub type Assignments = Vec<(String, Vec<u8>)>;
 /// The binding's side. The group's task calls it, and may drop a future before it completes. Subscriptions and assignments are
 /// whole structures of the consumer protocol.
 pub trait Host: Send + Sync + 'static {
-    /// Selects the subscribed topics among all, each of which comes with whether it is internal.
+    /// Selects the subscribed topics from all topics. Each topic comes with whether it is internal.
     fn match_topics(&self, topics: Vec<(Arc<str>, bool)>) -> BoxFuture<'static, Vec<Arc<str>>>;
     /// One subscription for each of [`Hosting::assignors`], or `None` to join again.
     fn subscriptions(
@@ -40,16 +40,17 @@ pub trait Host: Send + Sync + 'static {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Hosting {
-    /// The binding.
+    /// The language binding's implementation.
     pub host: Arc<dyn Host>,
-    /// Unless it is empty, it replaces `partition.assignment.strategy`.
+    /// The names of the assignors that the binding runs. Unless the list is empty, it replaces
+    /// `partition.assignment.strategy`.
     pub assignors: Vec<String>,
     /// Whether all of `assignors` are cooperative.
     pub is_cooperative: bool,
 }
 
 impl Hosting {
-    /// See the fields.
+    /// Combines `host` with the assignors that it runs.
     pub fn new(host: impl Host, assignors: Vec<String>, is_cooperative: bool) -> Self {
         Self { host: Arc::new(host), assignors, is_cooperative }
     }
@@ -65,11 +66,11 @@ impl fmt::Debug for Hosting {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupMember {
-    /// The id that the coordinator gave it.
+    /// The member id that the coordinator assigned.
     pub member_id: String,
-    /// Its `group.instance.id`.
+    /// The member's `group.instance.id`.
     pub instance_id: Option<String>,
-    /// Its subscription for the chosen assignor. It is untrusted.
+    /// The member's encoded subscription for the chosen assignor. It is untrusted.
     pub subscription: Vec<u8>,
 }
 

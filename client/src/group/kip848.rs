@@ -31,7 +31,8 @@ const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A topic's id and a partition's index. A topic that is deleted and created again has other partitions, by this measure.
+/// A topic's id and a partition's index. The partitions of a topic that is deleted and created again get new
+/// ids.
 type PartitionId = (Uuid, i32);
 type Assignment = BTreeMap<PartitionId, TopicPartition>;
 
@@ -39,8 +40,8 @@ type Assignment = BTreeMap<PartitionId, TopicPartition>;
 #[derive(Debug, Clone, Default)]
 struct Status {
     subscribed: Arc<Topics>,
-    /// The coordinator gives a partition to another member once it is missing here. It is therefore listed before it is added to
-    /// the consumer and until it is removed.
+    /// The partitions that the member owns. The coordinator gives a partition to another member once it is
+    /// missing here, so a partition is listed from before it is added to the consumer until it is removed.
     owned: BTreeSet<PartitionId>,
 }
 

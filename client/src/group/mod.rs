@@ -49,11 +49,12 @@ pub(crate) trait Member: Send + Sync + 'static {
     /// once the application is inside `poll`, `unsubscribe` or `close`, and so has finished with the records it was given.
     fn suspend(&self) -> BoxFuture<'static, ()>;
     fn resume(&self);
-    /// Completes when no position is that of a deleted topic whose name a new one has taken, as far as brokers respond.
+    /// Completes when no position belongs to a deleted topic whose name a new topic has taken, provided that
+    /// the brokers respond.
     fn confirm_topics(&self) -> BoxFuture<'static, ()>;
     /// What auto commit may commit now, for all assigned partitions that have a position.
     fn processed(&self) -> Offsets;
-    /// Zero while the application is inside `poll`.
+    /// The time since the last `poll` returned, or zero while the application is inside `poll`.
     fn since_last_poll(&self) -> Duration;
     /// Completes when the application is next inside `poll`.
     fn polled(&self) -> BoxFuture<'static, ()>;
@@ -76,13 +77,14 @@ pub(crate) enum Rebalance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberState {
-    /// It has no subscription.
+    /// The consumer has no subscription.
     NotSubscribed,
-    /// It is joining, or joins at its next poll.
+    /// The consumer is joining, or joins at its next poll.
     Joining,
-    /// The coordinator has admitted it.
+    /// The coordinator has admitted the consumer to the group.
     Joined,
-    /// Another consumer took its `group.instance.id`. It joins again only after another `subscribe`.
+    /// Another consumer took this consumer's `group.instance.id`. This one joins again only after another
+    /// `subscribe`.
     Fenced,
 }
 
@@ -91,13 +93,13 @@ pub enum MemberState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupMetadata {
-    /// `group.id`.
+    /// The consumer's `group.id`.
     pub group_id: String,
     /// The generation, or the member epoch with [`GroupProtocol::Consumer`]. -1 if the consumer has not joined.
     pub generation_id: i32,
     /// The id that the coordinator knows the consumer by. Empty if the consumer has not joined.
     pub member_id: String,
-    /// `group.instance.id`.
+    /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
 }
 
@@ -116,7 +118,8 @@ impl GroupMetadata {
 /// A handle to the group's task. Dropping the last one has the effect of [`Group::abort`].
 #[derive(Debug, Clone)]
 pub(crate) struct Group {
-    /// Only the task keeps this alive: it refers to the consumer, which owns this handle.
+    /// Only the task keeps the shared state alive, because that state refers to the consumer, which owns this
+    /// handle.
     shared: Weak<Shared>,
     settings: Arc<GroupSettings>,
     intent: watch::Sender<Intent>,

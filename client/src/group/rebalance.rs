@@ -51,7 +51,8 @@ impl Suspended<'_> {
     }
 }
 
-/// The membership may have ended while this waited for a poll.
+/// Revokes all partitions except `kept`. If the membership ended while this step waited for a poll, all
+/// partitions are lost instead.
 async fn give_up(shared: Arc<Shared>, kept: Partitions) {
     let (event, kept) = match shared.generation() {
         Some(_) => (Rebalance::Revoked, kept),

@@ -28,11 +28,12 @@ pub(crate) struct GroupSettings {
     pub(crate) group_id: String,
     pub(crate) instance_id: Option<String>,
     pub(crate) protocol: GroupProtocol,
-    /// In order of preference. Not empty.
+    /// The assignors in order of preference. The list is not empty.
     pub(crate) assignors: Vec<Assignor>,
     pub(crate) remote_assignor: Option<String>,
     pub(crate) rack: Option<String>,
-    /// With KIP-848 the broker has its own; this one is how long the consumer keeps its partitions without a response.
+    /// With KIP-848 the broker has its own session timeout, and this one is how long the consumer keeps its
+    /// partitions without a response.
     pub(crate) session_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) max_poll_interval: Duration,

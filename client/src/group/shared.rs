@@ -58,13 +58,13 @@ pub(super) struct Intent {
 /// The consumer's place in its group.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Membership {
-    /// It outlives a generation, so that the coordinator recognizes a member that joins again.
+    /// The member id outlives a generation, so that the coordinator recognizes a member that joins again.
     pub(super) member_id: String,
     /// The generation or member epoch. `None` as soon as the partitions may belong to another member.
     pub(super) generation: Option<i32>,
     /// The member id and generation that `owned` was last valid in.
     pub(super) last_valid: Option<(String, i32)>,
-    /// From `subscribe` until the departure is complete. Otherwise, commits are made without membership.
+    /// True from `subscribe` until the departure is complete. Otherwise, commits are made without membership.
     pub(super) is_subscribed: bool,
     /// JoinGroup or SyncGroup is running. The task commits nothing meanwhile, so a commit can wait for the outcome.
     pub(super) is_joining: bool,
@@ -132,7 +132,7 @@ impl Shared {
         });
     }
 
-    /// From now on commits fail, and partitions are lost instead of revoked.
+    /// Ends the membership locally. From now on commits fail, and partitions are lost instead of revoked.
     pub(super) fn expel(&self) {
         self.membership.send_modify(|membership| membership.generation = None);
     }
@@ -144,7 +144,8 @@ impl Shared {
         End::Lost
     }
 
-    /// Short enough to leave time for finding a new coordinator within the session.
+    /// The timeout of one heartbeat. It is short enough to leave time for finding a new coordinator within
+    /// the session.
     pub(super) fn heartbeat_timeout(&self) -> Duration {
         self.cluster.config().request_timeout.min(self.settings.session_timeout / 3)
     }

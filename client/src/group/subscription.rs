@@ -28,7 +28,8 @@ pub(crate) enum Subscription {
 pub(super) enum Selector {
     Topics(Topics),
     Pattern(Regex),
-    /// Each has an allocation of its own, as no two are known to select the same topics.
+    /// The binding selects the topics. The `Arc` gives each subscription an identity, because no two are
+    /// known to select the same topics.
     Matched(Arc<()>),
 }
 

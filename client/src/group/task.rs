@@ -101,7 +101,7 @@ async fn recover(shared: &Arc<Shared>, end: End) {
     shared.unless_departing(sleep(pause)).await;
 }
 
-/// Returns whether the consumer is closing.
+/// Marks the departure as complete, and returns whether the consumer is closing.
 fn finish_departure(shared: &Shared) -> bool {
     let intent = shared.intent.borrow();
     shared.membership.send_modify(|membership| {
@@ -154,7 +154,7 @@ impl Drop for LeaveAtShutdown {
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
                 return;
             };
-            // Those connections are registered with the runtime that is ending.
+            // The idle connections are registered with the runtime that is shutting down.
             shared.cluster.close_idle();
             let limit = LEAVE_TIMEOUT.min(shared.cluster.config().request_timeout);
             let attempt = leave_once(shared, &member_id, "the consumer's runtime shut down");

@@ -26,7 +26,7 @@ const FRAMING_BYTES: usize = HEADER_SIZE_BYTES + 16;
 /// Bounds the size of a Produce response.
 const MAX_BATCHES_PER_REQUEST: usize = 4096;
 
-/// What the accumulator asks of the background tasks, and tells those who wait.
+/// Notifications from the accumulator to the background tasks and to waiting calls.
 #[derive(Debug, Default)]
 pub(super) struct Signals {
     /// A batch may be ready.
@@ -35,9 +35,9 @@ pub(super) struct Signals {
     pub(super) refresher: Notify,
     /// A producer id is needed, or a partition must be added to the transaction.
     pub(super) coordinator: Notify,
-    /// For all waiters: a metadata request has ended.
+    /// Wakes all waiters when a metadata request has ended.
     pub(super) refreshed: Notify,
-    /// For all waiters: no batch is left.
+    /// Wakes all waiters when no batch is left.
     pub(super) emptied: Notify,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Accumulator {
     /// The partitions with batches, the least recently served first.
     active: VecDeque<Key>,
     brokers: BTreeMap<i32, Broker>,
-    /// The identity for partitions that start a sequence.
+    /// The producer id and epoch for partitions that start a sequence.
     pub(super) identity: Option<Identity>,
     pub(super) transaction: Option<Transaction>,
     /// Why no more records are accepted.
@@ -236,7 +236,8 @@ impl Accumulator {
         let partition = &mut topic.partitions[key.partition];
         let batches = &mut partition.queue.batches;
         let expected_bytes = size_bytes.max(partition.expected_bytes.min(topic.body_bytes));
-        // Behind a backlog, a small buffer would only have to grow, at the cost of recycled ones.
+        // If batches are already queued, a small buffer would only have to grow, at the cost of recycled
+        // buffers.
         let smallest = || batches.is_empty().then(|| self.memory.take(size_bytes)).flatten();
         let buffer = self.memory.take(expected_bytes).or_else(smallest).ok_or(Blocked::Memory)?;
         let outcome = Outcome::new(TopicPartition::new(topic.name.clone(), key.partition as i32));
@@ -484,7 +485,7 @@ impl Accumulator {
     pub(super) fn expire_unused(&mut self, now: Instant) -> bool {
         self.brokers
             .retain(|_, broker| broker.in_flight > 0 || broker.throttled_until.is_some_and(|at| now < at));
-        // Their sequence numbers go with them, which needs a new epoch.
+        // Expiring a topic drops its sequence numbers, which needs a new producer epoch.
         if self.transaction.as_ref().is_some_and(|transaction| !transaction.can_change_epoch()) {
             return false;
         }

@@ -14,7 +14,7 @@ use crate::{ClientConfig, Codec, Error, Result};
 const MAX_IDEMPOTENT_IN_FLIGHT: u32 = 5;
 /// The least memory for batches, apart from compression.
 const MIN_BATCH_MEMORY_BYTES: usize = 64 << 10;
-/// Leaves room for the framing in a request of 2 GiB.
+/// Leaves space for the framing in a request of 2 GiB.
 const MAX_REQUEST_BYTES: usize = i32::MAX as usize - (1 << 20);
 /// Records up to this size are compressed in one pass if the memory allows.
 const ONE_PASS_BYTES: usize = 1 << 20;
@@ -104,7 +104,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn new(mut config: ProducerConfig) -> Result<Self> {
-        // These are added to instants.
+        // Cap these durations, because adding them to an `Instant` could overflow.
         for duration in [
             &mut config.linger,
             &mut config.delivery_timeout,

@@ -25,7 +25,7 @@ const CONCURRENT_TRANSACTION_PAUSES_MS: [u64; 5] = [2, 4, 8, 16, 32];
 
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
-    /// Whether the predecessors are fenced.
+    /// Whether earlier producers with this `transactional.id` have been fenced.
     is_initialized: AtomicBool,
     /// Held by the initialization, a commit, an abort or an offset commit.
     operation: Mutex<()>,
@@ -73,7 +73,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Does what batches wait for: it replaces a producer id whose epochs are used up, or adds partitions.
+    /// Makes the requests that batches wait for: it gets a producer id if there is none, or adds partitions
+    /// to the transaction.
     pub(super) async fn serve_batches(&self) {
         loop {
             self.signals.coordinator.notified().await;
@@ -166,7 +167,7 @@ impl Shared {
             transaction.is_started &= !supports_bump;
             transaction.needs_new_epoch
         };
-        // Without KIP-360, only the EndTxn just now shows that no newer producer would be fenced.
+        // Without KIP-360, only the EndTxn above proves that a new epoch would not fence a newer producer.
         if needs_new_epoch && (supports_bump || is_started) {
             self.new_epoch().await?;
         }
@@ -347,7 +348,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Looking for the coordinator of a broker without transactions would only time out.
+    /// Fails early if the broker does not support transactions, because the coordinator lookup would only
+    /// time out.
     async fn check_supports_transactions(&self) -> Result<()> {
         let request = ApiVersionsRequest {
             client_software_name: "weir".to_owned(),
@@ -413,7 +415,7 @@ impl Shared {
         // The failed request may still reach the coordinator.
         state.transaction.iter_mut().for_each(|transaction| transaction.needs_new_epoch = true);
         match error.code() {
-            // PRODUCER_FENCED, before Kafka 2.7.
+            // Brokers before Kafka 2.7 send this code instead of PRODUCER_FENCED.
             Some(ErrorCode::INVALID_PRODUCER_EPOCH) => state.fail_producer(error),
             _ => state.fail_transaction(error),
         }
@@ -446,7 +448,7 @@ fn identity_of(response: InitProducerIdResponse, context: impl Fn() -> String) -
     Ok(Identity { id, epoch })
 }
 
-/// The most telling error among the results for `expected` partitions.
+/// Fails with the most specific partition error, or if there are fewer than `expected` results.
 fn check_partitions<'a>(
     results: impl Iterator<Item = (&'a str, i32, ErrorCode)> + Clone,
     expected: usize,

@@ -44,7 +44,7 @@ pub(super) struct Outcome {
 #[derive(Debug, Default)]
 struct Pending {
     parts: Vec<Part>,
-    /// One for each delivery that was polled too early.
+    /// One waker for each delivery that was polled before the batch had its result.
     wakers: Vec<Waker>,
 }
 
@@ -219,7 +219,7 @@ pub(super) struct Tally {
     pub(super) delivered_bytes: u64,
     pub(super) failed_records: u64,
     pub(super) retries: u64,
-    /// The first failure since the transaction last looked.
+    /// The first failure that has not been applied to the transaction yet.
     pub(super) new_failure: Option<Error>,
     listed: Vec<Arc<Failure>>,
     /// The number of unobserved records that are no longer listed, and the first of their errors.

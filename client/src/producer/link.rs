@@ -149,7 +149,7 @@ impl Pipeline<'_> {
         }
     }
 
-    /// Returns only with an error.
+    /// Reads responses in request order. It returns only with an error.
     async fn read_all(&self, reader: &mut ResponseReader) -> Result<()> {
         loop {
             let changed = self.changed.notified();

@@ -13,7 +13,8 @@ use weir_protocol::wire::Sink;
 use super::config::Settings;
 use crate::storage::Storage;
 
-/// A batch's queue entry, shared result and request framing, with a topic name of the maximum length.
+/// The bytes charged per batch for its queue entry, shared result and request framing, with a topic name of
+/// the maximum length.
 pub(super) const BATCH_OVERHEAD_BYTES: usize = 1 << 10;
 const MIN_BUFFER_BYTES: usize = 1 << 10;
 
@@ -24,7 +25,7 @@ pub(super) struct Memory {
     /// The capacity for a full batch. Larger buffers are not recycled.
     full_bytes: usize,
     ledger: Mutex<Ledger>,
-    /// Notified for the first waiter.
+    /// Wakes the first waiting `send` when a buffer is released.
     pub(super) released: Notify,
 }
 
@@ -39,9 +40,9 @@ pub(super) struct Usage {
 #[derive(Debug, Default)]
 struct Ledger {
     usage: Usage,
-    /// By capacity. No list is empty.
+    /// The idle buffers by capacity. No list is empty.
     idle: BTreeMap<usize, Vec<Storage>>,
-    /// The lowest `idle_bytes` since the last trim: what nobody needed.
+    /// The lowest `idle_bytes` since the last trim, which is the memory that stayed unused.
     spare_bytes: usize,
 }
 

@@ -84,7 +84,7 @@ struct Shared {
     coordinator: Coordinator,
     /// The queue of the `send` calls that wait for memory. It is fair, so a large record does not starve.
     turn: tokio::sync::Mutex<()>,
-    /// The time during which any of them waited, and since when they wait now.
+    /// The total time during which a `send` waited for memory, and the start of the current wait.
     blocked: Mutex<(Duration, Option<Instant>)>,
 }
 
@@ -92,7 +92,7 @@ struct Shared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerMetrics {
-    /// `buffer.memory`.
+    /// The configured `buffer.memory`.
     pub limit_bytes: usize,
     /// What open, queued and in-flight batches hold.
     pub used_bytes: usize,
@@ -106,7 +106,7 @@ pub struct ProducerMetrics {
     pub blocked: Duration,
     /// Records that were acknowledged.
     pub delivered_records: u64,
-    /// The size of their batches as sent, after compression.
+    /// The size of the acknowledged batches as sent, after compression.
     pub delivered_bytes: u64,
     /// Records that `send` accepted and that failed.
     pub failed_records: u64,
@@ -339,7 +339,8 @@ impl Shared {
         })
     }
 
-    /// The path of almost all records. [`Self::send`] takes the others, and finds their errors.
+    /// The fast path, which almost all records take. [`Self::send`] handles the others and reports their
+    /// errors.
     fn try_send(&self, record: &ProducerRecord<'_>) -> Option<Delivery> {
         let now_ms = now_ms();
         let timestamp_ms = Some(record.timestamp_ms.unwrap_or(now_ms)).filter(|ms| *ms >= 0)?;

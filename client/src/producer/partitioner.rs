@@ -24,7 +24,7 @@ impl Partitioner {
         key.filter(|key| self == Self::Murmur2 || !key.is_empty())
     }
 
-    /// `partitions` must not be 0.
+    /// The partition for `key`. `partitions` must not be 0.
     pub(super) fn partition_of(self, key: &[u8], partitions: usize) -> usize {
         match self {
             Self::Murmur2 => partition_of(key, partitions),

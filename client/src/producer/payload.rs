@@ -60,7 +60,7 @@ impl Payload {
         self.buffer = larger;
     }
 
-    /// The record must fit, and nothing may be sealed yet.
+    /// Appends a record. It must fit in the buffer, and no record may be sealed yet.
     #[inline]
     pub(super) fn append(&mut self, record: &NewRecord<'_>, timestamp_ms: i64) {
         self.buffer

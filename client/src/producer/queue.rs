@@ -40,7 +40,7 @@ pub(super) fn bump_epoch(identity: &mut Option<Identity>) {
 #[derive(Debug, Clone)]
 pub(super) enum Response {
     Written(Ack),
-    /// The broker refused it, or its response is missing.
+    /// The broker refused the batch, or its response is missing.
     Failed(Error),
     /// Nothing was written to a socket.
     NotSent(Error),
@@ -48,11 +48,11 @@ pub(super) enum Response {
 
 pub(super) struct Batch {
     pub(super) outcome: Arc<Outcome>,
-    /// `None` while it is in flight.
+    /// The batch's bytes, or `None` while the batch is in flight.
     pub(super) payload: Option<Payload>,
     /// Records without a result. It is 0 if the batch failed while in flight.
     pub(super) records: u32,
-    /// When it is sent even if it is not full.
+    /// When the batch is sent even if it is not full.
     pub(super) due: Instant,
     expires: Instant,
     /// The records per request: all of them, unless it is split. It is 0 until the first attempt.
@@ -103,14 +103,14 @@ enum Gap {
     None,
     /// A batch with a sequence number failed and is not in the log.
     Certain,
-    /// It may be in the log, or may still get there with the batches that were sent after it.
+    /// The failed batch may be in the log, or may still be appended with the batches that were sent after it.
     Uncertain,
 }
 
 pub(super) struct Queue {
     pub(super) batches: VecDeque<Batch>,
     in_flight: usize,
-    /// Where the batches in flight went.
+    /// The broker to which the batches in flight were sent.
     broker: i32,
     identity: Option<Identity>,
     next_sequence: i32,
@@ -299,7 +299,7 @@ impl Queue {
         self.batches.iter_mut().for_each(Batch::forget_attempts);
     }
 
-    /// Fails the records that were last sent of a batch.
+    /// Fails the records of the batch's last attempt.
     fn fail(&mut self, index: usize, error: Error, tally: &mut Tally) {
         let batch = &self.batches[index];
         if batch.records > 0 {

@@ -38,7 +38,7 @@ pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> {
 
 struct Sender {
     shared: Arc<Shared>,
-    /// By broker id, with the time of the last request.
+    /// The link to each broker, by broker id, with the time of its last request.
     links: HashMap<i32, (UnboundedSender<Request>, Instant)>,
     tasks: JoinSet<()>,
     compressor: Option<InPlaceCompressor>,
@@ -152,7 +152,7 @@ impl Sender {
     }
 }
 
-/// No delivery waits forever, even if the runtime shuts down.
+/// Fails the remaining records, so that no delivery waits forever, even if the runtime shuts down.
 impl Drop for Sender {
     fn drop(&mut self) {
         self.compressor = None;

@@ -22,17 +22,18 @@ pub(super) struct Key {
 
 pub(super) struct Partition {
     pub(super) queue: Queue,
-    /// A broker with a known address, or -1.
+    /// The id of the leader, or -1 if there is none or its address is unknown.
     pub(super) leader: i32,
     /// The size of the last batch. The next one starts with a buffer of that size.
     pub(super) expected_bytes: usize,
-    /// Whether it is in the accumulator's list of partitions with batches.
+    /// Whether the partition is in the accumulator's list of partitions with batches.
     pub(super) is_active: bool,
 }
 
 pub(super) struct Topic {
     pub(super) name: Arc<str>,
-    /// It never shrinks, as batches may wait for a topic that was created again with fewer partitions.
+    /// This list never shrinks, because batches may still be queued for a topic that was recreated with fewer
+    /// partitions.
     pub(super) partitions: Vec<Partition>,
     /// The number of partitions in the last metadata without an error.
     pub(super) count: usize,

@@ -12,9 +12,9 @@ pub(super) enum Phase {
     #[default]
     Ready,
     Open,
-    /// A commit waits for the records. It can still be aborted.
+    /// A commit waits for the records to be delivered. The transaction can still be aborted.
     Flushing,
-    /// The coordinator may have committed, so only repeating the commit can end it.
+    /// The coordinator may have committed, so only repeating the commit can end the transaction.
     Committing,
     Failed(Error),
     Aborting,
@@ -56,7 +56,7 @@ impl Transaction {
         Error::Usage(reason.to_owned())
     }
 
-    /// Whether its records may still be sent.
+    /// Whether the transaction's records may still be sent.
     pub(super) fn is_live(&self) -> bool {
         matches!(self.phase, Phase::Open | Phase::Flushing)
     }
@@ -147,8 +147,8 @@ impl Accumulator {
     }
 }
 
-/// Whether aborting cannot help. INVALID_PRODUCER_EPOCH from a partition's leader is not final (KIP-588): the abort asks
-/// the coordinator, whose word is.
+/// Whether aborting cannot help. INVALID_PRODUCER_EPOCH from a partition's leader is not fatal (KIP-588): the
+/// coordinator's response to the abort decides.
 fn is_fatal(error: &Error) -> bool {
     matches!(error, Error::Unsupported(_))
         || matches!(

@@ -9,7 +9,7 @@ use crate::consumer::memory::{Account, Block, Charge, MemoryPool};
 const MAX_OUTPUT_BYTES: usize = 128 << 10;
 /// Decompression state grows in these steps, so that batches of similar size share it.
 const STATE_GRAIN_BYTES: usize = 64 << 10;
-/// The pool bounds the history instead.
+/// The decompression limits are loose, because the memory pool bounds the codec's history.
 const LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
@@ -41,7 +41,7 @@ struct PartialRecord {
     offset: i64,
     size_bytes: usize,
     filled: usize,
-    /// `None` while it is not allocated, and for a record before the position.
+    /// The record's buffer. It is `None` until it is allocated, and for a record before the position.
     block: Option<Block>,
 }
 

@@ -19,7 +19,7 @@ const MAX_TURN_BYTES: usize = 1 << 20;
 enum Failure {
     /// This many more bytes are needed.
     Memory(usize),
-    /// One record, or the rest of the batch if it has no offset.
+    /// One record does not fit in the pool. If `offset` is `None`, the rest of the batch does not fit.
     TooLarge {
         offset: Option<i64>,
         needed_bytes: usize,
@@ -100,7 +100,7 @@ struct Cursor {
 #[derive(Debug)]
 struct Batch {
     header: BatchHeader,
-    /// Where it starts in the chunk's first span.
+    /// Where the batch starts in the chunk's first span.
     start: usize,
     records_left: i32,
     decompression: Option<Decompression>,

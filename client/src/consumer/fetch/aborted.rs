@@ -20,7 +20,8 @@ impl Aborted {
         Self { upcoming: transactions, open: HashSet::new() }
     }
 
-    /// Takes each batch in order, including markers.
+    /// Whether the batch belongs to an aborted transaction. Call it for each batch in order, including
+    /// control batches.
     pub(super) fn contains(&mut self, batch: &BatchHeader) -> bool {
         while let Some((_, producer_id)) =
             self.upcoming.pop_if(|(first_offset, _)| *first_offset <= batch.last_offset())

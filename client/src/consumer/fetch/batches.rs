@@ -30,9 +30,9 @@ pub(super) struct BatchReader<'a, 'g> {
     chunk_bytes: usize,
     /// The buffer that is being filled, and the length of its complete batches.
     open: Option<(Block, usize)>,
-    /// After the last complete batch.
+    /// The position after the last complete batch.
     end: Position,
-    /// After the last batch that was queued.
+    /// The offset after the last batch that was queued.
     queued_offset: i64,
 }
 
@@ -200,7 +200,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         result
     }
 
-    /// The parts are freed as they are decompressed, so a large record does not need its size twice.
+    /// Receives a large compressed batch into several buffers. They are freed as they are decompressed, so a
+    /// large record does not need its size twice.
     async fn receive_in_parts(&mut self, frame: &mut Frame<'_>, header: &BatchHeader) -> Result<(), Halt> {
         let (size, part_bytes) = (header.size_bytes(), self.chunk_bytes);
         let mut charge =
@@ -226,7 +227,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         // A paused partition waits for memory too, unless that holds up others for long.
         let is_wanted = |has_demand: bool| {
             let mut state = shared.state.lock();
-            // The driver wakes this wait while that is set.
+            // The driver wakes this wait periodically while `has_paused_data` is set.
             state.assignment.has_paused_data |=
                 state.assignment.partitions.get(id).is_some_and(|partition| partition.paused_since.is_some());
             let current =
@@ -288,7 +289,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         Ok(())
     }
 
-    /// The size of its records is unknown while a compressed batch cannot be received, so that is a lower bound.
+    /// The `buffer.memory` that the batch needs. For a compressed batch this is a lower bound, because the
+    /// size of its records is unknown.
     fn needed_bytes(&self, header: &BatchHeader) -> usize {
         let size = header.size_bytes();
         match header.compression() {

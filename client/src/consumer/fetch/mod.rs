@@ -40,7 +40,7 @@ struct Fetcher<'a> {
 /// What can be fetched from the broker now.
 #[derive(Default)]
 struct Plan {
-    /// Least recently served first.
+    /// The partitions to fetch, the least recently served first.
     wanted: Vec<(TopicPartition, Wanted)>,
     /// Whether a partition was left out that will soon be wanted: it has its share queued, or has just been paused.
     is_partial: bool,
@@ -179,7 +179,8 @@ impl Fetcher<'_> {
             rack_id: config.client_rack.clone().unwrap_or_default(),
             ..self.session.request(wanted, bytes(config.max_partition_fetch_bytes), supports_ids)
         };
-        // A failure applies to the partitions of the request, so that is built first.
+        // A connection failure applies to the request's partitions, so it is returned only after the request
+        // is built.
         let mut connection = connection?;
         let watchdog = Watchdog::default();
         let exchange = async {

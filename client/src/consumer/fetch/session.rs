@@ -15,7 +15,7 @@ pub(super) const TOPIC_ID_VERSION: i16 = 13;
 /// What one fetch wants from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::consumer) struct Wanted {
-    /// Zero if it is unknown.
+    /// The topic's id, or zero if it is unknown.
     pub(in crate::consumer) topic_id: Uuid,
     pub(in crate::consumer) offset: i64,
     pub(in crate::consumer) leader_epoch: i32,

@@ -39,7 +39,7 @@ pub(in crate::consumer) trait Reclaim: Send + Sync {
 pub(in crate::consumer) struct Account {
     pub(in crate::consumer) pool: MemoryPool,
     id: u64,
-    /// First-in, first-out turns, so that neither a broker nor a large batch is starved.
+    /// These queues are first in, first out, so that neither a broker nor a large batch is starved.
     grant_turn: Semaphore,
     admission_turn: Semaphore,
 }
@@ -202,13 +202,14 @@ impl Account {
         let _ = tokio::time::timeout(EVICTION_DELAY, changed).await;
     }
 
-    /// Only the oldest demand of an active consumer evicts.
+    /// Whether this consumer may evict other consumers' data. Only an active consumer with the oldest demand
+    /// may.
     fn may_evict(&self) -> bool {
         let ledger = self.ledger();
         self.balance(&ledger).is_active && self.demand(&ledger).is_some() && self.promised(&ledger) == 0
     }
 
-    /// The demands that precede this consumer's.
+    /// The bytes that active consumers demanded before this consumer did.
     fn promised(&self, ledger: &Ledger) -> usize {
         let is_active = |id: &u64| ledger.accounts.get(id).is_some_and(|balance| balance.is_active);
         let active = ledger.demands.iter().filter(|(id, _)| is_active(id));
@@ -326,7 +327,8 @@ impl Account {
 }
 
 impl MemoryPool {
-    /// The decoder frees prefetched memory by progressing, so it takes whatever is free.
+    /// Charges memory for decoding. It may take all free memory, because the decoder frees prefetched memory
+    /// as it progresses.
     pub(super) fn charge_decoding(&self, account: u64, bytes: usize) -> Result<(), Shortage> {
         let mut ledger = self.0.ledger.lock();
         if bytes > ledger.free() {

@@ -9,7 +9,7 @@ use super::ledger::Use;
 use super::{MemoryPool, Shortage};
 use crate::storage::{PAGE_BYTES, Storage};
 
-/// The structs that refer to a buffer: its `Arc`, queue entry and ledger entry.
+/// The bytes charged per buffer for the structs that refer to it: its `Arc`, queue entry and ledger entry.
 const OVERHEAD_BYTES: usize = 384;
 /// Larger buffers are not rounded to a size class and not kept for reuse.
 const MAX_REUSED_BYTES: usize = 8 << 20;

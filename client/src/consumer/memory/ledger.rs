@@ -12,9 +12,9 @@ use super::PoolMetrics;
 pub(super) enum Use {
     Prefetched,
     Decoding,
-    /// With the buffer's key in [`Ledger::held`].
+    /// Records of the buffer were delivered. The value is the buffer's key in [`Ledger::held`].
     Held(u64),
-    /// Counted, but outside the limit.
+    /// A detached copy of a record, which is counted but outside the limit.
     Detached,
 }
 
@@ -29,10 +29,10 @@ pub(super) struct Ledger {
     held: BTreeMap<u64, Instant>,
     detached: usize,
     next_id: u64,
-    /// By size, least recently used first.
+    /// The idle buffers by size, least recently used first.
     idle: BTreeMap<usize, VecDeque<(MmapMut, Instant)>>,
     idle_bytes: usize,
-    /// Open consumers.
+    /// The balance of each open consumer, by account id.
     pub(super) accounts: BTreeMap<u64, Balance>,
     /// What consumers that cannot progress need, as (account, bytes), oldest first. Prefetch leaves it free.
     pub(super) demands: Vec<(u64, usize)>,
@@ -41,14 +41,14 @@ pub(super) struct Ledger {
     depleted: Duration,
 }
 
-/// One consumer's part.
+/// One consumer's share of the pool's counters.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Balance {
     pub(super) prefetched: usize,
     /// The `max_bytes` of fetches in flight, less what they have received.
     pub(super) granted: usize,
     pub(super) is_decoder_waiting: bool,
-    /// Whether the application polls it. Only then does its demand hold other consumers back.
+    /// Whether the application polls this consumer. Only then does its demand hold other consumers back.
     pub(super) is_active: bool,
 }
 

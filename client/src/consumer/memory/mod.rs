@@ -46,7 +46,7 @@ struct Inner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PoolMetrics {
-    /// `buffer.memory`.
+    /// The pool's limit, `buffer.memory`.
     pub limit_bytes: usize,
     /// Prefetched batches, decompression state and `held_bytes`.
     pub used_bytes: usize,
@@ -56,7 +56,7 @@ pub struct PoolMetrics {
     pub prefetched_bytes: usize,
     /// Buffers from which records have been delivered. One live record keeps its whole buffer.
     pub held_bytes: usize,
-    /// The number of those buffers.
+    /// The number of buffers in `held_bytes`.
     pub held_buffers: usize,
     /// Freed buffers kept for reuse, for about a second. They count toward the limit, but not toward `used_bytes`.
     pub idle_bytes: usize,

@@ -33,7 +33,7 @@ pub(super) struct Subscriber {
     pub(super) instance_id: Option<String>,
     pub(super) topics: Topics,
     pub(super) owned: Partitions,
-    /// The generation in which it owned them, or -1.
+    /// The generation in which the member owned the `owned` partitions, or -1.
     pub(super) generation: i32,
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(
     loop {
         let beat = async {
             sleep(pause).await;
-            // The coordinator's timer restarts no earlier than this.
+            // The coordinator's session timer restarts no earlier than now.
             (deadline(settings.session_timeout), send(&shared, request.clone()).await)
         };
         let Ok((next_expiry, result)) = timeout_at(expiry, beat).await else { return shared.expired() };

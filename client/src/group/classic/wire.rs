@@ -26,7 +26,7 @@ pub(super) fn encode_subscription(
 ) -> Result<Vec<u8>> {
     let subscription = ConsumerProtocolSubscription {
         topics: topics.iter().map(ToString::to_string).collect(),
-        // Java leaders before 3.4 find the generation only here.
+        // Java leaders before 3.4 read the generation only from the user data.
         user_data: (assignor == Assignor::CooperativeSticky).then(|| generation.to_be_bytes().to_vec()),
         owned_partitions: grouped(owned)
             .map(|(topic, partitions)| ConsumerProtocolSubscriptionTopicPartition { topic, partitions })
@@ -37,7 +37,7 @@ pub(super) fn encode_subscription(
     versioned(|bytes| subscription.encode(bytes, VERSION))
 }
 
-/// The result has no member id and no instance id.
+/// Decodes a subscription. The result has no member id and no instance id.
 pub(super) fn decode_subscription(assignor: Assignor, bytes: &[u8]) -> Result<Subscriber, DecodeError> {
     let version = reader(bytes).i16()?.min(VERSION);
     let decode = |version| ConsumerProtocolSubscription::decode(&mut reader(&bytes[2..]), version);
