@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) enum Recipient {
     Nobody,
     Event(u64),
-    /// A caller that waits until the instant.
+    /// A caller that waits for the result until the given deadline.
     Caller(oneshot::Sender<Result<()>>, Instant),
 }
 
@@ -36,7 +36,8 @@ pub(crate) struct Commits {
     reports_automatic: bool,
     queue: Mutex<Vec<Entry>>,
     queued: Notify,
-    /// The sum of [`weight`] over all that wait.
+    /// The sum of [`weight`] over the commits that wait to be sent, or whose results wait for the
+    /// application.
     waiting: AtomicUsize,
     progress: watch::Sender<Progress>,
     pub(crate) succeeded: AtomicU64,

@@ -59,14 +59,14 @@ pub enum Kind {
     OutOfMemory,
     /// Too many commits wait.
     QueueFull,
-    /// A bug.
+    /// The bridge or the client failed internally, for example by a panic.
     Internal,
 }
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// Its class.
+    /// The class of the error.
     pub kind: Kind,
     /// One line that includes the cause.
     pub message: String,
@@ -74,13 +74,13 @@ pub struct Error {
     pub code: Option<ErrorCode>,
     /// Whether the same call may succeed later.
     pub is_retriable: bool,
-    /// The topic that it concerns.
+    /// The topic that the error concerns.
     pub topic: Option<Arc<str>>,
-    /// The partition that it concerns.
+    /// The partition that the error concerns.
     pub partition: Option<i32>,
-    /// See [`Kind`].
+    /// The position or the first affected offset, depending on the [`Kind`].
     pub offset: Option<i64>,
-    /// See [`Kind`].
+    /// The divergent offset or the last affected offset, depending on the [`Kind`].
     pub end_offset: Option<i64>,
 }
 

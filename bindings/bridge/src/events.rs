@@ -1,4 +1,4 @@
-//! What the background has for the application's thread, and the answers that it waits for.
+//! The events that background tasks send to the application's thread, and the responses that they wait for.
 //!
 //! The queue is bounded by its sources: the group asks one question at a time, one token is asked for at a time, and `commits`
 //! limits its results.
@@ -59,7 +59,7 @@ pub enum Answer {
 /// Which events a call returns. Each scope includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// Those that a request may depend on, and that run none of the application's listeners.
+    /// The events that a request may depend on, and that run none of the application's listeners.
     Lookup,
     Commit,
     All,
@@ -78,9 +78,9 @@ impl Event {
 #[derive(Default)]
 pub(crate) struct Events {
     state: Mutex<State>,
-    /// Spares a poll the lock.
+    /// Whether an event may be queued. It lets a poll skip the lock.
     has_waiting: AtomicBool,
-    /// A blocking call has to look at the consumer again.
+    /// Wakes blocking calls, so that they check the consumer's state again.
     pub(crate) changed: Notify,
 }
 
@@ -91,7 +91,7 @@ struct State {
     last_id: EventId,
 }
 
-/// Withdraws a question whose asker has gone.
+/// Withdraws an event when the task that waits for its response is cancelled.
 struct Asking<'a>(&'a Events, EventId);
 
 impl Drop for Asking<'_> {

@@ -24,7 +24,8 @@ pub(crate) struct Relay {
     pub(crate) events: Arc<Events>,
     pub(crate) commits: Arc<Commits>,
     pub(crate) rebalances: Arc<AtomicU64>,
-    /// Those of the current pattern. An answer about a former one goes to that one's map.
+    /// The match results for the current pattern. A late response about a former pattern goes to that
+    /// pattern's map.
     verdicts: Arc<Mutex<Verdicts>>,
 }
 
@@ -48,7 +49,8 @@ impl Relay {
         Box::pin(async move { read(events.ask(event).await) })
     }
 
-    /// A commit that was sent after the partitions are gone could overwrite that of their next owner.
+    /// Flushes the commits before partitions are given up. A commit that was sent later could overwrite the
+    /// commit of their next owner.
     async fn give_up(&self, consumer: &ConsumerHandle, partitions: &[TopicPartition]) {
         self.commits.flush().await;
         if self.dialect == Dialect::Java {

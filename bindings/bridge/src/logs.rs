@@ -12,27 +12,27 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Level, Metadata, Subscriber};
 
-/// Later lines are only counted, until the binding drains these.
+/// Lines beyond this many are only counted, until the binding drains the queue.
 const MAX_WAITING_LINES: usize = 1000;
 const MAX_LINE_BYTES: usize = 2048;
 
 /// The severity of a [`LogLine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// A bug.
+    /// An internal error, such as a panic.
     Error,
     /// Something that an operator may have to fix.
     Warn,
-    /// A rebalance.
+    /// A normal event, such as a rebalance.
     Info,
-    /// A retry or a request.
+    /// A detail, such as a retry or a request.
     Debug,
 }
 
 /// One line of a consumer's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Its severity.
+    /// The line's severity.
     pub level: LogLevel,
     /// The text, followed by its fields as `name=value`.
     pub message: String,
@@ -49,7 +49,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Logs>>> = const { RefCell::new(None) };
 }
 
-/// Restores the thread's former consumer.
+/// Restores the thread's previous log destination when it is dropped.
 pub(crate) struct Entered(Option<Arc<Logs>>);
 
 impl Drop for Entered {
@@ -66,12 +66,12 @@ impl Logs {
         Arc::new(Self { level, waiting: Mutex::default(), has_waiting: AtomicBool::new(false) })
     }
 
-    /// The thread's lines come here until the result is dropped.
+    /// Collects the current thread's log lines here until the result is dropped.
     pub(crate) fn enter(self: &Arc<Self>) -> Entered {
         Entered(CURRENT.try_with(|current| current.replace(Some(self.clone()))).ok().flatten())
     }
 
-    /// The thread's lines come here until it ends.
+    /// Collects the current thread's log lines here until the thread ends.
     pub(crate) fn adopt_thread(self: &Arc<Self>) {
         CURRENT.set(Some(self.clone()));
     }

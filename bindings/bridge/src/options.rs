@@ -1,4 +1,4 @@
-//! What a binding says about the consumer that it wants.
+//! The options with which a binding creates a consumer.
 
 use weir_client::ConsumerConfig;
 
@@ -19,7 +19,7 @@ pub enum Dialect {
 /// The options of a [`Consumer`](crate::Consumer).
 #[derive(Clone)]
 pub struct Options {
-    /// Whose rules apply.
+    /// Whether the rules of Java's consumer or of librdkafka apply.
     pub dialect: Dialect,
     /// Properties of weir-client's consumer. The binding applies its language's defaults.
     pub properties: Vec<(String, String)>,
@@ -33,12 +33,12 @@ pub struct Options {
     pub reports_auto_commits: bool,
     /// Whether to log in with tokens from [`Consumer::set_token`](crate::Consumer::set_token), in place of all `sasl.*`.
     pub asks_for_tokens: bool,
-    /// The most detailed lines that are kept.
+    /// The most detailed level of log lines that is kept.
     pub log_level: LogLevel,
 }
 
 impl Options {
-    /// No properties and no optional events.
+    /// Options without properties and without optional events.
     pub fn new(dialect: Dialect) -> Self {
         Self {
             dialect,

@@ -26,7 +26,7 @@ struct State {
     token: Option<(OAuthToken, Instant)>,
     /// Why the last attempt failed.
     failure: Option<String>,
-    /// `None` before the first token.
+    /// When the next token is due, or `None` before the application's first response.
     refresh_at: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! The consumer's state, and the calls that only read or pass on.
+//! The consumer's state, and the calls that only read it or delegate to the client.
 
 mod partitions;
 mod requests;
@@ -60,22 +60,22 @@ impl Drop for Thread {
     }
 }
 
-/// A consumer's figures at one instant. The counts begin with the consumer.
+/// A snapshot of a consumer's metrics. The counts begin when the consumer is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metrics {
-    /// `buffer.memory`.
+    /// The state of the `buffer.memory` pool.
     pub pool: PoolMetrics,
     /// The assigned partitions.
     pub partitions: Vec<PartitionState>,
-    /// Delivered records.
+    /// The number of delivered records.
     pub records_consumed: u64,
-    /// Their uncompressed size.
+    /// The uncompressed size of the delivered records.
     pub bytes_consumed: u64,
-    /// Fetch responses.
+    /// The number of Fetch responses.
     pub fetches: u64,
-    /// Successful commit requests.
+    /// The number of successful commit requests.
     pub commits: u64,
-    /// Rebalances that ended with an assignment.
+    /// The number of rebalances that ended with an assignment.
     pub rebalances: u64,
 }
 
@@ -151,7 +151,7 @@ impl Consumer {
         })
     }
 
-    /// The figures for the language's metrics.
+    /// The values that the binding reports as metrics.
     pub fn metrics(&self) -> Metrics {
         let totals = self.control.totals();
         Metrics {

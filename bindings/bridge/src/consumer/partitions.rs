@@ -63,7 +63,7 @@ impl Consumer {
         })
     }
 
-    /// Reads exactly `partitions`. Those that go are not committed.
+    /// Reads exactly `partitions`. The positions of removed partitions are not committed.
     pub fn assign(&self, partitions: &[(TopicPartition, Start)]) -> Result<()> {
         let wanted: BTreeSet<_> = partitions.iter().map(|(id, _)| id).collect();
         let mut removed = self.assignment();

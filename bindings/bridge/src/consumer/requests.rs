@@ -61,7 +61,8 @@ impl Consumer {
             Ok(self.look_up("fetching committed offsets".to_owned(), timeout, move |control| {
                 let (partitions, commits) = (partitions.clone(), commits.clone());
                 async move {
-                    // Other clients send both on one connection, so a lookup sees the commits before it.
+                    // Other clients send commits and lookups on one connection, so a lookup sees the commits
+                    // before it.
                     commits.flush().await;
                     control.committed(&partitions).await
                 }
@@ -162,7 +163,8 @@ impl Consumer {
         self.call(begin).unwrap_or_else(|error| Request::ended(Err(error)))
     }
 
-    /// `timeout` applies in place of `default.api.timeout.ms`, which ends one `attempt`.
+    /// Runs a lookup in the background for up to `timeout`. An `attempt` that ends at
+    /// `default.api.timeout.ms` is repeated until then.
     fn look_up<T: Send + 'static, F: Future<Output = weir_client::Result<T>> + Send>(
         &self,
         operation: String,
@@ -183,7 +185,7 @@ impl Consumer {
     }
 }
 
-/// While it exists, polls leave the rebalance to it.
+/// A running `unsubscribe` or `close`. While it exists, it drives the rebalance in place of polls.
 struct Departure {
     control: Control,
     relay: Relay,

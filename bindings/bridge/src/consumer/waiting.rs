@@ -13,7 +13,7 @@ use crate::events::Scope;
 use crate::request::{State, deadline};
 use crate::{Answer, Dialect, Error, Event, EventId, Kind, Record, Request, Result, guard};
 
-/// Lets the client's poll end first, which may have an error for its timeout.
+/// Extra time that lets the client's poll end first, because that poll may return an error at its timeout.
 const POLL_MARGIN: Duration = Duration::from_millis(2);
 
 /// What one poll may return. It ends with the record that reaches `bytes`.
@@ -21,18 +21,18 @@ const POLL_MARGIN: Duration = Duration::from_millis(2);
 pub struct Limits {
     /// The most records, up to 10,000.
     pub records: usize,
-    /// The uncompressed size.
+    /// The limit for the records' uncompressed size.
     pub bytes: usize,
 }
 
 /// How a blocking call ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step<T> {
-    /// With its result.
+    /// The call finished with this result.
     Done(T),
     /// Handle the event, then call again.
     Event(Event),
-    /// The slice is over. Call again to go on waiting.
+    /// The time slice has ended. Call again to keep waiting.
     Pending,
 }
 
@@ -109,7 +109,7 @@ impl Consumer {
             if is_running && request.scope != Scope::All {
                 self.check_wakeup()?;
             }
-            // A consumer that has closed only owes the results of commits.
+            // After `unsubscribe` or `close` has ended, only the results of commits remain to be delivered.
             let event = match request.scope {
                 Scope::Lookup if !is_running => None,
                 Scope::All if !is_running => self.next_commit(),

@@ -11,7 +11,7 @@ use crate::responses;
 use crate::sessions::{self, Session};
 use crate::wire::{Reader, Writer};
 
-/// Stand for an offset or a timestamp, as in ListOffsets.
+/// `LATEST` and `EARLIEST` are special values in place of an offset or a timestamp, as in ListOffsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -23,7 +23,7 @@ pub(crate) fn run(handle: i64, request: &[u8]) -> Result<Step<Writer>> {
             out.i64(sessions::open(Consumer::new(options(args))?));
         }
         "free" => sessions::free(handle),
-        // As in Kafka, it has no effect on a closed consumer.
+        // As in Kafka, a wakeup has no effect on a closed consumer.
         "wakeup" => sessions::get(handle).iter().for_each(|session| session.consumer.wakeup()),
         "forget" => sessions::get(handle)?.forget(args.i64()),
         "wait" => return sessions::get(handle)?.wait(args.i64(), args.timeout()),
@@ -54,7 +54,7 @@ fn options(args: &mut Reader<'_>) -> Options {
     options
 }
 
-/// The operations that run in the background.
+/// Starts an operation that runs in the background. Returns `None` for any other operation.
 fn start(session: &Session, name: &str, args: &mut Reader<'_>) -> Option<Writer> {
     let consumer = &session.consumer;
     Some(match name {
@@ -93,7 +93,7 @@ fn start(session: &Session, name: &str, args: &mut Reader<'_>) -> Option<Writer>
     })
 }
 
-/// The operations that return something at once. It returns false for any other.
+/// Runs an operation that returns a value at once. Returns false for any other operation.
 fn read(consumer: &Consumer, name: &str, args: &mut Reader<'_>, out: &mut Writer) -> Result<bool> {
     match name {
         "assignment" => out.partitions(&consumer.assignment()),
@@ -121,7 +121,7 @@ fn read(consumer: &Consumer, name: &str, args: &mut Reader<'_>, out: &mut Writer
     Ok(true)
 }
 
-/// The operations that return nothing.
+/// Runs an operation that returns nothing.
 fn change(consumer: &Consumer, name: &str, args: &mut Reader<'_>) -> Result<()> {
     match name {
         "subscribe" => consumer.subscribe(Subscription::Topics(args.list(Reader::string))),

@@ -11,14 +11,15 @@ use crate::wire::Writer;
 const STAGE_BYTES: usize = 32 << 10;
 /// A field of this size is worth a call of its own.
 const DIRECT_BYTES: usize = 2 << 10;
-/// The leader epoch and the timestamp type.
+/// The size of a run's header: the leader epoch and the timestamp type.
 const RUN_BYTES: usize = 5;
-/// The offset, the timestamp, two lengths and the number of headers.
+/// The fixed size of a record: the offset, the timestamp, two lengths and the number of headers.
 const RECORD_BYTES: usize = 28;
 /// The largest array that every JVM allows.
 const MAX_ARRAY_BYTES: usize = i32::MAX as usize - 8;
 
-/// Returns `buffer` or a larger array. If the heap has no room, it returns null with a pending `OutOfMemoryError`.
+/// Copies `records` into `buffer` or a larger array, and returns that array. If the Java heap is full, it
+/// returns null with a pending `OutOfMemoryError`.
 pub(crate) fn copy<'a>(
     env: &JNIEnv<'a>,
     buffer: JByteArray<'a>,
@@ -45,12 +46,13 @@ pub(crate) fn copy<'a>(
     Ok(fill(env, buffer, size_bytes, stage, &runs).unwrap_or_default())
 }
 
-/// The records of one partition share the allocation of its name. If they did not, there would only be more runs.
+/// The key that groups records into runs. It compares topic names by address: the records of one partition
+/// share that allocation, and otherwise there would only be more runs.
 fn run_of(record: &Record) -> impl PartialEq {
     (record.partition(), record.leader_epoch(), record.timestamp_type(), record.topic().as_ptr())
 }
 
-/// The key, the value and the headers.
+/// The encoded size of the key, the value and the headers.
 pub(crate) fn payload_bytes(record: &Record) -> usize {
     let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers: usize = record.headers().map(|header| 8 + header.key.len() + len(header.value)).sum();

@@ -16,7 +16,7 @@ static NEXT_NUMBER: AtomicI64 = AtomicI64::new(1);
 pub(crate) struct Session {
     pub(crate) consumer: Consumer,
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
-    /// Those of the last poll, while Java deserializes their copies.
+    /// The records of the last poll, which are kept while Java deserializes their copies.
     polled: Mutex<Vec<Record>>,
 }
 
@@ -63,7 +63,8 @@ impl Session {
         *self.polled.lock() = records;
     }
 
-    /// Unlike a seek, giving records back needs no fetch, and keeps an auto commit before those that were delivered.
+    /// Releases the first `delivered` records of the last poll and gives back the others. Unlike a seek, that
+    /// needs no fetch, and it keeps an auto commit before the delivered records.
     pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
         let mut records = self.take_polled();
         let result = match delivered < records.len() {

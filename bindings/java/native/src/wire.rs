@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
-    /// What `write` writes.
+    /// A new writer that holds what `write` writes.
     pub(crate) fn of(write: impl FnOnce(&mut Self) -> &mut Self) -> Self {
         let mut writer = Self::default();
         write(&mut writer);

@@ -1,4 +1,5 @@
-//! The bridge's consumer for Python. Its waits are without the GIL, and for a time that the caller keeps short.
+//! The bridge's consumer for Python. It waits without the GIL, and only for a time that the caller keeps
+//! short.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use crate::message::Message;
 use crate::request::Request;
 
 const ONE_RECORD: Limits = Limits { records: 1, bytes: usize::MAX };
-/// What a message takes besides its record's bytes.
+/// The memory that a message takes in addition to its record's bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
 /// See `_native.pyi`.
@@ -30,7 +31,7 @@ pub(crate) struct Consumer {
 }
 
 struct Delivery {
-    /// From then on `take` returns nothing, so that Python runs its timers and callbacks.
+    /// From this instant `take` returns nothing, so that Python runs its timers and callbacks.
     due: Instant,
     /// The topic of the last message. Records come in runs, which share one string.
     topic: Option<(Arc<str>, Py<PyString>)>,

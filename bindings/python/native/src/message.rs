@@ -28,7 +28,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// The copy, and the bytes that it has copied.
+    /// Copies `record` into a message, and returns it with the number of bytes copied.
     pub(crate) fn copy(py: Python<'_>, record: &Record, topic: Py<PyString>) -> (Self, usize) {
         let (key, value) = (record.key(), record.value());
         let mut packed_headers = Vec::new();
@@ -55,7 +55,7 @@ impl Message {
     }
 }
 
-/// A length, which is -1 for null, and the bytes. A record is smaller than 2 GiB.
+/// Appends a length, which is -1 for null, and the bytes. A record is smaller than 2 GiB.
 fn pack(packed: &mut Vec<u8>, bytes: Option<&[u8]>) {
     packed.extend(bytes.map_or(-1, |bytes| bytes.len() as i32).to_ne_bytes());
     packed.extend_from_slice(bytes.unwrap_or_default());
