@@ -35,19 +35,19 @@ const OPTIONS: &CStr =
 #[used]
 static MALLOC_CONF: Option<&[u8; OPTIONS.count_bytes() + 1]> = OPTIONS.to_bytes_with_nul().first_chunk();
 
-/// From now on memory is held in pages of the usual size. Where the machine gives out huge ones to all
-/// (`transparent_hugepage/enabled` is `always`), each stack and each beginning of a heap would take 2 MiB, which no plan
-/// counts.
+/// Disables transparent huge pages for this process. If `transparent_hugepage/enabled` is `always`, each
+/// stack and the start of each heap would take 2 MiB, which the memory plan does not count.
 pub(crate) fn hold_no_huge_pages() {
     // A kernel without huge pages rejects this, and does not need it.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// From now on the kernel has freed memory back at once. For a command that builds things up and lets go of them: what the
-/// allocator keeps for a second, as a server wants it, can be more than all that is in use.
+/// Makes the allocator return freed memory to the kernel at once. This is for commands that build and drop
+/// large structures: the memory that the allocator retains for a second, which suits a server, can exceed the
+/// memory in use.
 pub(crate) fn give_back_at_once() {
-    // Where it cannot be set, memory goes back later: no reason to fail.
+    // If the option cannot be set, memory is only returned later, which is no reason to fail.
     let _ = "arenas.dirty_decay_ms\0".name().write(0_isize);
     set_decay_ms(0);
 }
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn huge_pages_are_off() {
         hold_no_huge_pages();
-        // 0 where the kernel has none.
+        // The query can fail on a kernel without huge pages.
         if let Ok(disabled) = rustix::thread::transparent_huge_pages_are_disabled() {
             assert!(disabled);
         }

@@ -25,7 +25,8 @@ pub(crate) struct LogOptions {
     log_level: String,
 }
 
-/// Levels, and levels of modules. A lone word that is no level would be taken for a module, and nothing be logged.
+/// Validates `--log-level`: levels, optionally per module. A lone word that is not a level would be taken for
+/// a module, and nothing would be logged.
 fn directives(text: &str) -> Result<String, String> {
     for part in text.split(',') {
         let level = part.rsplit_once('=').map_or(part, |(_, level)| level);
@@ -37,12 +38,12 @@ fn directives(text: &str) -> Result<String, String> {
 }
 
 impl LogOptions {
-    /// Whether programs read the log.
+    /// Whether the log is written as JSON.
     pub(crate) fn is_json(&self) -> bool {
         self.log_format == LogFormat::Json
     }
 
-    /// Starts the log of this process.
+    /// Installs the logger of this process.
     pub(crate) fn start(&self) -> Result<(), String> {
         let parse =
             |directives: &str| EnvFilter::builder().parse(directives).map_err(|error| error.to_string());

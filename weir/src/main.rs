@@ -103,7 +103,7 @@ enum Command {
     Generate(commands::generate::Arguments),
 }
 
-/// Without terminal control characters: file names are untrusted.
+/// Replaces the terminal control characters in `message`, because it may contain untrusted file names.
 fn harmless(message: &str) -> String {
     message.split('\n').map(weir_doctor::report::plain).collect::<Vec<_>>().join("\n")
 }

@@ -19,14 +19,14 @@ const ALLOWLIST: &str = "org.apache.kafka.automatic.config.providers";
 pub(crate) struct BuiltIn;
 
 enum Provider {
-    /// With `allowlist.pattern`.
+    /// `EnvVarConfigProvider`, with its `allowlist.pattern` if that is set.
     Environment(Option<Regex>),
     File(AllowedPaths),
     Directory(AllowedPaths),
 }
 
 struct AllowedPaths {
-    /// `allowed.paths`; without any, all are allowed.
+    /// The value of `allowed.paths`. If it is empty, all paths are allowed.
     paths: Vec<PathBuf>,
     /// A client must not make the server wait for a pipe or a device.
     needs_regular_file: bool,
@@ -44,7 +44,7 @@ pub(crate) fn resolve(properties: &mut PropertySet) -> Result<(), String> {
     for name in properties.unresolved().map(str::to_owned).collect::<Vec<_>>() {
         let lookup = |reference: &Reference<'_>| match providers.get(reference.provider) {
             Some(provider) => provider.get(reference),
-            // Its text is not repeated: it may be part of a literal password.
+            // The reference's text is not repeated, because it may be part of a literal password.
             None => {
                 Err("it has a reference ${provider:...} whose provider is not in config.providers".to_owned())
             }
@@ -97,7 +97,8 @@ impl Provider {
             .ok_or_else(|| format!("config.providers names {name}, but {prefix}.class is not set"))?;
         match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => (get("param.allowlist.pattern"))
-                // Alone first: an unbalanced parenthesis would escape the anchors.
+                // Compile the pattern alone first, because an unbalanced parenthesis would escape the
+                // anchors.
                 .map(|pattern| Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))))
                 .transpose()
                 .map(Self::Environment)

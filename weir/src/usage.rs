@@ -84,7 +84,8 @@ fn other_tools_tip(command: &str, argument: &str) -> Option<&'static str> {
     })
 }
 
-/// `has_similar`: clap knows an option with a similar name.
+/// A tip for an unknown option that may mean a property. `has_similar` says whether clap knows an option with
+/// a similar name.
 fn property_tip(argument: &str, has_similar: bool) -> Option<String> {
     let name =
         argument.trim_start_matches('-').split('=').next().unwrap_or_default().replace(['-', '_'], ".");

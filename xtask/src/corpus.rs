@@ -1,5 +1,5 @@
-//! Seeds for the fuzz entries of the protocol crate's messages: each at its last version and one before, from the
-//! schema. Files carry the message's name, so that a change of one changes one file.
+//! Generates fuzz seeds for the protocol crate from the schema: each message at its last version and at a
+//! middle one. Files are named after their message, so that a change to one message changes only its files.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +29,8 @@ pub fn write() -> Result<(), Error> {
             let span = schema.valid.hi - schema.valid.lo;
             for above in [span, span / 2] {
                 let version = schema.valid.lo + above;
-                // Names are unique, so they make a seed that no other message's change disturbs.
+                // The random seed comes from the message's unique name, so that a change to another message
+                // does not affect it.
                 let seed = schema
                     .name()
                     .bytes()

@@ -8,7 +8,7 @@ use crate::{cargo, generate};
 /// Writes the pages.
 ///
 /// # Errors
-/// What keeps a page from being made or written.
+/// If the page cannot be generated or written.
 pub fn write() -> Result<(), String> {
     cargo::run(cargo::workspace("build").args(["--example", "properties"]))?;
     let made = cargo::command(cargo::target_directory()?.join("checked/examples/properties"))

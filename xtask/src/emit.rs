@@ -1,4 +1,5 @@
-//! One message to Rust source: a struct, its defaults, `decode` and `encode`. The source is formatted by rustfmt later.
+//! Generates the Rust source of a message: a struct, its defaults, `decode` and `encode`. rustfmt formats the
+//! source later.
 
 use std::fmt::Write as _;
 
@@ -150,7 +151,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// Fewest bytes that a value takes in any version: what bounds the count of a list.
+    /// The fewest bytes that a value takes in any version, which bounds the element count of a list.
     fn min_bytes(&self, base: Base) -> usize {
         let valid = self.message.valid;
         (valid.lo..=valid.hi).map(|v| self.min_bytes_at(base, v)).min().unwrap_or(1).max(1)
@@ -426,7 +427,7 @@ impl Emitter<'_> {
         tagged
     }
 
-    /// `condition` as the head of an `if`, with `flexible` instead of its meaning.
+    /// The Rust condition for a flexible version: `true`, `false` or the variable `flexible`.
     fn when_flexible(&self) -> String {
         match self.condition(self.message.flexible).as_str() {
             constant @ ("true" | "false") => constant.into(),

@@ -1,4 +1,5 @@
-//! Schema files to source files: writes them, or checks that the committed ones are what would be written.
+//! Generates source files from the schema files: it writes them, or checks that the committed ones are up to
+//! date.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -33,7 +34,7 @@ pub fn schema_files() -> Result<Vec<SchemaFile>, Error> {
     Ok(schemas)
 }
 
-/// File name to formatted source.
+/// The formatted source of each generated file, by file name.
 fn sources() -> Result<BTreeMap<String, String>, Error> {
     let schemas = schema_files()?;
     let tables_dir = root().join("protocol/schema");
@@ -66,7 +67,7 @@ fn format(files: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, E
         files.keys().map(|name| Ok((name.clone(), read(&dir.join(name))?))).collect()
     };
     let result = run();
-    // A left-over directory in the temporary folder harms nobody.
+    // A leftover temporary directory is harmless.
     let _ = fs::remove_dir_all(&dir);
     result
 }

@@ -82,8 +82,9 @@ impl Filler<'_> {
                     out.push(0);
                     return field.default.is_none();
                 }
-                // Non-null and non-empty, and a number that is not 0, differ from every default without a value;
-                // a struct differs as soon as one of its numbers does, which the low bit of `number` sees to.
+                // A non-null, non-empty value or a non-zero number differs from every implicit default. A
+                // struct differs as soon as one of its numbers does, which setting the number's low bit
+                // ensures.
                 self.some(field, true, depth, true, out);
                 match field.base {
                     Base::Struct(index) if !field.is_list => {
@@ -139,7 +140,7 @@ impl Filler<'_> {
             Base::Struct(index) => self.fields(index, depth, out),
             Base::String => {
                 let alphabet: Vec<char> = "abcXYZ019.-_ äß€😀".chars().collect();
-                // Now and then longer than 127 bytes, so that compact lengths take two.
+                // Some strings are longer than 127 bytes, so that their compact length takes two bytes.
                 let length = if self.rng.u64(..20) == 0 { 140 } else { self.rng.u64(..9) };
                 let text: String = (0..length + u64::from(full))
                     .map(|_| alphabet[self.rng.usize(..alphabet.len())])

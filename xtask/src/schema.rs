@@ -39,7 +39,7 @@ impl Versions {
         other.lo > other.hi || (self.lo <= other.lo && other.hi <= self.hi)
     }
 
-    /// What both have.
+    /// The versions that are in both ranges.
     pub fn intersect(self, other: Self) -> Self {
         Self { lo: self.lo.max(other.lo), hi: self.hi.min(other.hi) }
     }
@@ -73,23 +73,23 @@ pub enum Base {
 /// One field.
 #[derive(Debug, Clone)]
 pub struct Field {
-    /// In snake case.
+    /// The field's name in snake case.
     pub name: String,
-    /// Its type, or its elements'.
+    /// The type of the field, or of its elements if it is a list.
     pub base: Base,
-    /// Whether it is a list.
+    /// Whether the field is a list.
     pub is_list: bool,
-    /// Versions that have it.
+    /// The versions that have the field.
     pub versions: Versions,
-    /// Versions in which it may be null.
+    /// The versions in which the field may be null.
     pub nullable: Versions,
     /// Explicit default, as written.
     pub default: Option<String>,
-    /// Dropped silently by versions that lack it.
+    /// Whether versions that lack the field drop its value silently.
     pub ignorable: bool,
-    /// Its number if it is a tagged field.
+    /// The tag number of a tagged field.
     pub tag: Option<u32>,
-    /// False if it keeps the classic form in flexible versions.
+    /// False if the field keeps its classic encoding in flexible versions.
     pub follows_flexible: bool,
 }
 
@@ -103,13 +103,13 @@ impl Field {
 /// One struct of a message.
 #[derive(Debug, Clone)]
 pub struct Struct {
-    /// Its name, unique over all files.
+    /// The struct's name, which is unique across all files.
     pub name: String,
-    /// In wire order; tagged ones anywhere.
+    /// The fields in wire order. Tagged fields may be anywhere in the list.
     pub fields: Vec<Field>,
 }
 
-/// What a message is.
+/// The kind of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "see the schema's README")]
 pub enum Kind {
@@ -124,11 +124,11 @@ pub enum Kind {
 /// One message.
 #[derive(Debug, Clone)]
 pub struct Message {
-    /// What it is.
+    /// Whether the message is a request, a response, a record or another kind.
     pub kind: Kind,
     /// Api key or record type.
     pub key: Option<i16>,
-    /// Its versions.
+    /// The versions that the message has.
     pub valid: Versions,
     /// Flexible versions.
     pub flexible: Versions,
@@ -137,22 +137,22 @@ pub struct Message {
 }
 
 impl Message {
-    /// Its name.
+    /// The message's name, which is that of its first struct.
     pub fn name(&self) -> &str {
         &self.structs[0].name
     }
 }
 
-/// What becomes one generated file.
+/// The messages that go into one generated file.
 #[derive(Debug, Clone)]
 pub struct SchemaFile {
     /// The module's name.
     pub module: String,
-    /// First line of its documentation.
+    /// The first line of the module's documentation.
     pub doc: String,
-    /// The name of the enum over its records.
+    /// The name of the enum over the module's records, if it has one.
     pub record_enum: Option<String>,
-    /// Its messages.
+    /// The module's messages, in schema order.
     pub messages: Vec<Message>,
 }
 

@@ -13,7 +13,7 @@ fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
         .filter(|r: &Vec<_>| !r.is_empty())
 }
 
-/// `api_key.rs`.
+/// Generates `api_key.rs` from the text of `api_keys.table`.
 pub fn api_keys(text: &str) -> Result<String, Error> {
     let mut variants = String::new();
     let mut facts = String::new();
@@ -139,7 +139,7 @@ impl fmt::Display for ApiKey {{
     ))
 }
 
-/// `error_code.rs`.
+/// Generates `error_code.rs` from the text of `error_codes.table`.
 pub fn error_codes(text: &str) -> Result<String, Error> {
     let (mut consts, mut names, mut retriable, mut metadata) =
         (String::new(), String::new(), Vec::new(), Vec::new());
@@ -195,7 +195,7 @@ impl fmt::Debug for ErrorCode {{
     ))
 }
 
-/// `mod.rs`.
+/// Generates `mod.rs`, which lists all modules and messages.
 pub fn index(schemas: &[SchemaFile]) -> String {
     let mut modules: Vec<&str> = schemas.iter().map(|r| r.module.as_str()).collect();
     modules.extend(["api_key", "error_code"]);

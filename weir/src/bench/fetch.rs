@@ -21,10 +21,10 @@ use crate::load::LoadError;
 
 /// Longest wait for data at the broker.
 const MAX_WAIT_MS: i32 = 500;
-/// What a response may have beside its records; the first batch may be larger than the fetch size.
+/// The allowance in a response beyond the fetch size, because the first batch may be larger than that size.
 const BESIDE_BYTES: usize = 8 << 20;
 
-/// How to fetch.
+/// The options of `weir bench fetch`.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchOptions {
     pub(crate) client: ClientConfig,
@@ -32,14 +32,15 @@ pub(crate) struct FetchOptions {
     pub(crate) consumers: usize,
     /// Most bytes of records in one response.
     pub(crate) fetch_size_bytes: i32,
-    /// Records of all consumers together.
+    /// Stop after this many records, summed over all consumers.
     pub(crate) records: Option<u64>,
     pub(crate) time: Option<Duration>,
-    /// Begin again at the end, until the time or the number of records is reached.
+    /// Whether to restart from the beginning at the end of the topic, until the time or the number of records
+    /// is reached.
     pub(crate) repeat: bool,
 }
 
-/// Where a consumer stands in one partition.
+/// A consumer's position in one partition, and the range of offsets that it reads.
 #[derive(Clone, Debug)]
 struct Position {
     index: i32,
@@ -51,7 +52,7 @@ struct Position {
 /// Runs the consumers over what the topic holds when they begin.
 ///
 /// # Errors
-/// When the topic or a broker cannot be reached. What fails later is in the report.
+/// If the topic or a broker cannot be reached. Later failures are in the report.
 pub(crate) async fn fetch(options: &FetchOptions) -> Result<Report, String> {
     let consumers = connect(options).await?;
     let lanes = Lanes::new("fetched", consumers.len());
@@ -128,7 +129,7 @@ async fn run(
         let (records, bytes) =
             take(response, &mut positions, &options.topic).map_err(|error| error.to_string())?;
         lane.done(records, bytes, bytes);
-        // Whoever was served first shall not be it for ever.
+        // Rotate the partitions, so that the same one is not always served first.
         positions.rotate_left(1);
     }
     Ok(())
@@ -161,7 +162,7 @@ async fn ask(
     client.fetch(&request).await
 }
 
-/// Counts what came, by the headers of its batches, and moves the positions on.
+/// Counts the response's records and bytes from its batch headers, and advances the positions.
 fn take(response: FetchResponse, positions: &mut [Position], topic: &str) -> Result<(u64, u64), LoadError> {
     let refused = |what: String, code| LoadError::Refused { api: ApiKey::Fetch, what, code, message: None };
     if response.error_code != ErrorCode::NONE {
@@ -175,7 +176,7 @@ fn take(response: FetchResponse, positions: &mut [Position], topic: &str) -> Res
         }
         let Some(position) = positions.iter_mut().find(|position| position.index == index) else { continue };
         let mut rest = partition.records.as_deref().unwrap_or_default();
-        // The last batch may be cut.
+        // The last batch may be truncated.
         while let Some(header) = BatchHeader::parse_prefix(rest).transpose()?
             && let Some(after) = rest.get(header.size_bytes()..)
         {

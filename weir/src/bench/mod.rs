@@ -1,4 +1,5 @@
-//! `weir bench`: produces to or fetches from any Kafka broker as fast as it goes, or at a rate, and measures.
+//! `weir bench`: measures produce or fetch performance against any Kafka broker, at full speed or at a fixed
+//! rate.
 //!
 //! A lane is one producer, or one reader's connection to one broker. Lanes share only the counts that the progress shows,
 //! and their memory does not depend on the number of records.
@@ -21,17 +22,17 @@ use report::Report;
 
 use crate::load::latency::Latencies;
 
-/// How long to wait for a line of progress: on a terminal and elsewhere.
+/// The interval between progress updates on a terminal. `ELSEWHERE` applies to other outputs.
 const ON_TERMINAL: Duration = Duration::from_millis(250);
 const ELSEWHERE: Duration = Duration::from_secs(5);
 
-/// What one lane has done so far; the lane writes, the progress reads.
+/// The counters of one lane. The lane writes them, and the progress display reads them.
 #[derive(Debug, Default)]
 struct Lane {
     records: AtomicU64,
-    /// Bytes of keys and values as they were before compression; of a fetch, bytes of batches.
+    /// For produce, the bytes of keys and values before compression. For fetch, the bytes of batches.
     bytes: AtomicU64,
-    /// Bytes of batches.
+    /// The bytes of batches as sent or received.
     wire_bytes: AtomicU64,
     latencies: Mutex<Latencies>,
     errors: AtomicU64,
@@ -96,7 +97,7 @@ impl Lanes {
         }
     }
 
-    /// Prints the progress on standard error, until it is dropped.
+    /// Prints the progress on standard error until the result is dropped.
     fn watch(&self) -> Watch {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = indicatif::ProgressBar::new_spinner();
@@ -134,7 +135,7 @@ impl Lanes {
     }
 }
 
-/// The progress of a run.
+/// The progress display of a run. Dropping it stops the display.
 struct Watch {
     bar: Option<indicatif::ProgressBar>,
     task: tokio::task::JoinHandle<()>,

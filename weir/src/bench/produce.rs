@@ -14,14 +14,14 @@ use weir_client::{Acks, Codec, Delivery, OffsetSpec, Producer, ProducerConfig, P
 use super::target::Target;
 use super::{Lane, Lanes, Report};
 
-/// What a batch of one record takes beside its value, at most.
+/// The most bytes that a batch of one record takes in addition to its value.
 const FRAMING_BYTES: usize = 1024;
 /// A limit for each producer's unacknowledged records, whatever their size.
 const MAX_WINDOW_RECORDS: usize = 1 << 18;
 /// With `acks=0`, how long the logs may stop growing before the missing records count as lost.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How to produce.
+/// The options of `weir bench produce`.
 #[derive(Clone, Debug)]
 pub(crate) struct ProduceOptions {
     pub(crate) client: weir_client::ClientConfig,
@@ -35,9 +35,9 @@ pub(crate) struct ProduceOptions {
     pub(crate) acks: Acks,
     pub(crate) codec: Codec,
     pub(crate) in_flight: u32,
-    /// Records a second of all producers together; `None` for no limit.
+    /// The target records per second, summed over all producers, or `None` for no limit.
     pub(crate) rate: Option<f64>,
-    /// Records of all producers together.
+    /// Stop after this many records, summed over all producers.
     pub(crate) records: Option<u64>,
     pub(crate) time: Option<Duration>,
 }
@@ -48,7 +48,7 @@ impl ProduceOptions {
         ProducerConfig::from(self.client.clone())
             .batch_size(self.batch_size_bytes)
             .max_request_size(largest_bytes.max(1 << 20))
-            // A batch may take an eighth.
+            // The producer caps a batch at an eighth of `buffer.memory`.
             .buffer_memory((8 * largest_bytes).max(32 << 20))
             .linger(self.linger)
             .acks(self.acks)
@@ -66,7 +66,7 @@ impl ProduceOptions {
 /// Runs the producers.
 ///
 /// # Errors
-/// When the topic or a broker cannot be reached. What fails later is in the report.
+/// If the topic or a broker cannot be reached. Later failures are in the report.
 pub(crate) async fn produce(options: &ProduceOptions) -> Result<Report, String> {
     let target = Target::open(&options.client, &options.topic, Some(options.partitions)).await?;
     let ends_before: i64 = target.offsets(OffsetSpec::Latest).await?.iter().sum();
@@ -107,7 +107,7 @@ pub(crate) async fn produce(options: &ProduceOptions) -> Result<Report, String> 
     Ok(lanes.report(began.elapsed()))
 }
 
-/// Capital letters at random, as Kafka's tools send them: they compress to about six tenths.
+/// Random capital letters, as Kafka's tools send. They compress to about 60 % of their size.
 fn letters(count: usize) -> impl Iterator<Item = u8> {
     let mut random = fastrand::Rng::with_seed(0);
     (0..count).map(move |_| random.u8(b'A'..=b'Z'))
@@ -153,7 +153,8 @@ async fn count(lane: &Lane, record_size_bytes: u64, mut deliveries: mpsc::Receiv
     }
 }
 
-/// Without acknowledgements, records count as sent while they are still in socket buffers.
+/// Waits until the sum of the log end offsets reaches `expected`. With `acks=0`, records count as sent while
+/// they are still in socket buffers.
 async fn wait_for_appends(target: &Target, expected: i64) -> Result<(), String> {
     let (mut reached, mut grown_at) = (0, Instant::now());
     loop {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::load::latency::Latencies;
 
-/// The parts of all latencies that are reported.
+/// The latency quantiles that are reported.
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p99.9", 0.999)];
 const MIB: f64 = (1 << 20) as f64;
 
@@ -18,7 +18,7 @@ pub(crate) struct Report {
     pub(super) records: u64,
     pub(super) bytes: u64,
     pub(super) wire_bytes: u64,
-    /// Of records that were sent, of requests that fetched.
+    /// The latency of each record for produce, and of each request for fetch.
     pub(super) latencies: Latencies,
     pub(super) errors: u64,
     pub(super) first_error: Option<String>,
@@ -34,7 +34,7 @@ impl Report {
         count as f64 / self.took.as_secs_f64().max(1e-9)
     }
 
-    /// For people, in the words of Kafka's own tools.
+    /// The report as text, in the terms of Kafka's own tools.
     pub(crate) fn text(&self) -> String {
         let mut text = format!(
             "{} records {} in {:.1} s, {:.1} records/s ({:.2} MiB/s)\n",
@@ -65,7 +65,7 @@ impl Report {
         if self.verb == "sent" { "record" } else { "fetch" }
     }
 
-    /// For programs.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> Value {
         let ms = |duration: Duration| duration.as_secs_f64() * 1000.0;
         let mut latency = json!({
@@ -90,7 +90,7 @@ impl Report {
         })
     }
 
-    /// What went wrong, if something did.
+    /// The first error and the number of errors, if there were any.
     pub(crate) fn fault(&self) -> Option<String> {
         let first = self.first_error.as_ref()?;
         Some(match self.errors {

@@ -80,7 +80,8 @@ async fn a_rate_is_kept_and_each_record_has_its_latency() {
     let report = produce(&paced(Some(2000), None)).await.unwrap();
     assert_eq!(report.records, 2000, "{report:?}");
     for report in [&timed, &report] {
-        // No more than were due by the end, to each producer; a machine that is busy may be late with some, or all.
+        // Each producer sends no more records than were due by the end. A busy machine may send fewer, or
+        // none.
         let most = (2000.0 * report.took.as_secs_f64()) as u64 + 2;
         assert!(report.records <= most, "{report:?}");
         assert_eq!((report.latencies.count(), report.errors), (report.records, 0));

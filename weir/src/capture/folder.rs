@@ -23,7 +23,7 @@ impl Folder {
         let folder = Self(openat(CWD, path, NO_LINK | OFlags::DIRECTORY, Mode::empty())?.into());
         folder.check_empty()?;
         folder.make_private()?;
-        // Its previous owner could write until now.
+        // Check again, because the directory's previous owner could write to it until now.
         folder.check_empty()?;
         Ok(folder)
     }
@@ -84,7 +84,7 @@ impl Folder {
             fchmod(&file, PRIVATE_FILE)?;
             Ok(renameat(&inbox.0, name, &self.0, name)?)
         });
-        // An incomplete dump stays in it.
+        // This fails if the inbox still holds an incomplete dump, which is kept.
         let _ = unlinkat(&self.0, INBOX, AtFlags::REMOVEDIR);
         moved
     }

@@ -12,10 +12,10 @@ use super::target::Target;
 /// The most output that is read; no JVM prints more.
 const MAX_OUTPUT_BYTES: u64 = 256 << 20;
 
-/// The `jcmd` that was named, else that of the process's own JDK, of `JAVA_HOME`, of the path.
+/// Finds `jcmd`: at the given path, or else in the process's own JDK, in `JAVA_HOME` or on `PATH`.
 ///
 /// # Errors
-/// There is none; lists where it was looked for.
+/// If no `jcmd` is found. The message lists the places that were searched.
 pub(super) fn find(named: Option<&Path>, target: &Target) -> Result<PathBuf, String> {
     if let Some(path) = named {
         return match path.is_file() {
@@ -43,7 +43,8 @@ pub(super) fn find(named: Option<&Path>, target: &Target) -> Result<PathBuf, Str
     ))
 }
 
-/// `bin/jcmd` of the JDK that `java` belongs to; in JDK 8 that may be the one around the `jre` folder.
+/// The possible paths of `jcmd` in the JDK that `java` belongs to. In JDK 8, `java` may be in the JDK's `jre`
+/// directory.
 fn beside(java: &Path) -> Vec<PathBuf> {
     let Some(bin) = java.parent() else { return Vec::new() };
     let outer = bin.parent().filter(|jre| jre.ends_with("jre")).and_then(Path::parent);
@@ -77,7 +78,7 @@ pub(super) fn call(
     command
         .arg(target.pid.to_string())
         .args(words)
-        // Options for every JVM of the user would be obeyed by this one, too.
+        // `jcmd` is a JVM too, and would apply the options in these variables.
         .env_remove("JAVA_TOOL_OPTIONS")
         .env_remove("JDK_JAVA_OPTIONS")
         .env_remove("_JAVA_OPTIONS")

@@ -22,7 +22,7 @@ const FILES: [&str; 11] = [
     "memory.oom_control",
 ];
 
-/// Files and their content, or why there is none.
+/// The name of each file to capture, with its content or the reason why it cannot be read.
 pub(super) fn texts(target: &Target) -> Vec<(&'static str, Result<String, String>)> {
     let pid = target.pid;
     let read = |name: &str| {
@@ -38,7 +38,7 @@ pub(super) fn texts(target: &Target) -> Vec<(&'static str, Result<String, String
     ]
 }
 
-/// The groups of the process from the inside to the root, their files as `grep . FILE…` prints them.
+/// The memory files of the process's cgroups, from the innermost to the root, as `grep . FILE…` prints them.
 fn group(target: &Target, groups: &str) -> String {
     let mut out = groups.to_owned();
     let mut folders: Vec<(PathBuf, PathBuf)> = Vec::new();
@@ -59,7 +59,7 @@ fn group(target: &Target, groups: &str) -> String {
         let inside = if base.join(inside).is_dir() { inside } else { Path::new("") };
         folders.extend(inside.ancestors().map(|folder| (base.join(folder), base.join(folder))));
     }
-    // From outside, a container's own view shows limits that this mount may not.
+    // The container's own cgroup mount may show limits that this process's mount does not.
     if !target.same_mounts {
         folders.push((target.seen(Path::new(GROUPS)), Path::new(GROUPS).join("container")));
     }
@@ -108,7 +108,7 @@ mod tests {
         };
         let mut evidence = Evidence::default();
         for (name, text) in texts(&own) {
-            // A kernel may be built without one of them.
+            // A kernel may be built without one of these files.
             let Ok(text) = text else { continue };
             evidence.read(Path::new(name), text.as_bytes());
         }

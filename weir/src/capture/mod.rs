@@ -19,23 +19,23 @@ use weir_doctor::evidence::{CAPTURE_FAILED, Evidence};
 pub(crate) use place::Place;
 pub(crate) use target::Target;
 
-/// Bytes of heap that a JVM writes into a dump in a second, on a disk of no great speed.
+/// The assumed rate at which a JVM writes a heap dump to a slow disk, in bytes per second.
 const DUMP_BYTES_PER_SECOND: u64 = 125 << 20;
 /// Bytes of heap that a class histogram walks over in a second.
 const WALK_BYTES_PER_SECOND: u64 = 1 << 30;
-/// A dump is waited for at least so long, and for ten times as long as it is thought to take.
+/// The minimum timeout of a heap dump. The timeout is ten times the estimated duration if that is longer.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(600);
 /// The name of the dump in the folder.
 pub(crate) const DUMP: &str = "heap.hprof";
 
-/// One question to the JVM.
+/// One `jcmd` command whose output is captured.
 #[derive(Debug, Clone, Copy)]
 struct Question {
     /// The file that gets the output.
     file: &'static str,
     /// The arguments of `jcmd`.
     words: &'static [&'static str],
-    /// Whether the JVM stands still for it, longer with a larger heap.
+    /// Whether the command pauses the JVM for a time that grows with the heap.
     walks_heap: bool,
 }
 
@@ -45,9 +45,9 @@ impl Question {
     }
 }
 
-/// The questions, cheapest first.
+/// The `jcmd` commands to run, cheapest first.
 fn questions(live: bool) -> Vec<Question> {
-    // Without `-all` the histogram collects garbage first, and with it what nobody holds and is not yet given back.
+    // Without `-all`, the histogram runs a GC first, which frees unreferenced buffers that still hold memory.
     let histogram: &[&str] = if live { &["GC.class_histogram"] } else { &["GC.class_histogram", "-all"] };
     vec![
         Question::new("VM.version.txt", &["VM.version"]),
@@ -62,29 +62,29 @@ fn questions(live: bool) -> Vec<Question> {
     ]
 }
 
-/// A file of the folder.
+/// The outcome of capturing one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// Its name.
+    /// The file's name in the capture directory.
     pub(crate) file: String,
-    /// Its size.
+    /// The file's size.
     pub(crate) bytes: u64,
-    /// How long it took.
+    /// How long the capture of this file took.
     pub(crate) took: Duration,
-    /// Why it is not what it should be; then the file holds the error.
+    /// Why the capture failed, if it did. The file then holds the error.
     pub(crate) failure: Option<String>,
 }
 
-/// What the dump would take.
+/// The estimated cost of a heap dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DumpEstimate {
     /// The heap that is in use.
     pub(crate) heap_bytes: u64,
-    /// How long the JVM will stand still.
+    /// How long the dump pauses the JVM.
     pub(crate) pause: Duration,
 }
 
-/// A capture under way.
+/// A capture in progress.
 #[derive(Debug)]
 pub(crate) struct Capture<'t> {
     target: &'t Target,
@@ -96,7 +96,7 @@ pub(crate) struct Capture<'t> {
 }
 
 impl<'t> Capture<'t> {
-    /// Makes ready.
+    /// Prepares a capture by locating `jcmd`.
     ///
     /// # Errors
     /// There is no `jcmd`.
@@ -116,7 +116,8 @@ impl<'t> Capture<'t> {
         &self.jcmd
     }
 
-    /// Takes everything but the dump. `before` gets how long a step may pause the JVM, and `taken` each file.
+    /// Captures everything except the heap dump. `before` is called with how long a step may pause the JVM,
+    /// and `taken` with each file's outcome.
     pub(crate) fn cheap_half(
         &mut self,
         mut before: impl FnMut(&str, Duration),
@@ -138,14 +139,15 @@ impl<'t> Capture<'t> {
         }
     }
 
-    /// What the dump would take; nothing where not even the size of the heap is known.
+    /// Estimates the cost of a heap dump. Returns `None` if neither the heap's size nor the resident memory
+    /// is known.
     pub(crate) fn estimate(&self) -> Option<DumpEstimate> {
         let heap_bytes = self.heap_bytes.or_else(|| self.target.resident_bytes())?;
         let pause = Duration::from_secs(heap_bytes.div_ceil(DUMP_BYTES_PER_SECOND));
         Some(DumpEstimate { heap_bytes, pause })
     }
 
-    /// Why a dump does not fit.
+    /// The reason why the disk has no space for the dump, or `None` if it fits or there is no estimate.
     pub(crate) fn space_shortage(&self, estimate: Option<DumpEstimate>) -> Option<String> {
         let heap_bytes = estimate?.heap_bytes;
         self.place.space_shortage_for(heap_bytes, self.target)
@@ -154,7 +156,8 @@ impl<'t> Capture<'t> {
     /// Takes the dump. The JVM itself writes it.
     pub(crate) fn dump(&self, estimate: Option<DumpEstimate>) -> Taken {
         let began = Instant::now();
-        // `-all` spares the broker a full collection, and keeps dropped buffers in sight that are still reserved.
+        // `-all` spares the broker a full GC, and keeps unreferenced buffers that still hold memory visible
+        // in the dump.
         let partial = self.place.path().join(folder::INBOX).join(DUMP);
         let quoted = format!("\"{}\"", partial.display());
         let words: Vec<&str> = match self.live {
@@ -188,7 +191,7 @@ impl<'t> Capture<'t> {
         self.note(question.file, question.words, began, outcome)
     }
 
-    /// Writes a text that is at hand.
+    /// Writes a text that has already been collected, or the reason why it is missing.
     fn text(&self, name: &str, text: Result<String, String>) -> Taken {
         self.note(name, &[], Instant::now(), text.and_then(|text| self.write(name, &text)))
     }
@@ -222,11 +225,11 @@ impl<'t> Capture<'t> {
     }
 }
 
-/// The settings of a broker: where its file is, and its content.
+/// The path and the content of a broker's properties file.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The file as the process names it.
+    /// The file's path as the broker process names it.
     pub(crate) path: PathBuf,
-    /// Its content, or why it cannot be read.
+    /// The file's content, or why it cannot be read.
     pub(crate) text: Result<String, String>,
 }

@@ -10,16 +10,16 @@ use weir_doctor::findings::{exact, human};
 use super::folder::Folder;
 use super::target::Target;
 
-/// Entries of a folder that are looked at for signs of Kafka.
+/// The most entries of a directory that are checked for signs of a Kafka log directory.
 const MAX_ENTRIES: usize = 100_000;
-/// Files that only a folder of Kafka's logs has.
+/// Files that only a Kafka log directory has.
 const MARKS: [&str; 4] = [
     "meta.properties",
     "recovery-point-offset-checkpoint",
     "replication-offset-checkpoint",
     "log-start-offset-checkpoint",
 ];
-/// What a dump leaves free at least, of a file system that a broker writes to.
+/// The percentage of a file system that a dump must leave free if the broker's logs are on it.
 const KEEP_FREE_PERCENT: u64 = 5;
 
 /// The folder of a capture.
@@ -30,11 +30,11 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Makes the folder, which only the caller can read, or takes an empty one.
+    /// Creates the directory, which only the caller can read, or takes over an empty one.
     ///
     /// # Errors
-    /// It is in a folder of Kafka's logs, has something in it, cannot be made, or is not seen by a JVM that should write
-    /// a dump into it.
+    /// If the directory is inside a Kafka log directory, is not empty, cannot be created, or is not visible
+    /// to a JVM that must write a dump into it.
     pub(crate) fn make(dir: &Path, target: &Target, for_dump: bool) -> Result<Self, String> {
         let shown = dir.display();
         let path = std::path::absolute(dir).map_err(|error| format!("{shown}: {error}"))?;
@@ -92,12 +92,12 @@ impl Place {
         Ok(Self { path, folder })
     }
 
-    /// The folder, from the root.
+    /// The directory's absolute path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Why a dump of so much heap does not go here.
+    /// The reason why a dump of `heap_bytes` of heap does not fit in this directory, or `None` if it fits.
     pub(crate) fn space_shortage_for(&self, heap_bytes: u64, target: &Target) -> Option<String> {
         let space = match rustix::fs::statvfs(&self.path) {
             Ok(space) => space,
@@ -133,12 +133,12 @@ impl Place {
     }
 }
 
-/// The most that a dump is thought to take: references of 4 bytes in the heap are 8 in a dump.
+/// The estimated maximum size of a dump. A reference takes 4 bytes in the heap, but 8 in a dump.
 fn dump_bytes(heap_bytes: u64) -> u64 {
     heap_bytes.saturating_add(heap_bytes / 2).saturating_add(16 << 20)
 }
 
-/// Why a folder that exists is one of Kafka's, or is in one.
+/// The evidence that `existing` is a Kafka log directory or is inside one, if there is any.
 fn belongs_to_kafka(existing: &Path, target: &Target) -> Option<String> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|data| (data.dev(), data.ino()));
     for ancestor in existing.ancestors() {
@@ -159,7 +159,7 @@ fn belongs_to_kafka(existing: &Path, target: &Target) -> Option<String> {
             return Some(format!("{} is a Kafka log directory: it contains {segment}", ancestor.display()));
         }
     }
-    // Folders of partitions are beside the new one.
+    // The new directory may be a sibling of partition directories.
     let entries = fs::read_dir(existing).ok()?;
     entries.take(MAX_ENTRIES).filter_map(Result::ok).find_map(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -170,7 +170,7 @@ fn belongs_to_kafka(existing: &Path, target: &Target) -> Option<String> {
     })
 }
 
-/// A segment of a log in a folder: twenty digits and `.log`.
+/// The name of a log segment in `folder`, if there is one: twenty digits and `.log`.
 fn segment(folder: &Path) -> Option<String> {
     let entries = fs::read_dir(folder).ok()?;
     entries.take(MAX_ENTRIES).filter_map(Result::ok).find_map(|entry| {
@@ -213,7 +213,7 @@ mod tests {
                 "{error}"
             );
         }
-        // Without information from the process, by the folder's content.
+        // Without information from the process, a log directory is recognized by its content.
         let unknown = target(Vec::new());
         fs::write(partition.join("00000000000000000042.log"), b"").unwrap();
         for (dir, mark) in [
@@ -227,7 +227,7 @@ mod tests {
         let error = Place::make(&logs.join("a/b"), &unknown, true).unwrap_err();
         assert!(error.contains("it contains meta.properties"), "{error}");
         assert!(!logs.join("a").exists() && !logs.join("new").exists());
-        // Ways round: through a folder that is not there, and back from one that is.
+        // Indirect paths are refused too: through a missing directory, and through `..` of an existing one.
         for dir in ["absent/../logs/new", "absent/deep/../../link/new", "link/../logs/new", "./logs/./new"] {
             Place::make(&temporary.path().join(dir), &known, true).unwrap_err();
             assert!(!logs.join("new").exists() && !temporary.path().join("absent").exists(), "{dir}");
@@ -258,7 +258,7 @@ mod tests {
             "{error}"
         );
         assert!(place.space_shortage_for(0, &target(Vec::new())).is_none());
-        // Beside the broker's logs more must stay free than a dump may take elsewhere.
+        // A file system that holds the broker's logs must keep more space free.
         let space = rustix::fs::statvfs(place.path()).unwrap();
         let free = space.f_bavail * space.f_frsize;
         let heap = (free.saturating_sub(32 << 20)) / 3 * 2;

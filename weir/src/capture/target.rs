@@ -12,22 +12,22 @@ use super::Settings;
 /// Kafka's default log directory.
 const DEFAULT_LOG_DIR: &str = "/tmp/kafka-logs";
 
-/// A JVM.
+/// The JVM process from which evidence is captured.
 #[derive(Debug)]
 pub(crate) struct Target {
-    /// Its process id, as this process sees it.
+    /// The JVM's process id, as this process sees it.
     pub(crate) pid: u32,
-    /// Its effective user.
+    /// The JVM's effective user id.
     pub(crate) uid: u32,
-    /// Its effective group.
+    /// The JVM's effective group id.
     pub(crate) gid: u32,
-    /// The `java` that it runs.
+    /// The path of the JVM's `java` executable.
     pub(crate) exe: Option<PathBuf>,
-    /// Whether it sees the same files: no container of its own.
+    /// Whether the JVM is in this process's mount namespace, and not in a container of its own.
     pub(crate) same_mounts: bool,
     /// The broker's settings, if it is a broker.
     pub(crate) settings: Option<Settings>,
-    /// Folders of a broker's logs, as the process names them.
+    /// The broker's log directories, as the JVM names them.
     pub(crate) log_dirs: Vec<PathBuf>,
 }
 
@@ -62,7 +62,7 @@ impl Target {
         let maps = fs::read(format!("/proc/{pid}/maps"))
             .map_err(|error| format!("cannot read the memory mappings of process {pid}: {error}"))?;
         if !maps.windows(9).any(|part| part == b"libjvm.so") {
-            // The signal that asks a JVM to listen ends every other process.
+            // The attach signal that `jcmd` sends would terminate a process that is not a JVM.
             return Err(format!("process {pid} is not a JVM: it has not loaded libjvm.so"));
         }
         let link = |path: String| fs::read_link(path).ok();
@@ -82,7 +82,7 @@ impl Target {
             let (mut parsed, _) =
                 text.as_ref().map_or_else(|_| Default::default(), |text| ServerProperties::parse(text));
             for setting in overrides {
-                // What Kafka refuses has no effect.
+                // An override that Kafka rejects has no effect.
                 let _ = parsed.settings.set_override(&setting);
             }
             target.log_dirs = log_dirs(&parsed);
@@ -107,7 +107,7 @@ impl Target {
         identity(path).is_some_and(|here| identity(&self.seen(path)) == Some(here))
     }
 
-    /// What it has in RAM and no file backs; as much as its heap at least.
+    /// The JVM's resident anonymous memory, which stands in for the heap's size if that is unknown.
     pub(crate) fn resident_bytes(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
@@ -115,7 +115,7 @@ impl Target {
     }
 }
 
-/// The second of the ids after a label of `/proc/N/status`.
+/// The effective id, which is the second id after `label` in `/proc/N/status`.
 fn effective(status: &str, label: &str) -> Option<u32> {
     let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     line.split_whitespace().nth(1)?.parse().ok()
@@ -138,7 +138,7 @@ fn arguments(cmdline: &[u8]) -> Vec<String> {
     words.map(|word| std::ffi::OsString::from_vec(word.to_vec()).to_string_lossy().into_owned()).collect()
 }
 
-/// The file of settings after the main class of a broker, and the settings that outrank it.
+/// The properties file that follows the broker's main class, and the values of `--override`.
 fn broker(arguments: &[String]) -> Option<(&str, Vec<String>)> {
     let at = arguments.iter().position(|word| word == "kafka.Kafka")?;
     let rest = arguments.get(at + 1..)?;

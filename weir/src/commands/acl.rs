@@ -89,7 +89,7 @@ pub(crate) struct Arguments {
 }
 
 fn principal(text: &str) -> Result<String, String> {
-    // Java's trim, which keeps Unicode's white space.
+    // Trim as Java does, which keeps Unicode white space.
     let text = text.trim_matches(|c| c <= ' ');
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
@@ -134,7 +134,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 impl Arguments {
-    /// `None` is any.
+    /// The value of `--resource-pattern-type`, or `None` for `any`.
     fn pattern_type(&self) -> Option<AclPatternType> {
         self.resource_pattern_type.parse().ok()
     }
@@ -191,7 +191,7 @@ impl Arguments {
         operations
     }
 
-    /// One for each resource, principal, host and operation.
+    /// One ACL for each resource, principal, host and operation.
     fn acls(&self) -> Vec<Acl> {
         let mut acls = BTreeSet::new();
         let sides = [
@@ -256,7 +256,7 @@ impl Arguments {
                 return Ok(found);
             }
             confirm(&found)?;
-            // Only what was confirmed.
+            // Delete only the ACLs that were confirmed.
             filters = found.into_iter().map(AclFilter::from).collect();
         }
         Ok(admin.delete_acls(&filters).await?)

@@ -35,7 +35,8 @@ impl AdminArgs {
         })
     }
 
-    /// For a consumer without a group, on the same connection settings. [`Self::config`] reports unknown properties.
+    /// The configuration of a consumer without a group, with the same connection settings. [`Self::config`]
+    /// reports unknown properties.
     pub(super) fn consumer_config(&self) -> Result<ConsumerConfig, String> {
         let (mut config, mut common) = (ConsumerConfig::default(), ClientConfig::default());
         self.connection.apply(|name, value| match common.set(name, value) {
@@ -45,7 +46,7 @@ impl AdminArgs {
         Ok(config)
     }
 
-    /// `--timeout`.
+    /// The value of `--timeout`.
     pub(super) fn timeout(&self) -> Option<Duration> {
         self.timeout.map(|ms| Duration::from_millis(ms.into()))
     }

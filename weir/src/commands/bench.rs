@@ -131,15 +131,15 @@ impl From<CompressionType> for Codec {
     }
 }
 
-/// Records a second, or -1.
+/// Parses `--throughput`: records per second, or -1 for no limit.
 fn throughput(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| *rate == -1.0 || (*rate > 0.0 && rate.is_finite()));
     rate.ok_or_else(|| "expected a number of records per second above 0, or -1 for no limit".to_owned())
 }
 
-/// Runs the load and prints what came of it. Fails when a request failed.
+/// Runs the benchmark and prints its report. It fails if a request failed.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    // Each lane is a connection.
+    // Each producer and consumer needs file descriptors for its connections.
     crate::load::raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

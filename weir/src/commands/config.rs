@@ -131,7 +131,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
                     .collect()
             }
         };
-        // In steps, because all configs of a topic take far more memory than the few that are usually printed.
+        // Describe in chunks, because all configs of a topic take far more memory than the few that are
+        // usually printed.
         for resources in resources.chunks(100) {
             for (resource, configs) in admin.describe_configs(resources).await? {
                 if let Some(configs) = report.note(configs.map_err(Into::into)) {
@@ -144,7 +145,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 impl Arguments {
-    /// `None` stands for all entities of the type.
+    /// The resource that the flags name, or `None` for all entities of the type.
     fn resource(&self) -> Option<ConfigResource> {
         match (self.entity_type, &self.entity_name) {
             (Some(EntityType::Topics | EntityType::Groups), _) if self.entity_default => wrong_arguments(

@@ -101,7 +101,7 @@ impl Arguments {
         let mut given = std::collections::BTreeMap::new();
         let mut set = |name: &str, value: &str| {
             config.set(name, value)?;
-            // It has only the common properties.
+            // The admin client has only the common properties, and rejects the others.
             let _ = admin_config.set(name, value);
             given.insert(name.to_owned(), value.trim_ascii().to_owned());
             Ok(())

@@ -49,7 +49,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         budget: arguments.budget.clone(),
         dir: arguments.dir.clone(),
     };
-    // Each connection of the attack is one; as few as a shell may give would fail some of them.
+    // Each connection of the load needs a file descriptor, and a shell's default limit may be too low for
+    // them.
     crate::load::raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -58,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let report = runtime.block_on(async {
         tokio::select! {
             report = demo::run(&options) => report,
-            // The broker is ended and its directory removed by dropping what runs.
+            // Dropping the demo's future kills the broker and removes its directory.
             name = interrupted() => Err(name.map_or_else(|error| error, |name| format!("interrupted by {name}"))),
         }
     })?;

@@ -28,7 +28,7 @@ enum What {
     },
 }
 
-/// `program` is the whole command line's definition.
+/// Generates completions or man pages from `program`, the definition of the whole command line.
 pub(crate) fn run(arguments: &Arguments, mut program: Command) -> Result<(), String> {
     match &arguments.what {
         What::Completions { shell } => {

@@ -39,7 +39,7 @@ fn warn_of<'a>(notes: impl IntoIterator<Item = &'a weir_metadata::properties::No
     }
 }
 
-/// Writes to standard output. A reader that has seen enough is no failure.
+/// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), String> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

@@ -34,7 +34,7 @@ pub(crate) struct JvmArguments {
     lang: Lang,
 }
 
-/// Less than this is a forgotten unit: no JVM starts with such a heap.
+/// The smallest accepted size. A smaller value is a forgotten unit, because no JVM starts with such a heap.
 const LEAST_BYTES: u64 = 1 << 20;
 
 /// A size as the JVM's options take it: `1g`, `512m`, `1073741824`; also `1GiB`.
@@ -63,7 +63,8 @@ pub(crate) fn limit(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
-/// The exit code for a plan that passes its limit, as for checks of metrics that fail.
+/// The exit code for a plan that exceeds its limit. It is the same as for a failed check of `weir doctor
+/// --verify`.
 const DOES_NOT_FIT: u8 = 3;
 
 /// Kafka's scripts start a broker with this heap.

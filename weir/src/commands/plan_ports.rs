@@ -8,7 +8,7 @@ use weir_broker::takeover::{Finding, Report};
 use weir_metadata::properties::BrokerConfig;
 
 const ID: &str = "listeners";
-/// `TCP_LISTEN`
+/// The state `TCP_LISTEN`, as `/proc/net/tcp` prints it.
 const LISTENING: &str = "0A";
 
 /// A listening socket.
@@ -78,7 +78,8 @@ fn is_visible(pid: Pid) -> bool {
     read_link(format!("/proc/{}/ns/net", pid.as_raw_nonzero())).is_ok_and(|theirs| Some(theirs) == own)
 }
 
-/// Whether the lock's holder has the socket, or its parent: on a combined node, weir lends the lock to its controller.
+/// Whether the lock's holder, or a weir process that is its parent, has the socket open. On a combined node,
+/// weir passes the lock to its controller.
 fn is_in_node(holder: Pid, inode: u64) -> bool {
     let (holder, socket) = (holder.as_raw_nonzero().to_string(), format!("socket:[{inode}]"));
     let status = read_to_string(format!("/proc/{holder}/status")).unwrap_or_default();

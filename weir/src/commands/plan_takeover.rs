@@ -76,7 +76,7 @@ pub(crate) fn run(
     Ok(if report.blockers.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(BLOCKED) })
 }
 
-/// The lock that a process holds on the directory. It is not taken.
+/// The lock that another process holds on the directory, if any. This function does not take the lock.
 fn lock_on(dir: &Path) -> Option<Flock> {
     let holder = |file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok().flatten();
     File::open(dir.join(".lock")).ok().and_then(holder)

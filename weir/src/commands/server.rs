@@ -9,7 +9,8 @@ use weir_metadata::properties::NoteLevel;
 use crate::logging::LogOptions;
 use crate::properties::PropertyArguments;
 
-/// Linux's number of the signal that a write beyond the file size limit raises; its default ends the process.
+/// Linux's number of the signal that a write beyond the file size limit raises. By default, it terminates the
+/// process.
 const SIGXFSZ: i32 = 25;
 
 /// Arguments of `weir server`.
@@ -28,7 +29,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     arguments.log.start()?;
     serve(arguments).inspect_err(|reason| {
-        // Who reads the log by a program learns of the end there too.
+        // Programs that parse the JSON log must see the fatal error there too.
         if arguments.log.is_json() {
             tracing::error!("{reason}");
         }
@@ -56,7 +57,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         let signals =
             Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let (started, is_started) = oneshot::channel();
-        // On another thread: this one reads and checks logs.
+        // Watch for signals on another thread, because this one is busy reading and checking logs.
         let (interrupt, interrupted) = oneshot::channel();
         let watch = tokio::spawn(signals.during_start(is_started, interrupt));
         let written = loaded.config.written();
@@ -96,9 +97,9 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// The end of the terminal; not listened to under `nohup`.
+    /// SIGHUP, which is sent when the terminal closes. It is not handled under `nohup`.
     hang_up: Option<Signal>,
-    // A handler, whatever it does, turns the death of the process into an error of the write.
+    // With any handler for SIGXFSZ, the write fails with an error instead of terminating the process.
     _file_size: Signal,
 }
 
@@ -112,8 +113,8 @@ impl Signals {
         })
     }
 
-    /// Waits for the end of the start, and returns the signal to stop that came meanwhile. A second one ends the process:
-    /// after a crash there may be much to check, and to be ended in the middle of that loses nothing.
+    /// Waits until startup ends, and returns the shutdown signal that arrived meanwhile, if any. A second
+    /// signal exits at once: recovery after a crash may take long, and interrupting it loses nothing.
     async fn during_start(
         mut self,
         started: oneshot::Receiver<()>,
@@ -123,7 +124,7 @@ impl Signals {
         tokio::pin!(started);
         loop {
             tokio::select! {
-                // Nothing is ever sent.
+                // The channel completes when its sender is dropped. Nothing is sent on it.
                 _ = &mut started => return (self, early),
                 name = self.stop() => {
                     if early.is_some() {

@@ -273,7 +273,8 @@ impl Arguments {
     }
 
     async fn describe(&self, admin: &Admin, topics: &[TopicDescription], report: &mut Report) -> Outcome {
-        // In steps, because all configs of a topic take far more memory than the few that are printed.
+        // Describe in chunks, because all configs of a topic take far more memory than the few that are
+        // printed.
         for topics in topics.chunks(100) {
             let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
             let mut configs = admin.describe_configs(&resources).await?;
@@ -286,7 +287,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// `None` if no flag filters partitions.
+    /// Whether the partition matches one of the filter flags, or `None` if no filter is set.
     fn passes_filters(&self, partition: &PartitionDescription, min_isr: Option<usize>) -> Option<bool> {
         let (isr, is_offline) = (partition.isr.len(), partition.leader.is_none());
         let filters = [

@@ -203,7 +203,7 @@ fn read_line() -> io::Result<String> {
     Ok(line)
 }
 
-/// Asks twice, without echo.
+/// Prompts for the password twice, without echo.
 fn prompt() -> Result<String, String> {
     let ask = |question: &str| {
         let before = termios::tcgetattr(io::stdin())?;

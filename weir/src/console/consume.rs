@@ -31,7 +31,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) config: ConsumerConfig,
-    /// For listing the topics that match a pattern.
+    /// The configuration of the admin client that lists the topics that match a pattern.
     pub(crate) admin_config: ClientConfig,
     pub(crate) topics: Topics,
     pub(crate) start: Start,
@@ -179,7 +179,7 @@ async fn print(
     }
 }
 
-/// Fails if the silence is that of a broker and not of the topics.
+/// Fails if no records arrive because a broker is unreachable, and not because the topics are idle.
 async fn confirm_idle(consumer: &Consumer) -> Result<(), String> {
     // A request to a host that is down may not have failed yet: first the coordinator's, then a leader's.
     let began = Instant::now();

@@ -180,7 +180,7 @@ impl Parser {
     }
 }
 
-/// `separator` is not empty.
+/// Splits `bytes` at the first `separator`, which must not be empty.
 fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let at = bytes.windows(separator.len()).position(|window| window == separator)?;
     Some((&bytes[..at], &bytes[at + separator.len()..]))

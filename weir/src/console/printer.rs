@@ -19,7 +19,7 @@ use super::Format;
 /// Linux's `PIPE_BUF`. A pipe accepts a write of up to this size whole or not at all, so a blocked write has printed nothing.
 const ATOMIC_WRITE_BYTES: usize = 4096;
 
-/// The handle of the thread.
+/// A handle to the printer thread.
 #[derive(Clone)]
 pub(super) struct Printer(Arc<Shared>);
 
@@ -159,7 +159,8 @@ impl Printer {
 struct Output {
     file: File,
     buffer: Vec<u8>,
-    /// The start of `buffer` that ends records, and their number.
+    /// The length of the prefix of `buffer` that ends at a record boundary, and the number of records that
+    /// end in it.
     complete_bytes: usize,
     complete_records: usize,
     shared: Arc<Shared>,

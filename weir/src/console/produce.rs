@@ -28,7 +28,7 @@ pub(crate) struct Options {
     pub(crate) parser: Parser,
     /// The key of records that have none.
     pub(crate) key: Option<String>,
-    /// Added to every record.
+    /// The headers that are added to every record.
     pub(crate) headers: Vec<(String, Option<String>)>,
     pub(crate) max_records: u64,
     /// Whether each record is acknowledged before the next is sent.
@@ -120,12 +120,12 @@ struct Reader {
     producer: Producer,
     options: Options,
     lines: mpsc::Sender<(u64, Sent)>,
-    /// False while it waits for input at the start of a line.
+    /// False while the reader waits for input at the start of a line.
     has_unsent_input: Arc<AtomicBool>,
 }
 
 impl Reader {
-    /// Blocks its thread, which is not the runtime's.
+    /// Reads and sends all input. It blocks the reader's thread, which is not the runtime's thread.
     async fn run(self) {
         self.read().await;
         // The last batches need not linger. Their deliveries report any failure.

@@ -21,10 +21,10 @@ use crate::load::produce::{Produce, batch_of};
 
 const FLOODED: &str = "flood";
 const BEHAVED: &str = "orders";
-/// The well-behaved producer has new records this often.
+/// The well-behaved producer generates new records at this interval, which is one beat.
 const PACE: Duration = Duration::from_millis(10);
 const RECORDS_A_BEAT: usize = 10;
-/// Beats whose records go with one request at most.
+/// The most beats whose records go into one request.
 const MAX_DUE: u32 = 500;
 const RECORD_BYTES: usize = 100;
 /// How long a huge request may take, from its first byte to its response.
@@ -36,18 +36,18 @@ const CATCH_UP: Duration = Duration::from_secs(60);
 pub(super) const SESSION_TIMEOUT_MS: i32 = 6000;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How much of what.
+/// The sizes and counts of the load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     /// Connections that each send a huge request at once.
     pub(crate) floods: usize,
-    /// Batches of such a request, one for each partition.
+    /// The number of batches in a huge request, one for each partition.
     pub(crate) batches: i32,
-    /// Bytes of a batch.
+    /// The size of one batch.
     pub(crate) batch_bytes: usize,
-    /// Connections that promise a frame and stall.
+    /// The number of connections that send a size prefix and then stall.
     pub(crate) promises: usize,
-    /// The frame that they promise, bytes.
+    /// The frame size that the stalled connections declare.
     pub(crate) promised_bytes: i32,
     /// How long new huge requests are sent.
     pub(crate) seconds: u64,
@@ -71,7 +71,7 @@ impl Plan {
         self.batches as u64 * self.batch_bytes as u64
     }
 
-    /// What a broker would need that reads whole requests into memory and believes size prefixes.
+    /// The memory that a broker would need if it read whole requests into memory and trusted size prefixes.
     pub(crate) fn asked_bytes(&self) -> u64 {
         self.floods as u64 * self.request_bytes() + self.promises as u64 * self.promised_bytes as u64
     }
@@ -98,26 +98,27 @@ pub(super) fn now_ms() -> i64 {
 pub(crate) struct Attacked {
     /// The huge requests.
     pub(crate) floods: Outcome,
-    /// From the first byte to the last response.
+    /// The time from the first byte to the last response.
     pub(crate) took: Duration,
-    /// Promises that were still open when the attack ended.
+    /// The number of stalled connections that were still open when the load ended.
     pub(crate) promises_open: u64,
 }
 
-/// The clients that behave and their outcome.
+/// The outcome of the well-behaved clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Behaved {
     /// Requests of the producer.
     pub(crate) producer: Outcome,
-    /// Records of the consumer; latencies from the producer's clock to the consumer's.
+    /// The consumer's records. Their latency runs from when a record was due at the producer until it was
+    /// consumed.
     pub(crate) consumer: Outcome,
     /// Heartbeats of the group member.
     pub(crate) heartbeats: Outcome,
-    /// Records that were acknowledged and not seen.
+    /// The number of records that were acknowledged but not consumed.
     pub(crate) missing: u64,
 }
 
-/// Counts a promise until it ends.
+/// Counts a stalled connection as open until this guard is dropped.
 struct Open<'a>(&'a AtomicU64);
 
 impl Drop for Open<'_> {
@@ -143,7 +144,7 @@ pub(super) struct Attack {
 }
 
 impl Attack {
-    /// Makes the topics.
+    /// Creates the topics.
     pub(super) async fn prepare(address: SocketAddr, plan: Plan) -> Result<Arc<Self>, String> {
         let fail = |error: LoadError| error.to_string();
         let mut client = Client::connect(address, "weir-demo").await.map_err(fail)?;
@@ -165,7 +166,7 @@ impl Attack {
         }))
     }
 
-    /// A few words on how far it is.
+    /// A one-line summary of the progress.
     pub(super) fn progress(&self) -> String {
         let errors: u64 = [&self.floods, &self.producer, &self.consumer, &self.heartbeats]
             .iter()
@@ -179,8 +180,8 @@ impl Attack {
         )
     }
 
-    /// Starts the clients that behave, on a thread of their own: what they measure is the broker, not this program's
-    /// own attack.
+    /// Starts the well-behaved clients on a thread of their own, so that their latencies measure the broker
+    /// and not this program's own load.
     pub(super) fn behave(self: &Arc<Self>) -> Result<(), String> {
         let fail = |error: std::io::Error| format!("cannot start the clients: {error}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?;
@@ -194,14 +195,14 @@ impl Attack {
                 if let Err(error) = member {
                     attack.heartbeats.failed(&error);
                 }
-                // The consumer sees what was acknowledged, within reason.
+                // Wait, up to a timeout, until the consumer has read all acknowledged records.
                 let deadline = Instant::now() + CATCH_UP;
                 while attack.missing() > 0 && Instant::now() < deadline {
                     tokio::time::sleep(PACE).await;
                 }
                 consumer.abort();
             });
-            // Nobody waits any more where the demo was interrupted.
+            // The receiver is gone if the demo was interrupted.
             let _ = ended.send(());
         });
         thread.map(drop).map_err(fail)
@@ -213,7 +214,7 @@ impl Attack {
         self.produced.load(Ordering::Relaxed).saturating_sub(seen)
     }
 
-    /// Runs the attack: until all huge requests have a response, and new ones are no longer sent.
+    /// Runs the load until its time has elapsed and all huge requests have a response.
     pub(super) async fn run(self: &Arc<Self>) -> Attacked {
         let stop = Arc::new(Notify::new());
         let mut promises = JoinSet::new();
@@ -235,7 +236,7 @@ impl Attack {
         Attacked { floods: self.floods.outcome(), took, promises_open }
     }
 
-    /// Stops the clients that behave, the consumer once it has seen all.
+    /// Stops the well-behaved clients. The consumer stops once it has read all acknowledged records.
     pub(super) async fn settle(&self) -> Behaved {
         self.producing.store(false, Ordering::Relaxed);
         let end = lock(&self.end).take();
@@ -289,7 +290,8 @@ impl Attack {
         }
     }
 
-    /// Sends what has become due since the last request, as Kafka's producer does: what waits goes with the next one.
+    /// Sends all records that have become due since the last request in the next one, as Kafka's producer
+    /// does.
     async fn produce(self: Arc<Self>) {
         let mut client = Client::connect(self.address, "orders-producer").await.ok();
         let mut next_due = Instant::now();

@@ -16,19 +16,19 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::{Options, memory};
 use crate::properties::environment::configures_server;
 
-/// How long it may take to serve.
+/// How long the broker may take to become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long it may take to stop.
+/// How long the broker may take to shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// What the name of a demo's directory begins with.
 const PREFIX: &str = "weir-demo-";
-/// The file in it that the demo holds a lock on while it lives.
+/// The file in a demo's directory that the demo keeps locked while it runs.
 const OWNER: &str = "owner";
-/// A directory that is younger may be one that is being made.
+/// A directory younger than this is never removed, because its demo may still be creating it.
 const GRACE: Duration = Duration::from_secs(60);
 const DATA: &str = "data";
 const LOG: &str = "server.log";
-/// Bytes of its log that are shown when it fails.
+/// How many bytes from the end of the broker's log are shown when it fails to start.
 const LOG_TAIL_BYTES: usize = 2000;
 
 /// Old data goes quickly, so that the attack does not fill the disk: its records are not what the demo is about.
@@ -42,7 +42,7 @@ const PROPERTIES: [&str; 10] = [
     "auto.create.topics.enable=false",
     "group.initial.rebalance.delay.ms=0",
     "node.id=1",
-    // The attack connects all at once: one without a place would try again only after a second.
+    // All clients connect at once, and one that overflows the backlog would retry only after a second.
     "socket.listen.backlog.size=2000",
 ];
 
@@ -62,13 +62,13 @@ pub(super) struct BrokerProcess {
     child: Child,
     kafka: SocketAddr,
     http: SocketAddr,
-    // Removed with everything in it when the process has gone: it is the last but one field.
+    // Dropping this removes the directory with its content. That happens after the process has been killed.
     dir: tempfile::TempDir,
     // Tells the next demo that the directory is in use.
     _owner: File,
 }
 
-/// Makes a directory for a demo in `root`, and removes those of demos that were killed before they could.
+/// Creates a demo's directory in `root`, and removes the directories that killed demos left behind.
 fn make_dir(root: &Path) -> io::Result<(tempfile::TempDir, File)> {
     for entry in std::fs::read_dir(root)?.flatten() {
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_abandoned(&entry.path())
@@ -94,8 +94,8 @@ fn is_abandoned(dir: &Path) -> bool {
             .is_ok_and(|owner| flock(&owner, FlockOperation::NonBlockingLockExclusive).is_ok())
 }
 
-/// Two ports below those that outgoing connections get: one of theirs could be taken before the broker listens, even by a
-/// connection to itself of whoever waits for the broker.
+/// Two free ports below the ephemeral range. An outgoing connection could take an ephemeral port before the
+/// broker listens, even the self-connection of a client that waits for the broker.
 fn two_ports() -> Result<(u16, u16), String> {
     let first = RandomState::new().hash_one(0) % PORTS;
     let mut numbers = (first..first + PORTS).map(|number| 12_500 + (number % PORTS) as u16);
@@ -147,7 +147,7 @@ impl BrokerProcess {
         Ok(broker)
     }
 
-    /// Waits until it responds.
+    /// Waits until the broker responds over HTTP.
     pub(super) async fn ready(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         while memory::fetch(self.http).await.is_err() {
@@ -177,38 +177,37 @@ impl BrokerProcess {
         std::fs::read(self.dir.path().join(LOG)).unwrap_or_default()
     }
 
-    /// The first ERROR line of its log. A panic is logged as one.
+    /// The first ERROR line of the broker's log. A panic is logged as an ERROR.
     pub(super) fn first_error(&self) -> Option<String> {
         String::from_utf8_lossy(&self.log()).lines().find(|line| line.contains(" ERROR ")).map(str::to_owned)
     }
 
-    /// Free space on its disk; unlimited if the file system does not report it.
+    /// The free space on the broker's disk, or `u64::MAX` if the file system does not report it.
     pub(super) fn free_disk_bytes(&self) -> u64 {
         rustix::fs::statvfs(self.dir.path())
             .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
-    /// Its log directory.
+    /// The broker's log directory.
     pub(super) fn data_dir(&self) -> PathBuf {
         self.dir.path().join(DATA)
     }
 
-    /// Its process id.
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Where it speaks Kafka's protocol.
+    /// The address of the broker's Kafka listener.
     pub(super) fn kafka(&self) -> SocketAddr {
         self.kafka
     }
 
-    /// Where it speaks HTTP.
+    /// The address of the broker's HTTP listener.
     pub(super) fn http(&self) -> SocketAddr {
         self.http
     }
 
-    /// Stops it as an operator would.
+    /// Stops the broker with SIGTERM, as an operator would.
     pub(super) async fn stop(mut self) {
         let asked =
             Pid::from_raw(self.child.id() as i32).is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok());
@@ -221,7 +220,7 @@ impl BrokerProcess {
 
 impl Drop for BrokerProcess {
     fn drop(&mut self) {
-        // Gone already where it was stopped; both calls then do nothing.
+        // If the broker has already stopped, both calls do nothing.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

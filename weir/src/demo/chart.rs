@@ -2,15 +2,16 @@
 
 use super::report::size;
 
-/// Fewest and most columns of the picture itself.
+/// The minimum and maximum width of the plot area, in columns.
 const WIDTHS: (usize, usize) = (20, 72);
-/// Columns before it, and those after it on the line of the times.
+/// The columns outside the plot area: the labels on its left, and the total time on the right of the last
+/// line.
 const BESIDE_COLUMNS: usize = 12 + 6;
 const HEIGHT: usize = 16;
 const EIGHTHS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Draws `samples` (seconds, bytes), the line at `limit` and the phases between idle, attack and after, in so many
-/// columns.
+/// Draws `samples` (seconds, bytes), the line at `limit` and the boundaries of the idle, attack and after
+/// phases, for an output that is `columns` wide.
 pub(super) fn draw(
     samples: &[(f64, u64)],
     limit: u64,
@@ -29,7 +30,7 @@ pub(super) fn draw(
         let column = &mut columns[column_of(*at)];
         *column = (*column).max(*bytes);
     }
-    // A column without a sample of its own shows what was before it.
+    // A column without a sample repeats the previous column.
     for index in 1..width {
         if columns[index] == 0 {
             columns[index] = columns[index - 1];

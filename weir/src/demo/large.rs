@@ -16,9 +16,10 @@ use crate::load::produce::Produce;
 
 const TOPIC: &str = "large-batches";
 const MAX_CONNECTIONS: usize = 80;
-/// Left for the headers, so that the request for a batch of 100 MiB fits `socket.request.max.bytes`.
+/// Space left for headers, so that the request for a batch of 100 MiB fits `socket.request.max.bytes`.
 const HEADERS_BYTES: usize = 1024;
-/// The broker sets the base offset and the leader epoch, which end here.
+/// The length of the batch header's prefix that ends with the leader epoch. The broker sets that and the base
+/// offset.
 const ASSIGNED_BYTES: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(600);
 

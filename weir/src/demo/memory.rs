@@ -16,7 +16,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 /// The largest report that is read.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
 
-/// The figures as they come.
+/// A shared handle to the latest and the peak memory sample.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memory(Arc<Figures>);
 
@@ -79,12 +79,12 @@ impl Sampler {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// The figures as they come.
+    /// A handle to the latest and the peak sample.
     pub(super) fn memory(&self) -> Memory {
         self.memory.clone()
     }
 
-    /// Ends the samples: seconds since the start, bytes.
+    /// Stops sampling, and returns the samples as seconds since the start and bytes.
     pub(super) fn stop(self) -> Vec<(f64, u64)> {
         self.memory.0.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap_or_default()
@@ -94,19 +94,19 @@ impl Sampler {
 /// What the broker reports about its budgets.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Page {
-    /// `memory.budget.bytes`.
+    /// The broker's `memory.budget.bytes`.
     pub(crate) limit: u64,
-    /// The share for batches on their way to the log.
+    /// The limit of the receive budget, which holds batches on their way to the log.
     pub(crate) receive_limit: u64,
-    /// What it holds.
+    /// The bytes that the receive budget holds now.
     pub(crate) receive_used: u64,
-    /// Who waits for it now.
+    /// The number of waiters for the receive budget now.
     pub(crate) receive_waiters: u64,
-    /// Who ever had to wait.
+    /// The total number of waits for the receive budget.
     pub(crate) receive_waited: u64,
-    /// Bytes that all budgets hold, but for the one that the report itself is made in.
+    /// The bytes that all budgets hold, except the HTTP budget, in which this report is built.
     pub(crate) leased: u64,
-    /// Connections cut off because they held memory without progress.
+    /// The number of connections that were closed because they held memory without progress.
     pub(crate) stalled: u64,
 }
 

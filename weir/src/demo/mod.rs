@@ -29,7 +29,7 @@ pub(crate) use report::Report;
 const CALM: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(3);
 
-/// What to show.
+/// The options of `weir demo`.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     /// How long new huge requests are sent, seconds.
@@ -47,8 +47,8 @@ pub(crate) struct Options {
 /// Runs the demo.
 ///
 /// # Errors
-/// When the broker does not start or its memory cannot be seen. An attack that breaks the bound is no error here: the
-/// report says so.
+/// If the broker does not start or its memory cannot be sampled. A load that breaks the memory bound is not
+/// an error here; the report shows it.
 pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     let live = Live::new();
     live.say(&format!("starting a broker with memory.budget.bytes={}", options.budget));

@@ -6,7 +6,7 @@ use super::report::{Report, size};
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 320.0;
-/// Points of the line; more would not be seen.
+/// The most points in the chart's line. More would not be visible.
 const POINTS: usize = 1000;
 
 const STYLE: &str = "

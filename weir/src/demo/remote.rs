@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug, Default)]
 pub(super) struct RemoteOutcome {
     pub(super) fetch_bytes: u64,
-    /// One request stands for all the fetches of a reader.
+    /// The readers' results. All fetches of one reader count as one request.
     pub(super) readers: Outcome,
     pub(super) verified_bytes: u64,
     pub(super) took: Duration,
@@ -40,7 +40,7 @@ pub(super) struct RemoteOutcome {
 pub(super) struct RemoteReads {
     address: SocketAddr,
     pub(super) readers: usize,
-    /// That each reader reads.
+    /// The number of batches that each reader reads.
     pub(super) batches: i64,
     batch: Vec<u8>,
     tally: Tally,
@@ -107,7 +107,7 @@ impl RemoteReads {
                 self.verified_bytes.fetch_add(self.batch.len() as u64, Relaxed);
                 offset += 1;
             }
-            // The last batch may be cut.
+            // The last batch may be truncated.
             records.finish().await?;
         }
         Ok(())

@@ -33,13 +33,13 @@ pub(crate) struct Report {
     pub(super) restart_peak: u64,
     /// The first ERROR line of the broker's log.
     pub(super) logged_error: Option<String>,
-    /// The broker's own words after the attack.
+    /// The broker's `/memory` report after the load, or `None` if it did not respond.
     pub(super) at_rest: Option<Page>,
     /// When the attack began and ended, seconds since the start.
     pub(super) phases: (f64, f64),
 }
 
-/// Bytes in the largest unit that leaves at least one.
+/// Formats `bytes` in the largest unit in which the value is at least 1.
 pub(super) fn size(bytes: u64) -> String {
     let (value, unit) = match bytes {
         0..1024 => return format!("{bytes} B"),
@@ -63,7 +63,7 @@ impl Report {
         self.at_rest.as_ref().map_or(0, |page| page.limit)
     }
 
-    /// Most anonymous memory.
+    /// The peak anonymous memory in bytes, including the peak after the restart.
     pub(super) fn peak(&self) -> u64 {
         self.memory.iter().map(|(_, bytes)| *bytes).fold(self.restart_peak, u64::max)
     }
@@ -124,7 +124,7 @@ impl Report {
         faults
     }
 
-    /// One sentence.
+    /// The verdict in one sentence.
     pub(crate) fn verdict(&self) -> String {
         let faults = self.faults();
         if faults.is_empty() {
@@ -236,7 +236,7 @@ impl Report {
         ]
     }
 
-    /// Table, chart and verdict for a terminal of so many columns.
+    /// The table, the chart and the verdict for a terminal that is `columns` wide.
     pub(crate) fn text(&self, columns: usize, colours: bool) -> String {
         let mut table = Table::new();
         table.load_style(presets::UTF8_FULL_CONDENSED);
@@ -252,7 +252,7 @@ impl Report {
         )
     }
 
-    /// For programs.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> Value {
         let ms = |duration: Duration| duration.as_secs_f64() * 1000.0;
         let outcome = |outcome: &Outcome| {
@@ -306,7 +306,7 @@ impl Report {
         })
     }
 
-    /// The same as one page without anything outside of it.
+    /// The report as a self-contained HTML page.
     pub(crate) fn html(&self) -> String {
         page::render(self)
     }

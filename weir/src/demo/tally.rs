@@ -16,7 +16,7 @@ pub(crate) struct Tally {
     latencies: std::sync::Mutex<Latencies>,
 }
 
-/// What a [`Tally`] came to.
+/// A snapshot of a [`Tally`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) sent: u64,
@@ -35,7 +35,7 @@ impl Tally {
         self.sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a response that stands for one or several things, each with its latency.
+    /// Counts one response, and records a latency for each item that it covers.
     pub(super) fn completed(&self, latencies: impl IntoIterator<Item = Duration>) {
         self.completed.fetch_add(1, Ordering::Relaxed);
         let mut all = lock(&self.latencies);

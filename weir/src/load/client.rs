@@ -9,7 +9,7 @@ use weir_rpc::{Connection, Options, Request, Sent};
 
 use super::LoadError;
 
-/// For a response, as it was received and as it is decoded.
+/// The memory limit for a response, both as received and as decoded.
 const RESPONSE_MEMORY_BYTES: usize = 20 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -24,7 +24,7 @@ async fn within<T>(api: ApiKey, step: impl Future<Output = weir_rpc::Result<T>>)
 }
 
 impl Client {
-    /// Connects to a broker under a name that its log may show.
+    /// Connects to a broker with the given client id.
     pub(crate) async fn connect(address: SocketAddr, client_id: &str) -> Result<Self, LoadError> {
         Self::connect_for_batches(address, client_id, 0).await
     }
@@ -55,7 +55,7 @@ impl Client {
         within(R::KEY, self.connection.reader.receive::<R>(sent)).await
     }
 
-    /// Creates a topic with the broker's number of replicas.
+    /// Creates a topic with the broker's default replication factor.
     pub(crate) async fn create_topic(
         &mut self,
         name: &str,

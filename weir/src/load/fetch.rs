@@ -100,7 +100,7 @@ pub(crate) async fn fetch_bytes(
     }
 }
 
-/// Waits for records of a partition from `offset` on, shows them to `each`, and returns the next offset.
+/// Waits for records of a partition from `offset` on, passes them to `each`, and returns the next offset.
 pub(crate) async fn fetch(
     client: &mut Client,
     topic: &str,
@@ -111,7 +111,7 @@ pub(crate) async fn fetch(
     let records = fetch_bytes(client, topic, partition, offset).await?;
     let mut next_offset = offset;
     let mut rest = &records[..];
-    // The last batch may be cut.
+    // The last batch may be truncated.
     while let Some(Ok(header)) = BatchHeader::parse_prefix(rest)
         && let Some(body) = rest.get(HEADER_SIZE_BYTES..header.size_bytes())
     {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Microseconds, to two significant digits.
+/// Latencies in microseconds, to two significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
@@ -15,32 +15,32 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Counts one.
+    /// Records one latency.
     pub(crate) fn note(&mut self, took: Duration) {
         self.0.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// How many were counted.
+    /// The number of recorded latencies.
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// Adds what another one counted.
+    /// Merges the latencies of `other` into this histogram.
     pub(crate) fn add(&mut self, other: &Latencies) {
         self.0 += &other.0;
     }
 
-    /// The mean; zero without any.
+    /// The mean latency, or zero if none was recorded.
     pub(crate) fn mean(&self) -> Duration {
         Duration::from_secs_f64(self.0.mean() / 1e6)
     }
 
-    /// The longest; zero without any.
+    /// The highest latency, or zero if none was recorded.
     pub(crate) fn longest(&self) -> Duration {
         Duration::from_micros(self.0.max())
     }
 
-    /// The value that a share `q` of all does not exceed; zero without any.
+    /// The latency at quantile `q`, or zero if none was recorded.
     pub(crate) fn quantile(&self, q: f64) -> Duration {
         Duration::from_micros(self.0.value_at_quantile(q))
     }

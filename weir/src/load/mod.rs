@@ -39,25 +39,25 @@ pub(crate) enum LoadError {
     /// No response in time.
     #[error("no {api:?} response within {seconds} s")]
     TimedOut {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// How long it was waited for.
+        /// The timeout that expired.
         seconds: u64,
     },
     /// The request cannot be encoded.
     #[error("{0}")]
     Encode(#[from] EncodeError),
-    /// Records that cannot be made or read.
+    /// A batch cannot be built or read.
     #[error("records: {0}")]
     Records(#[from] BatchError),
     /// The response has an error code.
     #[error("{api:?} for {what} failed with {code}{}", message.as_ref().map(|m| format!(": {m}")).unwrap_or_default())]
     Refused {
-        /// The request.
+        /// The request's API.
         api: ApiKey,
-        /// Which topic or partition.
+        /// The topic, partition or group that the error is for.
         what: String,
-        /// The error.
+        /// The error code in the response.
         code: ErrorCode,
         /// The broker's explanation.
         message: Option<String>,

@@ -21,11 +21,10 @@ const SMALL_BATCH_BYTES: usize = 16 * 1024;
 /// The same batch for the partitions 0 to `partitions` - 1 of a topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Produce<'a> {
-    /// The topic.
     pub(crate) topic: &'a str,
     /// Number of partitions.
     pub(crate) partitions: i32,
-    /// -1, 0 or 1.
+    /// The request's `acks`: -1, 0 or 1.
     pub(crate) acks: i16,
     /// A whole batch with its header.
     pub(crate) batch: &'a [u8],
@@ -46,11 +45,11 @@ impl Produce<'_> {
         put_bytes_len(w, true, Some(self.batch.len()))
     }
 
-    /// What follows a batch of the partition `index`.
+    /// Writes what follows the batch of partition `index`.
     fn put_end(&self, w: &mut dyn Sink, index: i32) {
         put_empty_tags(w);
         if index == self.partitions - 1 {
-            // Of the topic and of the request.
+            // The tagged fields of the topic and of the request.
             put_empty_tags(w);
             put_empty_tags(w);
         }
@@ -74,7 +73,7 @@ impl Produce<'_> {
         tokio::time::timeout(timeout, self.send(client)).await.unwrap_or(Err(late))
     }
 
-    /// Sends the request and reads its response; the first error in it is an error.
+    /// Sends the request and reads its response. It fails with the first error code in the response.
     pub(crate) async fn send(&self, client: &mut Client) -> Result<(), LoadError> {
         let (writer, mut pending) = (&mut client.connection.writer, Vec::new());
         let sent = writer.begin(ApiKey::Produce, VERSION, &mut pending)?;
@@ -117,7 +116,7 @@ fn first_error(response: ProduceResponse) -> Result<(), LoadError> {
 /// An uncompressed batch of nearly `bytes` bytes, never more, with records of 1 KiB.
 pub(crate) fn batch_of(bytes: usize, now_ms: i64) -> Result<Vec<u8>, LoadError> {
     const VALUE: [u8; 1000] = [b'w'; 1000];
-    /// The most that a record of such a value takes with its lengths.
+    /// The maximum encoded size of a record with that value, including its length fields.
     const RECORD_BYTES: usize = 1020;
     const HEADER_BYTES: usize = weir_protocol::records::HEADER_SIZE_BYTES;
     let mut builder = BatchBuilder::new(Codec::None);

@@ -1,10 +1,10 @@
-//! The dump as one function of bytes: the first byte says as which file of a log directory the rest is shown.
+//! The fuzz entry of the dump. The first byte selects a file name, and the rest is the file's content.
 //!
 //! Invariant: whatever the bytes are, the dump ends without an error, and in JSON every line is an object.
 
 use super::{Options, RecordsAs, dump};
 
-/// Names under which the dump knows a file, in the order of the first byte.
+/// The file names that the dump recognizes, indexed by the first byte.
 pub(super) const NAMES: [&str; 14] = [
     "t-0/00000000000000000000.log",
     "__consumer_offsets-0/00000000000000000000.log",

@@ -22,9 +22,9 @@ struct Entries<const N: usize> {
 
 enum Next<const N: usize> {
     Entry(u64, [u8; N]),
-    /// Nothing but zeros from here on.
+    /// The rest of the file, of this many bytes, is all zeros.
     Zeros(u64),
-    /// A part of an entry.
+    /// The file ends with an incomplete entry of this many bytes.
     Rest(u64),
     End,
 }
@@ -46,14 +46,16 @@ impl<const N: usize> Entries<N> {
         self.source.read_exact(&mut entry)?;
         let position = self.position;
         self.position += N as u64;
-        // A first entry may be all zeros and mean it; later ones grow.
+        // A first entry of zeros may be valid. Later entries must increase, so zeros there may be
+        // preallocated space.
         if entry == [0; N] && (position > 0 || left > N as u64) && self.rest_is_zeros()? {
             return Ok(Next::Zeros(left));
         }
         Ok(Next::Entry(position, entry))
     }
 
-    /// Whether only zeros follow. Where they do the walk is at its end; where they do not it may go on from here.
+    /// Whether only zeros follow. It does not move the read position, so the walk can continue if they do
+    /// not.
     fn rest_is_zeros(&mut self) -> io::Result<bool> {
         use std::os::unix::fs::FileExt;
         let mut window = [0; 16 * 1024];
@@ -107,7 +109,8 @@ fn walk<const N: usize>(
     end_list(count, length, printer)
 }
 
-/// The log of the same segment, without what marks its file for another fate.
+/// Opens the `.log` file of the index's segment, with the same suffix, such as `.deleted`, if the index has
+/// one.
 fn log_beside(path: &Path, printer: &mut Printer<'_>) -> io::Result<Option<(File, u64)>> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let mut parts = name.splitn(3, '.');
@@ -170,14 +173,14 @@ pub(super) fn offsets(path: &Path, base_offset: i64, printer: &mut Printer<'_>) 
     })
 }
 
-/// The batches of a log in order, header by header, as far as a time index asks.
+/// Walks the batch headers of a segment in order, as far as the time index requires.
 struct LogWalk {
     file: File,
     length: u64,
     position: u64,
-    /// Largest timestamp of the batches passed.
+    /// The largest timestamp of the batches before the one that was read last.
     max_timestamp: i64,
-    /// Last offset and largest timestamp of the batch passed last.
+    /// The last offset and the largest timestamp of the batch that was read last.
     passed: Option<(i64, i64)>,
 }
 

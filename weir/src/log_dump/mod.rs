@@ -28,9 +28,10 @@ use weir_storage::partition_metadata::PARTITION_METADATA;
 use print::Field::{Number, Text};
 use print::Printer;
 
-/// Of a larger record, only the start of its key, value and headers is shown.
+/// The largest record that is read whole. For a larger one, only the start of its key, value and headers is
+/// shown.
 pub(crate) const MAX_RECORD_BYTES: usize = 16 << 20;
-/// A log directory, its partitions, and one level to spare.
+/// How deep directories are searched: a log directory, its partitions, and one level to spare.
 const MAX_DEPTH: usize = 3;
 
 /// How to decode records.
@@ -46,14 +47,14 @@ pub(crate) enum RecordsAs {
     Metadata,
 }
 
-/// What to show.
+/// The options of `weir log dump`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
-    /// One JSON object a line.
+    /// Whether to print one JSON object per line.
     pub(crate) json: bool,
-    /// Records too, not only batches.
+    /// Whether to show the records as well as the batches.
     pub(crate) deep: bool,
-    /// Only files, their totals and corruption.
+    /// Whether to print only the files, their totals and corruption.
     pub(crate) quiet: bool,
     /// Bytes of a key or value that are printed; 0 for all.
     pub(crate) width: usize,
@@ -61,10 +62,10 @@ pub(crate) struct Options {
     pub(crate) records_as: RecordsAs,
 }
 
-/// What a walk came to.
+/// The totals of a dump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// Files looked at.
+    /// The number of files that were examined.
     pub(crate) files: u64,
     /// Corrupt ranges, and files that cannot be read.
     pub(crate) damages: u64,
@@ -73,7 +74,7 @@ pub(crate) struct Totals {
 /// Shows `paths`, files or directories, on `out`.
 ///
 /// # Errors
-/// Only what writing to `out` fails with; whatever is wrong with a file is shown and counted.
+/// Only if writing to `out` fails. A problem with a file is shown and counted instead.
 pub(crate) fn dump(paths: &[PathBuf], options: &Options, out: &mut dyn Write) -> io::Result<Totals> {
     let mut printer = Printer::new(out, options);
     for path in paths {
@@ -119,7 +120,7 @@ fn directory(path: &Path, options: &Options, printer: &mut Printer<'_>, depth: u
     Ok(())
 }
 
-/// Shows one file; false when its name is none of Kafka's.
+/// Shows one file. Returns false if Kafka does not use a file of this name.
 fn file(path: &Path, options: &Options, printer: &mut Printer<'_>) -> io::Result<bool> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let stem =
@@ -136,7 +137,7 @@ fn file(path: &Path, options: &Options, printer: &mut Printer<'_>) -> io::Result
     Ok(known)
 }
 
-/// Files that are named by an offset.
+/// Shows a file that is named after an offset, or `bootstrap.checkpoint`. Returns false for any other name.
 fn numbered(path: &Path, name: &str, options: &Options, printer: &mut Printer<'_>) -> io::Result<bool> {
     if name == "bootstrap.checkpoint" {
         return segment::dump(path, segment::Kind::Snapshot, options, printer).map(|()| true);
@@ -188,14 +189,14 @@ fn end_list(entries: u64, bytes: u64, printer: &mut Printer<'_>) -> io::Result<(
     printer.end(&[("entries", Number(entries as i64)), ("bytes", Number(bytes as i64))])
 }
 
-/// How `path` names its directory, for what depends on the topic.
+/// The name of the directory that contains `path`, which identifies the topic.
 fn directory_name(path: &Path) -> String {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let parent = absolute.parent().and_then(Path::file_name);
     parent.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// A sentence about a count of zeros at the end of a file.
+/// Prints a note that the file ends with `count` zero bytes.
 fn note_zeros(count: u64, printer: &mut Printer<'_>) -> io::Result<()> {
     printer.item(
         "note",

@@ -14,9 +14,10 @@ pub(super) enum Field<'a> {
     Number(i64),
     Hex(u32),
     Flag(bool),
-    /// Words of ours, or text whose control characters are escaped when it is printed.
+    /// Text, whose control characters are escaped when it is printed.
     Text(String),
-    /// Bytes of a key or value: text where they are, else hexadecimal; cut at the width.
+    /// A key or value. It is printed as text if it is readable and otherwise in hexadecimal, truncated to the
+    /// width.
     Bytes(Option<&'a [u8]>),
     /// The start of a key or value, and its whole length.
     Prefix(&'a [u8], usize),
@@ -48,7 +49,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Begins a file.
+    /// Prints the heading of a file.
     pub(super) fn begin(&mut self, path: &Path, kind: &'static str) -> io::Result<()> {
         self.path = path.display().to_string();
         self.totals.files += 1;
@@ -60,7 +61,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// One thing in the file, `depth` levels below its heading.
+    /// Prints one item of the file, `depth` levels below the file's heading.
     pub(super) fn item(
         &mut self,
         kind: &'static str,
@@ -70,7 +71,7 @@ impl<'a> Printer<'a> {
         if self.quiet { Ok(()) } else { self.line(kind, depth, fields) }
     }
 
-    /// A corrupt range: its position, and the number of bytes after it.
+    /// Reports corruption, with its position and the number of bytes after it.
     pub(super) fn damage(&mut self, position: u64, bytes_after: u64, reason: &str) -> io::Result<()> {
         self.totals.damages += 1;
         let fields = [
@@ -90,7 +91,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// A file or directory of which nothing can be shown; counts as corruption.
+    /// Reports a file or directory that cannot be read at all. It counts as corruption.
     pub(super) fn unreadable(&mut self, reason: &str) -> io::Result<()> {
         self.totals.damages += 1;
         if self.json {
@@ -100,7 +101,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// The sums of a file.
+    /// Prints the totals of a file.
     pub(super) fn end(&mut self, fields: &[(&'static str, Field<'_>)]) -> io::Result<()> {
         let damages = self.totals.damages - self.damages_before;
         let mut all = fields.to_vec();
@@ -108,7 +109,7 @@ impl<'a> Printer<'a> {
         self.line("sum", 1, &all)
     }
 
-    /// Ends the output.
+    /// Flushes the output, and returns the totals of all files.
     pub(super) fn totals(self) -> io::Result<Totals> {
         self.out.flush()?;
         Ok(self.totals)
@@ -183,7 +184,8 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The text of `bytes` if people can read it; where it was cut, an unfinished character at the end is left out.
+/// The text of `bytes` if it is readable. If the bytes were truncated, an incomplete last character is left
+/// out.
 fn readable(bytes: &[u8], cut: bool) -> Option<&str> {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => text,

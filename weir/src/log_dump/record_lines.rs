@@ -11,13 +11,13 @@ use super::print::Field::{Bytes, Number, Prefix, Text};
 use super::print::Printer;
 use super::records::{self, Content};
 
-/// Decompression memory at first. It doubles for a batch whose matches reach back further.
+/// The initial decompression memory. It doubles for a batch whose matches reach back further.
 const FIRST_SCRATCH_BYTES: usize = 9 << 20;
 /// Enough for the largest zstd window that Kafka reads, 128 MiB.
 const MAX_SCRATCH_BYTES: usize = 144 << 20;
 /// What is kept of the key, the value and the headers of a record above [`MAX_RECORD_BYTES`].
 const TRUNCATED_BYTES: usize = 1 << 20;
-/// Only the scratch limits decompression.
+/// The limits are loose, so that only the size of the scratch buffer limits decompression.
 const LIMITS: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
@@ -43,7 +43,7 @@ impl RecordLines {
         }
     }
 
-    /// Prints the records, and any corruption among them. An error is the output's.
+    /// Prints the records, and any corruption among them. It fails only if writing the output fails.
     pub(super) fn show(
         &mut self,
         header: &BatchHeader,

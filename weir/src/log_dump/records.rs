@@ -9,11 +9,11 @@ use weir_protocol::messages::{
 use weir_protocol::records::{ControlRecordType, EndTxnMarker, RecordView};
 use weir_protocol::wire::{DecodeError, Reader};
 
-/// What decoding one record may allocate for each of its bytes, and at least.
+/// Decoding a record may allocate this many bytes for each of its bytes, plus `LEAST_DECODE_BYTES`.
 const DECODE_FACTOR: usize = 32;
 const LEAST_DECODE_BYTES: usize = 64 * 1024;
 
-/// What the records of a file are.
+/// How the records of a file are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Plain,
@@ -21,7 +21,7 @@ pub(super) enum Content {
     Metadata,
 }
 
-/// The kind of a record and its fields as text; `None` where key and value are all that is known.
+/// The kind of a record and its fields as text, or `None` if only its raw key and value are known.
 pub(super) fn describe(
     content: Content,
     is_control: bool,
@@ -71,7 +71,8 @@ pub(super) fn describe(
     }
 }
 
-/// Dumps get pasted into tickets. `Debug` already omits keys.
+/// Hides the values of sensitive configs, because dumps get pasted into tickets. `Debug` already omits
+/// cryptographic keys.
 fn hide_secrets(record: &mut MetadataRecord) {
     let MetadataRecord::Config(config) = record else { return };
     let is_secret = |row: &Property| row.kind.is_sensitive() && config.name.ends_with(row.name);

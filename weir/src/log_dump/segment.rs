@@ -21,15 +21,15 @@ const WINDOW_BYTES: usize = 64 * 1024;
 /// The smallest message of magic 0, after its offset and size.
 const MIN_OLD_MESSAGE_BYTES: u64 = 14;
 
-/// What the file is.
+/// The kind of file that holds the batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A segment of a log.
     Segment {
-        /// The offset in its name.
+        /// The base offset in the file's name.
         base_offset: i64,
     },
-    /// A snapshot of the metadata; its records are always shown, they are what it is.
+    /// A metadata snapshot. Its records are always shown, because they are its only content of interest.
     Snapshot,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn dump(path: &Path, kind: Kind, options: &Options, printer: &mut Pri
 
 struct Walk {
     source: BufReader<File>,
-    /// Bytes of the file when it was opened; what a running broker appends meanwhile is not looked at.
+    /// The file's length when it was opened. What a running broker appends later is ignored.
     length: u64,
     position: u64,
     /// `None` if only batches are shown.
@@ -84,7 +84,7 @@ struct Walk {
 
 /// Why the walk cannot go on.
 enum Stop {
-    /// The disk refused at this position.
+    /// Reading the file failed at this position.
     Unreadable(io::Error),
     /// Writing the output failed.
     Output(io::Error),
@@ -109,7 +109,7 @@ impl Walk {
         self.length - self.position
     }
 
-    /// One batch; false when nothing after it can be read.
+    /// Shows one batch. Returns false if nothing after it can be read.
     fn next(&mut self, printer: &mut Printer<'_>) -> Result<bool, Stop> {
         let position = self.position;
         let left = self.left();
@@ -251,7 +251,7 @@ impl Walk {
         )
     }
 
-    /// A message of magic 0 or 1, from before Kafka 0.11: its offset, size and CRC-32.
+    /// Shows the offset, size and CRC-32 of a message with magic 0 or 1, from before Kafka 0.11.
     fn old_message(&mut self, head: Vec<u8>, magic: i8, printer: &mut Printer<'_>) -> Result<bool, Stop> {
         let position = self.position;
         let left = self.left();

@@ -30,7 +30,8 @@ pub(super) fn producers(path: &Path, offset: i64, printer: &mut Printer<'_>) -> 
     end_list(count, length, printer)
 }
 
-/// The outer error is the output's, the inner one the file's.
+/// Shows the producer entries. The outer error is a failure to write the output, and the inner one a failure
+/// to read the file.
 fn read_producers(
     source: &mut (impl Read + Seek),
     offset: i64,
@@ -145,7 +146,7 @@ pub(super) fn leader_epochs(path: &Path, printer: &mut Printer<'_>) -> io::Resul
 
 type Line = Vec<(&'static str, super::print::Field<'static>)>;
 
-/// Kafka's frame of a text checkpoint: version 0, the number of entries, one entry a line.
+/// Shows a checkpoint in Kafka's text format: version 0, the number of entries, then one entry per line.
 fn lines(
     path: &Path,
     kind: &'static str,

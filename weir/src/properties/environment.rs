@@ -39,7 +39,8 @@ const NOT_PROPERTIES: [&str; 16] = [
 
 /// Where the apache/kafka image expects key stores and their passwords.
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
-/// Variables that name a file there. A location property gets the file's path, a password its content.
+/// Variables that name a file in `SECRETS_DIR`. A location property gets the file's path, and a password
+/// property its content.
 const SECRET_FILES: [(&str, &str); 5] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password"),

@@ -35,12 +35,12 @@ fn setting(text: &str) -> Result<String, String> {
 }
 
 impl PropertyArguments {
-    /// A file without overrides.
+    /// Arguments that name `file` and have no overrides.
     pub(crate) fn of(file: &Path) -> Self {
         Self { file: Some(file.to_owned()), overrides: Vec::new() }
     }
 
-    /// The file.
+    /// The properties file, if one was given.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
     }

@@ -39,7 +39,8 @@ fn older_spelling(dir: &str) -> Option<String> {
     spellings.into_iter().flatten().map(|it| it.trim().to_owned()).find(|it| is_formatted(it))
 }
 
-/// Gives the remote store's URL in `file` its older reading. Kafka has no such property, so there is no reading to match.
+/// Decodes the remote store's URL in `file` as the older versions did. Kafka has no such property, so there
+/// is no Kafka behaviour to match.
 pub(super) fn keep_store(properties: &mut PropertySet, file: &[u8]) {
     let name = keys::REMOTE_LOG_STORAGE_URL.name;
     let Some(setting) = properties.get(name).filter(|it| !it.value.is_ascii()).cloned() else { return };

@@ -141,7 +141,8 @@ pub(super) fn check_cluster_id(config: &BrokerConfig, variable: &Variable) -> Op
     (!config.is_cluster_member() && config.get(keys::CLUSTER_ID) != Some(stored)).then_some(note)
 }
 
-/// A warning for each of the `candidates` that holds topics and is not a log directory. Each comes with what it is.
+/// A warning for each of the `candidates` that holds topics and is not a log directory. Each candidate is a
+/// path and its description.
 pub(super) fn left_behind(config: &BrokerConfig, candidates: &[(String, String)]) -> Vec<Note> {
     let mut seen: Vec<PathBuf> = config.log_dirs().iter().map(|dir| real(dir)).collect();
     let mut notes = Vec::new();

@@ -9,7 +9,8 @@ use super::stored::IMAGE_DIRS;
 /// Mount points that machines have for other reasons.
 const SYSTEM_MOUNTS: [&str; 4] = ["/", "/tmp", "/var", "/var/lib"];
 
-/// A warning for each such volume, for a server that writes to `log_dir` because nothing sets `log.dirs`.
+/// A warning for each volume at a Kafka image's data directory, for a server that writes to `log_dir` because
+/// nothing sets `log.dirs`.
 pub(super) fn unused(log_dir: &str) -> Vec<Note> {
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
     let log_dir = std::path::absolute(log_dir).unwrap_or_else(|_| log_dir.into());

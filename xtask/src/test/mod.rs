@@ -143,7 +143,7 @@ fn nextest() -> Result<PathBuf, String> {
             root.display()
         );
         let mut install = cargo::cargo();
-        // It only starts other processes, so optimizing it would take longer than it could ever save.
+        // nextest only starts other processes, so optimizing it would take longer than it could ever save.
         install.env("CARGO_PROFILE_DEV_DEBUG", "false");
         install.args([
             "install",

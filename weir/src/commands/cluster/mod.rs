@@ -87,7 +87,7 @@ async fn wait(admin: &Admin, expected: usize, timeout: Duration) -> weir_client:
             outcome => outcome?,
         };
         match survey.problems.first() {
-            // By then, a voter that died just before the first look shows as behind.
+            // After this long, a voter that died just before the first healthy survey shows as lagging.
             None if asked.duration_since(*healthy_since.get_or_insert_with(Instant::now))
                 >= survey::MAX_VOTER_LAG =>
             {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::survey::{BrokerState, Survey};
 use crate::commands::admin::{Report, commas, optional};
 
-/// Partitions in the table. JSON has all of them.
+/// The most partitions that the table lists. The JSON output has all of them.
 const MAX_LISTED: usize = 20;
 
 impl BrokerState {

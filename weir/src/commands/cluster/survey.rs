@@ -1,4 +1,4 @@
-//! One look at a cluster, and what keeps it from being healthy.
+//! A snapshot of a cluster's state, and the problems that make it unhealthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use weir_protocol::messages::ErrorCode;
 
 use crate::commands::admin::commas;
 
-/// A voter fetches at least twice a second.
+/// The lag at which a voter counts as behind. A voter fetches at least twice a second.
 pub(super) const MAX_VOTER_LAG: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -20,25 +20,26 @@ pub(super) struct Survey {
     pub(super) brokers: BTreeMap<i32, BrokerState>,
     pub(super) quorum: Option<Quorum>,
     pub(super) partitions: usize,
-    /// With their topics, and including those without a leader.
+    /// The under-replicated partitions with their topics, including partitions without a leader.
     pub(super) under_replicated: Vec<(String, PartitionDescription)>,
     pub(super) problems: Vec<String>,
 }
 
 #[derive(Default)]
 pub(super) struct BrokerState {
-    /// `None` while it is fenced.
+    /// The broker's entry in the metadata, or `None` while it is fenced.
     pub(super) listed: Option<Broker>,
     pub(super) responds: bool,
-    /// `None` unless it is weir.
+    /// The broker's memory, or `None` unless it is a weir broker that responds.
     pub(super) memory: Option<BrokerMemory>,
     pub(super) leaders: usize,
     pub(super) replicas: usize,
 }
 
-/// False for a refused login, a missing permission and the like, for which nobody should wait.
+/// Whether `error` may be temporary. It is false for a refused login or a missing permission, which waiting
+/// does not fix.
 pub(super) fn may_pass(error: &Error) -> bool {
-    // The latter is for a broker that was fenced during the survey.
+    // BROKER_NOT_AVAILABLE is the error for a broker that was fenced during the survey.
     error.is_retriable() || error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE)
 }
 
@@ -74,7 +75,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Turns an error that may pass into a problem.
+    /// Records a temporary error as a problem, and returns any other error.
     fn unless_passing<T>(&mut self, problem: &str, outcome: Result<T>) -> Result<Option<T>> {
         match outcome {
             Err(error) if may_pass(&error) => {

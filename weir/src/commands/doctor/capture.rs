@@ -92,7 +92,7 @@ fn dump(arguments: &Arguments, capture: &Capture<'_>, all: &mut Vec<Taken>) -> R
     Ok(())
 }
 
-/// What one should know before the dump.
+/// The warnings to show before a heap dump.
 fn warnings(estimate: Option<DumpEstimate>, live: bool) -> Vec<String> {
     let pause = match estimate {
         Some(DumpEstimate { heap_bytes, pause }) => format!(
@@ -123,7 +123,7 @@ fn agreed() -> Result<bool, String> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// A warning goes where it is seen, whatever becomes of the output.
+/// Prints a warning on standard error, so that it is seen even if the output is redirected.
 fn say(text: &str) {
     let _ = writeln!(stderr(), "weir: {text}");
 }
@@ -134,7 +134,7 @@ fn show(taken: Taken, all: &mut Vec<Taken>) {
         None => format!("  {:26} {seconds:6.2} s  {:>15} bytes\n", taken.file, exact(taken.bytes)),
         Some(reason) => format!("! {:26} {seconds:6.2} s  {reason}\n", taken.file),
     };
-    // The folder is what matters; a reader that has gone does not end the capture.
+    // The captured files matter most, so a failure to print does not end the capture.
     let _ = print(&row);
     all.push(taken);
 }

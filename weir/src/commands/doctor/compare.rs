@@ -13,7 +13,8 @@ use super::output::{Format, Output};
 use super::read::Input;
 use super::report::files;
 
-/// Reads both captures and writes what changed. A dump that cannot be read keeps nothing else from being compared.
+/// Reads both captures and writes what changed. An unreadable dump does not prevent the comparison of the
+/// other evidence.
 pub(super) fn run(
     before: &PathBuf,
     after: &PathBuf,

@@ -58,7 +58,7 @@ enum Task {
     Capture(capture::Arguments),
 }
 
-/// Does what the arguments ask for.
+/// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     allocator::give_back_at_once();
     if let Some(Task::Capture(arguments)) = &arguments.task {
@@ -97,7 +97,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     report::run(&input, output)
 }
 
-/// Ends the program as wrong arguments do that the parser itself finds.
+/// Exits with a usage error, in the same form as the errors that clap reports.
 fn wrong(kind: ErrorKind, message: &str) -> ! {
     let mut program = crate::Arguments::command();
     program.build();
@@ -107,7 +107,7 @@ fn wrong(kind: ErrorKind, message: &str) -> ! {
     }
 }
 
-/// Whether two names are of one file, which need not be there yet.
+/// Whether two paths name the same file, which need not exist yet.
 fn is_same(one: &Path, other: &Path) -> bool {
     let place = |file: &Path| -> Option<PathBuf> {
         file.canonicalize()

@@ -46,7 +46,7 @@ pub(crate) struct Output {
 }
 
 impl Lang {
-    /// The language of texts.
+    /// The language of findings and reports.
     pub(crate) fn language(self) -> Language {
         match self {
             Self::En => Language::English,
@@ -55,19 +55,19 @@ impl Lang {
     }
 }
 
-/// How text is laid out, on standard output or elsewhere.
+/// The text layout for standard output, or for a file if `to_stdout` is false.
 pub(crate) fn layout(to_stdout: bool, language: Language) -> Layout {
     let width = if to_stdout { terminal::width() } else { terminal::PAGE_WIDTH };
     Layout { width, colour: to_stdout && terminal::wants_colour(&stdout()), language }
 }
 
 impl Output {
-    /// The language of texts.
+    /// The language of findings and reports.
     pub(crate) fn language(&self) -> Language {
         self.lang.language()
     }
 
-    /// How text is laid out.
+    /// The text layout for the report's destination.
     pub(crate) fn layout(&self) -> Layout {
         layout(self.output.is_none(), self.language())
     }
@@ -87,7 +87,7 @@ impl Output {
         }
     }
 
-    /// Writes the report as JSON, piece by piece.
+    /// Writes the report as JSON, without building it in memory first.
     pub(crate) fn write_json(&self, report: &impl Serialize) -> Result<(), String> {
         let write = |out: &mut dyn Write| {
             let mut out = BufWriter::new(out);
@@ -113,13 +113,13 @@ pub(super) fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
 }
 
-/// Whether a file can be written, as far as that can be checked without doing it: reading the evidence may take long, and is
-/// for nothing if its report has no place.
+/// Checks that a file can be written, as far as that is possible without writing it. Reading the evidence may
+/// take long, and is wasted if the report cannot be written.
 pub(super) fn can_be_written(file: &Path) -> Result<(), String> {
     let refused = |why: &dyn std::fmt::Display| Err(format!("cannot write {}: {why}", file.display()));
     match fs::metadata(file) {
         Ok(data) if data.is_dir() => refused(&"it is a directory"),
-        // Anything else, such as a pipe, would be waited for.
+        // Only a regular file is opened, because opening a pipe could block.
         Ok(data) if data.is_file() => match fs::OpenOptions::new().append(true).open(file) {
             Ok(_) => Ok(()),
             Err(error) => refused(&error),

@@ -12,22 +12,22 @@ use weir_doctor::findings::{Dump, Text};
 use weir_doctor::graph::{self, Scope};
 use weir_doctor::heap::{Heap, Options, Progress};
 
-/// Dumps smaller than this are read before a bar would be seen.
+/// The dump size from which a progress bar is shown. Smaller dumps are read before a bar would be seen.
 const BAR_FROM: u64 = 64 << 20;
 
 /// A dump that was read.
 pub(super) struct ReadDump {
-    /// What is in it.
+    /// The parsed content of the dump.
     pub(super) heap: Heap,
-    /// What it adds up to.
+    /// The memory account that was computed from the dump.
     pub(super) account: Account,
 }
 
-/// All that was given.
+/// All evidence that was named on the command line.
 pub(super) struct Input {
     /// The texts, and the names of all files.
     pub(super) bundle: Bundle,
-    /// The dumps among them.
+    /// The heap dumps that could be read.
     pub(super) dumps: Vec<ReadDump>,
 }
 
@@ -55,7 +55,7 @@ impl Input {
         self.bundle.evidence()
     }
 
-    /// The dumps as rules want them.
+    /// The dumps in the form that the diagnosis rules take.
     pub(super) fn dumps(&self) -> Vec<Dump<'_>> {
         self.dumps
             .iter()
@@ -63,12 +63,13 @@ impl Input {
             .collect()
     }
 
-    /// An error if a file could not be read.
+    /// Fails if a file could not be read.
     pub(super) fn whole(&self) -> Result<(), String> {
         if self.bundle.errors().is_empty() { Ok(()) } else { Err(self.bundle.errors().join("\nweir: ")) }
     }
 
-    /// The same, also if nothing at all was evidence: a report of nothing looks like health.
+    /// Fails if a file could not be read, or if no file was usable evidence, because an empty report would
+    /// look healthy.
     pub(super) fn verdict(&self) -> Result<(), String> {
         self.whole()?;
         let files = &self.evidence().files;
@@ -115,7 +116,7 @@ fn show(file: &Path, bar: &ProgressBar, progress: &Progress, done: &AtomicBool) 
     while !done.load(Ordering::Acquire) {
         let (pass, now, total) = progress.now();
         if pass == 0 {
-            // Not begun, and there is nothing to show.
+            // Reading has not begun, so there is nothing to show.
             std::thread::sleep(Duration::from_millis(10));
             continue;
         }
@@ -124,7 +125,7 @@ fn show(file: &Path, bar: &ProgressBar, progress: &Progress, done: &AtomicBool) 
             bar.set_message(format!("pass {pass}"));
             last = pass;
         }
-        // The size of gzip is not known before its end.
+        // The uncompressed size of a gzip file is unknown until its end, so it is estimated.
         bar.set_length(if total > 0 { total } else { stored.saturating_mul(4).max(now) });
         bar.set_position(now);
         std::thread::sleep(Duration::from_millis(100));

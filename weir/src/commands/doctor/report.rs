@@ -37,7 +37,7 @@ fn text_of(input: &Input, diagnosis: &Diagnosis, output: &Output) -> String {
     text + title.get(output.language()) + &evidence_text(input.evidence(), layout)
 }
 
-/// All of it as JSON.
+/// The whole report, for serialization as JSON.
 struct Document<'a> {
     input: &'a Input,
     diagnosis: &'a Diagnosis,
@@ -61,7 +61,7 @@ impl Serialize for Document<'_> {
     }
 }
 
-/// What each file was taken for, and what in it was not understood.
+/// The recognized kinds of each file, and the problems in parsing it, as JSON.
 pub(super) fn files(evidence: &Evidence, language: Language) -> Value {
     let files = evidence.files.iter().map(|file| {
         let kinds: Vec<_> = file.kinds.iter().map(|kind| kind.name()).collect();

@@ -137,7 +137,8 @@ async fn offsets(admin: &Admin, group: &GroupDescription, item: &mut Value) -> O
     for member in &group.members {
         owners.extend(member.assignment.iter().map(|partition| (partition, Some(member))));
     }
-    // After the committed offsets, so that a running consumer does not appear to be ahead of the log.
+    // Look up the end offsets after the committed offsets, so that a running consumer does not appear to be
+    // ahead of the log.
     let ends = log_end_offsets(admin, owners.keys().copied().collect()).await?;
     let (mut rows, mut items, mut total_lag) = (Vec::new(), Vec::new(), 0_i64);
     for (partition, owner) in owners {

@@ -34,7 +34,7 @@ async fn remove_active(
     config: ConsumerConfig,
     timeout: Duration,
 ) -> Outcome {
-    // An offset in an open transaction is a sign of life too.
+    // An offset in an open transaction also counts as activity.
     let config = config.isolation_level(IsolationLevel::ReadUncommitted);
     let config = config.enable_auto_commit(false).auto_offset_reset(OffsetReset::Earliest);
     let mut consumer = Consumer::connect(config).await?;

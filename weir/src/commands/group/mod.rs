@@ -106,7 +106,7 @@ pub(crate) struct Arguments {
 #[derive(Debug, Clone)]
 struct TopicScope {
     name: String,
-    /// `None` stands for all.
+    /// The selected partitions, or `None` for all.
     partitions: Option<Vec<i32>>,
 }
 

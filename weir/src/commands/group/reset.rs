@@ -13,7 +13,7 @@ use super::{Arguments, csv, find, not_found};
 use crate::commands::admin::{Outcome, Report, optional, wrong_arguments};
 use crate::commands::connection::{read_text, warn};
 
-/// About a million partitions.
+/// The size limit of a CSV file, which is enough for about a million partitions.
 const MAX_CSV_BYTES: u64 = 64 << 20;
 
 type Plan = BTreeMap<TopicPartition, i64>;
@@ -70,7 +70,7 @@ fn datetime_ms(text: &str) -> Result<i64, String> {
     })
 }
 
-/// The time that lies this long ago.
+/// Parses a duration, and returns the time that long ago, in milliseconds since the epoch.
 pub(super) fn ago_ms(text: &str) -> Result<i64, String> {
     // Months are refused: `P1M` is usually a misspelling of `PT1M`.
     let span = text.parse::<Span>().ok().filter(|span| !span.is_negative());
