@@ -1,7 +1,7 @@
-//! Recommended Prometheus alert rules: the direct pool at 70, 80 and 90 % of its limit, its growth, and silence.
+//! Recommended Prometheus alert rules: the direct pool at 70, 80 and 90 % of its limit, its growth, and missing metrics.
 //!
-//! Metrics are spelt as the evidence spells them, else as the JMX exporter does. Nothing of the evidence but names and
-//! numbers gets into the file, and names only if PromQL takes them.
+//! Metrics are spelt as the evidence spells them, else as the JMX exporter does. Only names and numbers are copied from
+//! the evidence, and names only if they are valid in PromQL.
 
 use std::fmt::Write as _;
 
@@ -19,17 +19,17 @@ const UNCOUNTED_FROM_JDK: u32 = 24;
 enum Limit {
     /// A number of bytes, and the words for its source.
     Bytes(u64, Text),
-    /// A metric, because nobody named a number: without a flag the limit is the heap's.
+    /// A metric, used if no number is known: without a flag the limit equals the maximum heap size.
     Metric(String),
 }
 
-/// The rules of a file. `limit_bytes` is used where the evidence does not say the limit.
+/// Renders the alert rules file. `limit_bytes` is used if the evidence does not show the limit.
 pub fn rules(facts: &Facts<'_>, limit_bytes: Option<u64>, language: Language) -> String {
     let (used, is_default) = selector(facts, Metric::BufferPoolUsed, USED);
     let limit = limit(facts, limit_bytes);
     let mut out = String::new();
     comments(&mut out, facts, &limit, is_default, language);
-    // What is left of a series' labels on both sides of a division must be the same.
+    // Both sides of a PromQL division must have the same labels.
     let share = match &limit {
         Limit::Bytes(bytes, _) => format!("{used} / {bytes}"),
         Limit::Metric(heap) => format!("{used} / on (job, instance) group_left () {heap}"),
@@ -70,7 +70,7 @@ pub fn rules(facts: &Facts<'_>, limit_bytes: Option<u64>, language: Language) ->
         language,
         &Rule {
             name: "KafkaDirectMemoryGrows",
-            // Only where a good part is taken already: a pool that fills after a start grows as well.
+            // Alert only if the pool is over half full, because it also grows normally after startup.
             expression: &format!("{full}\nand {share} > 0.5\nand deriv({used}[1h]) > 0"),
             minutes: 60,
             severity: "warning",
@@ -129,7 +129,8 @@ fn limit(facts: &Facts<'_>, given: Option<u64>) -> Limit {
     }
 }
 
-/// The metric as the last exporter spells it, if PromQL takes that, else `otherwise`; and whether it is the latter.
+/// The metric's selector from the last exporter if that is valid PromQL, or else `otherwise`. The flag is true for
+/// `otherwise`.
 fn selector(facts: &Facts<'_>, metric: Metric, otherwise: &str) -> (String, bool) {
     let spelt = facts.evidence.metrics.iter().rev().find_map(|found| found.value.selectors.get(&metric));
     match spelt.filter(|spelt| is_promql(spelt)) {
@@ -216,7 +217,7 @@ struct Rule<'r> {
 
 fn rule(out: &mut String, language: Language, rule: &Rule<'_>) {
     let _ = writeln!(out, "      - alert: {}", rule.name);
-    // A block, so that nothing in it needs quotes.
+    // A YAML block scalar needs no quoting.
     let _ = writeln!(out, "        expr: |-");
     for line in rule.expression.lines() {
         let _ = writeln!(out, "          {line}");

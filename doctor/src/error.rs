@@ -1,4 +1,4 @@
-//! Why evidence could not be read at all. Evidence that is damaged in part is read as far as it goes instead.
+//! Errors for evidence that cannot be read at all. Partly corrupt evidence is instead read as far as possible.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,15 +9,15 @@ pub enum DoctorError {
     /// The file cannot be opened or read.
     #[error("cannot read {path}: {source}")]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The content is of no kind that is known here.
+    /// The content is not a heap dump.
     #[error("{path} is not a heap dump: it begins with {found}")]
     NotAHeapDump {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The first bytes, made printable.
         found: String,
@@ -25,17 +25,17 @@ pub enum DoctorError {
     /// A heap dump of a kind that is not analysed.
     #[error("{path} is a heap dump of format {version}: {reason}")]
     Unsupported {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The version that the header names.
         version: String,
-        /// Why it is refused.
+        /// The reason why the dump is rejected.
         reason: &'static str,
     },
-    /// The header is cut off or makes no sense.
+    /// The header is truncated or invalid.
     #[error("{path}: the header of the heap dump is corrupt: {reason}")]
     Header {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// What is wrong, with the value.
         reason: String,
@@ -43,7 +43,7 @@ pub enum DoctorError {
 }
 
 impl DoctorError {
-    /// Whether the same call can succeed later: only what the system refused can.
+    /// Whether the same call can succeed later, which is true only of I/O errors.
     pub fn is_retriable(&self) -> bool {
         matches!(self, Self::Io { .. })
     }

@@ -9,7 +9,7 @@ use crate::heap::{Heap, Options, Progress};
 use crate::hprof::Origin;
 use crate::{alerts, compare, report, verify};
 
-/// Problems stay bounded, and nothing that is shown holds what a terminal would obey.
+/// Checks that problems stay bounded and contain no terminal control characters.
 fn check(problems: &[Problem]) {
     assert!(problems.len() <= MAX_PROBLEMS + 2, "{} problems", problems.len());
     for problem in problems {
@@ -104,7 +104,7 @@ pub fn fuzz_bundle(data: &[u8]) {
     check_page(&diagnosis.html(bundle.evidence(), &[], Language::English));
 }
 
-/// What evidence must never become in a page.
+/// Checks that evidence has not become markup in a page.
 fn check_page(page: &str) {
     assert!(page.chars().all(|c| c == '\n' || !c.is_control()) && page.ends_with("</html>\n"));
     for markup in ["<script", "<img", "<a href=\"h", "\" on"] {

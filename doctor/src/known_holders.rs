@@ -5,7 +5,7 @@
 
 use crate::graph::{Holder, short};
 
-/// So many network clients without a consumer, producer or admin client were never closed.
+/// This many network clients without a consumer, producer or admin client indicate clients that were never closed.
 const MANY_ORPHANS: u64 = 10;
 /// More clients than a healthy process has.
 const MANY_CLIENTS: u64 = 200;
@@ -35,16 +35,16 @@ impl Process {
 
 #[derive(Debug)]
 pub(crate) struct KnownHolder {
-    /// Its name in JSON.
+    /// The holder's identifier in JSON.
     pub(crate) id: &'static str,
     /// `Class.field` without the package, which differs between releases; `Class.*`; or a package with its final dot.
     fields: &'static [&'static str],
     process: Option<Process>,
     /// If not empty, the name of a class on the path must contain one of these.
     under: &'static [&'static str],
-    /// A sentence in English and Chinese.
+    /// The cause, as a sentence in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
-    /// The best first, each with whether it needs a restart.
+    /// The fixes, best first, each with whether it needs a restart.
     pub(crate) fixes: &'static [([&'static str; 2], bool)],
 }
 

@@ -52,7 +52,7 @@ pub(crate) const RECORD_BYTES: u64 = 0;
 pub(crate) struct KnownOwner {
     pub(crate) name: &'static str,
     pub(crate) areas: &'static [Area],
-    /// Never part of a broker.
+    /// Whether the owner is a client, which is never part of a broker.
     pub(crate) is_client: bool,
     /// A regular expression for the stack frames and thread names of a failure.
     pub(crate) frames: &'static str,
@@ -60,7 +60,7 @@ pub(crate) struct KnownOwner {
     pub(crate) traces: &'static [&'static str],
     pub(crate) population: Option<Population>,
     pub(crate) buffer: Option<Buffer>,
-    /// English and Chinese.
+    /// The cause, in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
     pub(crate) fix: [&'static str; 2],
     pub(crate) second_fix: Option<[&'static str; 2]>,

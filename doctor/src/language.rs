@@ -6,10 +6,10 @@ use std::fmt;
 /// A language of the reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Language {
-    /// `en`
+    /// English, with the code `en`.
     #[default]
     English,
-    /// `zh`
+    /// Chinese, with the code `zh`.
     Chinese,
 }
 
@@ -31,9 +31,9 @@ impl Language {
 /// A text in both languages of the reports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text {
-    /// English.
+    /// The English text.
     pub en: String,
-    /// Chinese.
+    /// The Chinese text.
     pub zh: String,
 }
 
@@ -52,7 +52,7 @@ impl Text {
         }
     }
 
-    /// Several texts as one, with what stands between them in either language.
+    /// Joins texts with a separator for each language.
     pub(crate) fn join<'a>(
         texts: impl IntoIterator<Item = &'a Self>,
         en_between: &str,
@@ -64,14 +64,14 @@ impl Text {
     }
 }
 
-/// A quotation.
+/// Uses the string verbatim in both languages.
 impl From<String> for Text {
     fn from(text: String) -> Self {
         Self::verbatim(text)
     }
 }
 
-/// A quotation.
+/// Uses the string verbatim in both languages.
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
         Self::verbatim(text)
@@ -85,8 +85,8 @@ impl fmt::Display for Text {
     }
 }
 
-/// Makes a [`Text`] of two format strings over the same variables. Names may be given to values behind them, and to other
-/// texts behind a semicolon: each of these stands in either language for itself.
+/// Makes a [`Text`] of two format strings over the same variables. Named values may follow the strings. Named texts follow
+/// a semicolon, and each is inserted in the matching language.
 macro_rules! text {
     ($en:literal, $zh:literal $(, $name:ident = $value:expr)* $(,)?) => {
         $crate::language::Text { en: format!($en $(, $name = $value)*), zh: format!($zh $(, $name = $value)*) }

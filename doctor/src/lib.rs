@@ -1,5 +1,5 @@
-//! What a JVM broker left behind (a heap dump, texts of its tools) in, an exact account of its native memory and the
-//! holders of its heap out.
+//! Turns evidence from a JVM broker (heap dumps, output of its tools) into an exact account of its native memory and
+//! the holders of its heap.
 //!
 //! Evidence is only read. Everything here is synchronous; nothing prints.
 

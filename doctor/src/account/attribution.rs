@@ -1,4 +1,4 @@
-//! Whose the temporary buffers are: by thread, and by what the threads are for.
+//! Attributes temporary direct buffers to threads, and groups the threads by role.
 
 use std::collections::BTreeMap;
 
@@ -11,51 +11,51 @@ use super::Class;
 /// What one thread has in temporary buffers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThreadUse {
-    /// Index of the thread in the heap; none: its cache is there and the thread is not.
+    /// Index of the thread in the heap; `None` if the cache was found but its thread was not.
     pub thread: Option<usize>,
-    /// Index of its group.
+    /// Index of the thread's group.
     pub group: usize,
-    /// Bytes that its cache keeps.
+    /// Bytes in the thread's buffer cache.
     pub cached_bytes: u64,
     /// Capacities of the cached buffers, largest first.
     pub cached_buffers: Vec<u64>,
-    /// Bytes of calls that are under way.
+    /// Bytes of the buffers that I/O calls in progress use.
     pub in_flight_bytes: u64,
-    /// Capacities of those buffers, largest first.
+    /// Capacities of the in-flight buffers, largest first.
     pub in_flight_buffers: Vec<u64>,
-    /// Those of all these bytes that are in the pool `direct`.
+    /// The cached and in-flight bytes that count against the `direct` pool.
     pub counted_bytes: u64,
     /// The class and method in which a call is under way.
     pub frame: Option<String>,
 }
 
 impl ThreadUse {
-    /// Cached and in flight.
+    /// The sum of cached and in-flight bytes.
     pub fn bytes(&self) -> u64 {
         self.cached_bytes + self.in_flight_bytes
     }
 }
 
-/// How bytes are spread over the threads of a group that have any. Percentiles are those of actual threads: the smallest
-/// value that at least so many percent do not exceed.
+/// The distribution of bytes over a group's threads that hold buffers. Percentiles are those of actual threads: the
+/// smallest value that at least that percentage of them do not exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Spread {
-    /// Threads that have any.
+    /// Number of threads that hold buffers.
     pub count: u64,
-    /// The least.
+    /// Bytes of the thread that holds the least.
     pub min: u64,
-    /// Half of the threads have no more.
+    /// The median of the bytes per thread.
     pub p50: u64,
-    /// 95 percent of the threads have no more.
+    /// The 95th percentile of the bytes per thread.
     pub p95: u64,
-    /// The most.
+    /// Bytes of the thread that holds the most.
     pub max: u64,
-    /// All together.
+    /// Total bytes of the group's threads.
     pub sum: u64,
 }
 
 impl Spread {
-    /// The spread of some values.
+    /// Computes the distribution of per-thread byte counts.
     pub fn of(mut values: Vec<u64>) -> Self {
         values.sort_unstable();
         let rank = |percent: usize| {
@@ -73,36 +73,37 @@ impl Spread {
     }
 }
 
-/// Threads with the same work.
+/// A group of threads with the same role.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Group {
-    /// What they do.
+    /// The role of the threads.
     pub role: ThreadRole,
     /// The listener of network threads.
     pub listener: Option<String>,
-    /// The names of other threads, digits replaced.
+    /// For threads of no known role that hold buffers: their name with each number replaced, or their class if they have
+    /// no name.
     pub pattern: Option<String>,
-    /// All threads of the group.
+    /// Number of threads in the group.
     pub threads: u64,
-    /// Those with a cache, which did I/O through heap buffers, whatever is left in it.
+    /// Number of threads with a buffer cache, even an empty one: they have done I/O through heap buffers.
     pub with_cache: u64,
-    /// Buffers.
+    /// Number of temporary buffers that the group holds.
     pub buffers: u64,
     /// Bytes by thread.
     pub spread: Spread,
-    /// Those of the bytes that are in the pool `direct`.
+    /// The group's bytes that count against the `direct` pool.
     pub counted_bytes: u64,
     /// Share of all that threads and objects hold, 0 to 1.
     pub share: f64,
 }
 
 impl Group {
-    /// Its name in JSON.
+    /// The group's name in JSON.
     pub fn name(&self) -> String {
         self.label().en
     }
 
-    /// Its name in a report.
+    /// The group's name in a report.
     pub fn label(&self) -> Text {
         match (&self.listener, &self.pattern) {
             (Some(listener), _) => text!("network {listener}", "网络线程 {listener}"),
@@ -121,7 +122,7 @@ impl Group {
     }
 }
 
-/// What groups of threads without names are called.
+/// Prefix of the name of a group of unnamed threads.
 const OF_CLASS: &str = "threads of class ";
 const LOST: &str = "threads missing from the dump";
 
@@ -139,7 +140,7 @@ fn key(name: Option<&str>, class: &str, holds: bool) -> Key {
     (role, listener, pattern)
 }
 
-/// `…-ListenerName(SASL_PLAINTEXT)-SASL_PLAINTEXT-3`
+/// Extracts the listener from a thread name such as `…-ListenerName(SASL_PLAINTEXT)-SASL_PLAINTEXT-3`.
 fn listener(name: &str) -> Option<&str> {
     name.split_once("ListenerName(")?.1.split_once(')').map(|(listener, _)| listener)
 }

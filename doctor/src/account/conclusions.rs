@@ -5,19 +5,19 @@ use crate::language::{Text, text};
 
 use super::Account;
 
-/// Whether a conclusion holds.
+/// Whether the dump supports a conclusion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holds {
-    /// It does.
+    /// The dump proves the conclusion.
     Yes,
-    /// What is reported is there; there may be more.
+    /// The reported figure is a lower bound.
     AtLeast,
-    /// The dump does not say.
+    /// The dump does not support the conclusion.
     No,
 }
 
 impl Holds {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Yes => "yes",
@@ -27,16 +27,16 @@ impl Holds {
     }
 }
 
-/// A conclusion.
+/// A statement about memory, and how far the dump proves it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conclusion {
-    /// Its name in JSON.
+    /// The conclusion's identifier in JSON.
     pub id: &'static str,
-    /// What is concluded.
+    /// The statement that is concluded.
     pub what: Text,
-    /// Whether it holds.
+    /// How far the dump proves the statement.
     pub holds: Holds,
-    /// Why it is so.
+    /// The reason why the dump does or does not prove the statement.
     pub why: Text,
 }
 

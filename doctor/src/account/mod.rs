@@ -1,7 +1,7 @@
-//! The account: every allocation of a heap once, by what it is and who has it, beside what the JVM itself counted.
+//! The account of a dump: each native allocation once, by class and holder, compared with the JVM's own counters.
 //!
 //! Nothing is estimated. Where the sums of the dump's objects and the JVM's own counters differ, the difference is a line of
-//! the account. What a damaged dump cannot prove is said in [`Account::conclusions`].
+//! the account. What a corrupt dump cannot prove is listed in [`Account::conclusions`].
 
 mod attribution;
 mod conclusions;
@@ -13,16 +13,16 @@ use crate::heap::{Allocation, Books, Heap, Held, Pool};
 pub use attribution::{Group, Spread, ThreadUse};
 pub use conclusions::{Conclusion, Holds};
 
-/// What an allocation is.
+/// The category of a native allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
     /// A temporary buffer that a thread keeps for its next I/O through a heap buffer.
     Cached,
     /// A temporary buffer of an I/O call that is under way.
     InFlight,
-    /// Held by objects.
+    /// A buffer that objects hold.
     Held,
-    /// Held by nothing: comes back when its cleaner runs, which takes a collection.
+    /// An unreachable buffer. Its memory is freed when its cleaner runs, which needs a garbage collection.
     Garbage,
     /// No holder was found, in a dump that cannot prove there is none.
     Unknown,
@@ -30,12 +30,12 @@ pub enum Class {
     Mapped,
     /// The JDK's own image of its classes.
     Image,
-    /// Memory that something else than the JDK allocated, or will free; segments of `java.lang.foreign`.
+    /// Memory that code other than the JDK allocated or will free, and segments of `java.lang.foreign`.
     Foreign,
 }
 
 impl Class {
-    /// All of them, in the order of reports.
+    /// All categories, in the order of reports.
     pub const ALL: [Self; 8] = [
         Self::Cached,
         Self::InFlight,
@@ -47,7 +47,7 @@ impl Class {
         Self::Foreign,
     ];
 
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cached => "cached",
@@ -61,7 +61,7 @@ impl Class {
         }
     }
 
-    /// What an allocation is.
+    /// Classifies an allocation.
     pub fn of(allocation: &Allocation) -> Self {
         match (&allocation.held, allocation.books) {
             (_, Books::Mapped) => Self::Mapped,
@@ -88,11 +88,11 @@ fn is_segment(allocation: &Allocation) -> bool {
 /// A sum of allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sum {
-    /// Bytes.
+    /// Total bytes of the allocations.
     pub bytes: u64,
-    /// Bytes that can be used.
+    /// Total usable capacity in bytes.
     pub capacity_bytes: u64,
-    /// Allocations.
+    /// Number of allocations.
     pub count: u64,
 }
 
@@ -107,11 +107,11 @@ impl Sum {
 /// A line of the account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Line {
-    /// What the allocations are.
+    /// The category of the allocations.
     pub class: Class,
-    /// Where the JVM counts them.
+    /// The JVM pool that counts the allocations, if any.
     pub books: Books,
-    /// How many, and how large.
+    /// The number and total size of the allocations.
     pub sum: Sum,
 }
 
@@ -125,7 +125,7 @@ pub struct Reconciled {
 }
 
 impl Reconciled {
-    /// Counted less found: bytes, capacity, buffers. None without counters.
+    /// The JVM's counters minus the dump's sums: bytes, capacity and buffers. `None` without counters.
     pub fn difference(&self) -> Option<(i128, i128, i128)> {
         let counted = self.counted?;
         let less = |one: u64, other: u64| i128::from(one) - i128::from(other);
@@ -136,7 +136,7 @@ impl Reconciled {
         ))
     }
 
-    /// Whether both agree to the byte.
+    /// Whether the dump's sums match the JVM's counters in bytes and in buffers.
     pub fn is_exact(&self) -> bool {
         self.difference().is_some_and(|(bytes, _, count)| bytes == 0 && count == 0)
     }
@@ -145,44 +145,44 @@ impl Reconciled {
 /// Memory that one field of one class holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// `class.field`.
+    /// The holding field, as `class.field`.
     pub name: String,
-    /// What it holds.
+    /// The category of the allocations that are held.
     pub class: Class,
-    /// How many, and how large.
+    /// The number and total size of the allocations.
     pub sum: Sum,
-    /// The largest of them.
+    /// Bytes of the largest allocation.
     pub largest_bytes: u64,
-    /// The way down to the largest.
+    /// The reference path to the largest allocation.
     pub path: Vec<String>,
-    /// Whether that begins at a root.
+    /// Whether the path begins at a GC root.
     pub complete: bool,
 }
 
-/// See the module.
+/// The native allocations of one dump, summed by category, thread and owner.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
-    /// Sums by what the allocations are; no empty ones.
+    /// Sums by category and pool; empty sums are omitted.
     pub lines: Vec<Line>,
-    /// The pool `direct`.
+    /// The dump's sum and the JVM's counters for the `direct` pool.
     pub direct: Reconciled,
-    /// The pool `mapped`.
+    /// The dump's sum and the JVM's counters for the `mapped` pool.
     pub mapped: Reconciled,
     /// The limit of the pool `direct`, if the dump has it.
     pub limit_bytes: Option<u64>,
-    /// What the next allocation could take: the limit less the pool's capacity.
+    /// Bytes available to the next allocation: the limit minus the pool's capacity.
     pub left_bytes: Option<u64>,
     /// Temporary buffers, cached or in flight, that the JVM counts nowhere.
     pub uncounted_temporary: Sum,
-    /// All that threads and objects hold, counted or not: the whole of which groups have shares.
+    /// Bytes that threads and objects hold, in a pool or not. The groups' shares refer to this total.
     pub whole_bytes: u64,
     /// Threads by role, those with most bytes first.
     pub groups: Vec<Group>,
     /// Threads that have temporary buffers, those with most bytes first.
     pub threads: Vec<ThreadUse>,
-    /// Who holds what no thread's cache does, those with most bytes first.
+    /// The holders of memory outside the threads' caches, largest first.
     pub owners: Vec<Owner>,
-    /// Indexes of the heap's allocations that are no mapped files, largest first.
+    /// Indexes of the heap's allocations other than mapped files, largest first.
     pub largest: Vec<usize>,
     /// What can be concluded from this dump, and what not.
     pub conclusions: Vec<Conclusion>,
@@ -257,7 +257,7 @@ impl Account {
         account
     }
 
-    /// The sum of one class, whoever counts it.
+    /// The sum of one category over all pools.
     pub fn sum(&self, class: Class) -> Sum {
         let mut sum = Sum::default();
         for line in self.lines.iter().filter(|line| line.class == class) {

@@ -1,4 +1,4 @@
-//! The accounts of two dumps: kinds, groups, threads, owners, mapped files.
+//! Compares the accounts of two dumps: kinds, groups, threads, owners and mapped files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use crate::account::{Class, Holds};
 use crate::findings::{Dump, text};
 use crate::heap::{Allocation, Books, Held};
 
-/// What mapped files are called whose name the dump does not have.
+/// The name shown for a mapped file whose name is not in the dump.
 const NAMELESS: &str = "?";
 
 pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comparison) {
@@ -29,7 +29,7 @@ pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comp
     doubts(dumps, comparison);
 }
 
-/// What a damaged or redacted dump proves less of.
+/// Records the conclusions that a corrupt or redacted dump cannot fully prove.
 fn doubts(dumps: [&Dump<'_>; 2], comparison: &mut Comparison) {
     for (name, dump) in ["BEFORE", "AFTER"].into_iter().zip(dumps) {
         for conclusion in &dump.account.conclusions {

@@ -6,7 +6,7 @@ use crate::findings::{Cited, Text, exact, text};
 
 type Of = fn(&Side<'_>) -> Option<Cited<u64>>;
 
-/// A figure of the last dump's JVM.
+/// Reads a JVM counter from the last dump.
 fn counted(
     side: &Side<'_>,
     what: &Text,
@@ -46,7 +46,7 @@ fn limit(side: &Side<'_>) -> Option<Cited<u64>> {
     Some(Cited { value: limit.value.0, proofs: limit.proofs.clone() })
 }
 
-/// What the next reservation could take.
+/// Bytes of direct memory available to the next reservation.
 fn left(side: &Side<'_>) -> Option<Cited<u64>> {
     let (limit, used) = (limit(side)?, direct_capacity(side).or_else(|| direct_bytes(side))?);
     let proofs = limit.proofs.into_iter().chain(used.proofs).collect();
@@ -162,7 +162,7 @@ pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comp
                 before_from: one.proofs,
                 after_from: other.proofs,
             }),
-            // What neither has is not missed.
+            // A figure that both captures lack is not reported as a gap.
             (None, None) if id != "direct_bytes" => {}
             (one, other) => {
                 let why = lacking(one.is_some(), other.is_some()).unwrap_or_else(|| text!("", ""));

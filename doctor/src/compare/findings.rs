@@ -1,4 +1,4 @@
-//! Which findings are gone, new, or still there; and which only seem gone, because their evidence is.
+//! Which findings are resolved, new or unchanged, and which only seem resolved because their evidence is missing.
 
 use std::collections::BTreeMap;
 

@@ -67,7 +67,7 @@ impl Growth {
         json!({ "live_bytes": super::json::pair(self.live_bytes), "holders": holders.collect::<Vec<_>>() })
     }
 
-    /// The memory that changed more comes first.
+    /// Builds the headline and sections; the memory area that changed more comes first.
     fn report(&self, comparison: &Comparison, rows: usize) -> (Option<Text>, Vec<Section>) {
         let named: Vec<_> = self.holders.iter().map(|(field, pair)| (short_step(field), *pair)).collect();
         let grown = named.iter().filter(|(_, pair)| pair.change() > 0).take(ROWS);

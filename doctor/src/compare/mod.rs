@@ -24,14 +24,14 @@ use crate::heap::Books;
 /// One of the two captures.
 #[derive(Debug)]
 pub struct Side<'e> {
-    /// What it says.
+    /// The facts in the capture's evidence.
     pub facts: Facts<'e>,
-    /// What that means.
+    /// The findings that follow from the facts.
     pub findings: Vec<Finding>,
 }
 
 impl<'e> Side<'e> {
-    /// Puts a capture together.
+    /// Derives the facts and findings of a capture.
     pub fn of(evidence: &'e Evidence, dumps: &[Dump<'e>]) -> Self {
         Self { facts: Facts::of(evidence, dumps), findings: diagnose(evidence, dumps) }
     }
@@ -41,7 +41,7 @@ impl<'e> Side<'e> {
         self.facts.dumps.iter().max_by_key(|dump| dump.heap.condition.time_ms)
     }
 
-    /// Whether it has a file of a kind.
+    /// Whether the capture has a file of this kind.
     fn has(&self, kind: FileKind) -> bool {
         self.facts.evidence.files.iter().any(|file| file.kinds.contains(&kind))
     }
@@ -50,19 +50,19 @@ impl<'e> Side<'e> {
 /// A number in both captures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pair {
-    /// In the first.
+    /// The value in the first capture.
     pub before: u64,
-    /// In the second.
+    /// The value in the second capture.
     pub after: u64,
 }
 
 impl Pair {
-    /// After less before.
+    /// The second value minus the first.
     pub fn change(self) -> i128 {
         i128::from(self.after) - i128::from(self.before)
     }
 
-    /// By how much it changed, whichever way.
+    /// The absolute value of the change.
     pub fn size(self) -> u128 {
         self.change().unsigned_abs()
     }
@@ -78,66 +78,66 @@ impl Pair {
     }
 }
 
-/// A figure that both captures have, wherever each has it from.
+/// A figure that both captures have, possibly from different kinds of evidence.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Figure {
-    /// Its name in JSON; figures in bytes end in `_bytes`.
+    /// The figure's key in JSON; keys of figures in bytes end in `_bytes`.
     pub id: &'static str,
-    /// Its name in a report.
+    /// The figure's name in a report.
     pub label: Text,
-    /// The numbers.
+    /// The values before and after.
     pub pair: Pair,
-    /// Where the first is written.
+    /// The evidence for the first value.
     pub before_from: Vec<Proof>,
-    /// Where the second is written.
+    /// The evidence for the second value.
     pub after_from: Vec<Proof>,
 }
 
 /// A line of the accounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
-    /// What the allocations are.
+    /// The category of the allocations.
     pub class: Class,
-    /// Where the JVM counts them.
+    /// The JVM pool that counts the allocations, if any.
     pub books: Books,
-    /// Bytes.
+    /// Total bytes before and after.
     pub bytes: Pair,
-    /// Buffers.
+    /// Number of buffers before and after.
     pub buffers: Pair,
 }
 
-/// Threads with the same work.
+/// A group of threads with the same role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// Its name; the captures are matched by the English one, which JSON has.
+    /// The group's name. Captures are matched by the English name, which JSON uses too.
     pub label: Text,
-    /// All threads.
+    /// Number of threads in the group.
     pub threads: Pair,
-    /// Those that have bytes.
+    /// Number of threads that hold buffers.
     pub threads_with_bytes: Pair,
-    /// Buffers.
+    /// Number of temporary buffers that the group holds.
     pub buffers: Pair,
-    /// Bytes of all threads.
+    /// Total bytes of the group's threads.
     pub sum_bytes: Pair,
-    /// Bytes of the thread with most.
+    /// Bytes of the thread that holds the most.
     pub max_bytes: Pair,
 }
 
-/// One thread, by its name; threads of one name are one.
+/// A thread, identified by name. Threads with the same name are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thread {
-    /// The name, with its numbers.
+    /// The full thread name, including its numbers.
     pub name: String,
-    /// Bytes that it keeps.
+    /// Bytes in the thread's buffer cache.
     pub cached_bytes: Pair,
-    /// Bytes of calls that are under way.
+    /// Bytes of the buffers that I/O calls in progress use.
     pub in_flight_bytes: Pair,
-    /// Buffers of both.
+    /// Number of cached and in-flight buffers.
     pub buffers: Pair,
 }
 
 impl Thread {
-    /// All bytes.
+    /// The sum of cached and in-flight bytes.
     pub fn bytes(&self) -> Pair {
         Pair {
             before: self.cached_bytes.before.saturating_add(self.in_flight_bytes.before),
@@ -151,24 +151,24 @@ impl Thread {
 pub struct Holder {
     /// `class.field`, or the file.
     pub name: String,
-    /// What it holds.
+    /// The category of the allocations that are held.
     pub class: Class,
-    /// Bytes.
+    /// Total bytes before and after.
     pub bytes: Pair,
-    /// Buffers or maps.
+    /// Number of buffers or mappings.
     pub buffers: Pair,
 }
 
 /// A setting that differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Where it is set.
+    /// Where the setting is configured.
     pub place: Place,
-    /// Its name.
+    /// The name of the flag or property.
     pub name: String,
-    /// Its value in the first capture; none: not set there.
+    /// The value in the first capture; `None` if it is not set there.
     pub before: Option<String>,
-    /// Its value in the second.
+    /// The value in the second capture; `None` if it is not set there.
     pub after: Option<String>,
 }
 
@@ -184,7 +184,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Flag => "jvm_flag",
@@ -197,18 +197,18 @@ impl Place {
 /// What became of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// It is there now.
+    /// Only the second capture has the finding.
     New,
-    /// It was there and is still.
+    /// Both captures have the finding.
     Remains,
-    /// It was there, and the second capture has not the evidence to say more.
+    /// The first capture has the finding, and the second lacks the evidence to check it.
     Unknown,
-    /// It was there and is gone.
+    /// The first capture has the finding, and the second shows that it is resolved.
     Gone,
 }
 
 impl Fate {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -222,22 +222,22 @@ impl Fate {
 /// The findings of one rule.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RuleChange {
-    /// The rule.
+    /// The rule's stable identifier.
     pub id: &'static str,
-    /// What became of it.
+    /// How the rule's findings changed.
     pub fate: Fate,
-    /// The gravest in the first capture.
+    /// Severity and title of the most severe finding in the first capture.
     pub before: Option<(Severity, Text)>,
-    /// The gravest in the second.
+    /// Severity and title of the most severe finding in the second capture.
     pub after: Option<(Severity, Text)>,
 }
 
 /// Something that cannot be compared, or not wholly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// What.
+    /// The item that cannot be compared.
     pub what: Text,
-    /// Why.
+    /// The reason why the item cannot be compared.
     pub why: Text,
 }
 
@@ -246,13 +246,13 @@ pub struct Gap {
 pub struct Comparison {
     /// Pools, limit, headroom, memory of the process: in the order of the documentation.
     pub figures: Vec<Figure>,
-    /// By what the allocations are.
+    /// Changes by category of allocation.
     pub kinds: Vec<Kind>,
-    /// By the work of threads.
+    /// Changes by thread role.
     pub groups: Vec<Group>,
     /// Threads that have bytes in either capture.
     pub threads: Vec<Thread>,
-    /// By who holds what no thread's cache does.
+    /// Changes by holder, for memory outside the threads' caches.
     pub owners: Vec<Holder>,
     /// Mapped files.
     pub mapped_files: Vec<Holder>,

@@ -6,9 +6,9 @@ use crate::language::{Text, text};
 use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Table, Tone, label};
 use crate::report::{section, signed, title};
 
-/// Rows of lists that have no natural end, on a terminal.
+/// Most rows that a terminal shows of an unbounded list.
 pub(super) const ROWS: usize = 12;
-/// A bar that is a smaller part of the longest one cannot be seen; the table has its numbers.
+/// A bar shorter than the longest one divided by this is invisible; the table has its numbers.
 const LEAST_SHARE: u64 = 1_000;
 
 /// What changed, as text.
@@ -31,7 +31,7 @@ pub(super) fn text_of(headline: Option<Text>, sections: &[Section], layout: Layo
     out
 }
 
-/// One sentence for those who read no more.
+/// Summarizes the comparison in one sentence.
 pub(crate) fn headline(comparison: &Comparison) -> Option<Text> {
     let figure = comparison.figures.iter().find(|figure| figure.id == "direct_bytes")?;
     let Pair { before, after } = figure.pair;
@@ -47,7 +47,7 @@ pub(crate) fn headline(comparison: &Comparison) -> Option<Text> {
     })
 }
 
-/// All of it, with at most so many rows of lists that have no natural end.
+/// All sections, with at most `rows` rows of each unbounded list.
 pub(crate) fn sections(comparison: &Comparison, rows: usize) -> Vec<Section> {
     let kinds = comparison.kinds.iter();
     let kinds = kinds.map(|kind| row(Cell::Text(label(kind.class, kind.books)), kind.bytes, true)).collect();
@@ -84,7 +84,7 @@ pub(crate) fn sections(comparison: &Comparison, rows: usize) -> Vec<Section> {
     sections.into_iter().flatten().collect()
 }
 
-/// A name, and both numbers with what is between them.
+/// A table row: the name, both values and their difference.
 fn row(name: Cell, pair: Pair, are_bytes: bool) -> Vec<Cell> {
     let number = |value| if are_bytes { Cell::Bytes(value) } else { Cell::Count(value) };
     vec![name, number(pair.before), number(pair.after), Cell::Difference(pair.change())]
@@ -100,7 +100,7 @@ fn table(rows: Vec<Vec<Cell>>, more: u64) -> Block {
     Block::Table(Table { heads, rows, more })
 }
 
-/// A table of which all rows count.
+/// A section whose table is never truncated.
 fn whole(id: &'static str, title: Text, rows: Vec<Vec<Cell>>) -> Option<Section> {
     (!rows.is_empty()).then(|| Section { id, title, blocks: vec![table(rows, 0)] })
 }

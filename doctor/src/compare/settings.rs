@@ -12,7 +12,7 @@ const MAX_VALUE: usize = 300;
 /// What stands in place of a secret.
 const HIDDEN: &str = "(hidden)";
 
-/// Flags that the JVM makes anew at each start.
+/// Flags whose values the JVM chooses anew at each startup.
 const BY_CHANCE: [&str; 1] = ["SharedBaseAddress"];
 
 type Values = BTreeMap<String, String>;
@@ -30,7 +30,7 @@ pub(super) fn compare(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comp
     );
     let what = text!("server.properties", "server.properties");
     differ(comparison, Place::Server, what, server(before), server(after), |_| true);
-    // Those that this tool has something to say about come first.
+    // Settings that the doctor diagnoses come first.
     comparison.settings.sort_by_key(|setting| (!matters(&setting.name), setting.place, setting.name.clone()));
 }
 
@@ -106,7 +106,7 @@ fn flags(before: &Side<'_>, after: &Side<'_>, comparison: &mut Comparison) {
     }
     let either = |side: &Side<'_>| table(side, true).or_else(|| table(side, false));
     if let (Some(one), Some(other)) = (either(before), either(after)) {
-        // One has the defaults and the other has not: only what both name can be compared.
+        // Only one table includes defaults, so only the flags that both list can be compared.
         let both: BTreeSet<String> = one.keys().filter(|name| other.contains_key(*name)).cloned().collect();
         differ(comparison, Place::Flag, what.clone(), Some(one), Some(other), |name| both.contains(name));
         let why = text!(

@@ -1,4 +1,4 @@
-//! What changed is told in exact bytes, and what cannot be told is said.
+//! Tests that changes are reported in exact bytes, and that gaps in the evidence are reported too.
 
 use std::path::Path;
 
@@ -186,7 +186,7 @@ fn settings_that_differ_are_named_and_secrets_are_not_shown() {
     assert_eq!(find("num.io.threads"), None);
     let shown = english(&comparison) + &comparison_json(&comparison, Language::English).to_string();
     assert!(!shown.contains("geheim"), "{shown}");
-    // The one that matters stands before those that only differ.
+    // The relevant setting is listed before those that merely differ.
     assert!(shown.find("MaxDirectMemorySize: (not set) -> 7") < shown.find("ssl.key.password"), "{shown}");
 }
 

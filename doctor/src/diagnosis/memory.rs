@@ -14,7 +14,7 @@ pub(super) struct Area {
     /// Last sample minus first sample, in the order given.
     pub(super) change_bytes: Option<i64>,
     pub(super) grows_with: Text,
-    /// Where the figures come from.
+    /// The sources of the figures.
     pub(super) evidence: Vec<Proof>,
 }
 

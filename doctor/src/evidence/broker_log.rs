@@ -1,5 +1,5 @@
-//! Logs of a broker: memory that could not be had, with thread and stack; sizes that were refused; what the broker says
-//! of itself. Any layout of log4j; excerpts of a few lines are enough.
+//! Parses broker logs: allocation failures with thread and stack, rejected request sizes, and the broker's version and
+//! configuration. Any log4j layout is accepted, and an excerpt of a few lines is enough.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const MAX_THREADS: usize = 32;
 const MAX_REFUSED: usize = 256;
 const MAX_PEERS: usize = 8;
 
-/// What kind of memory was not there.
+/// The kind of memory that ran out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemoryKind {
     /// Direct memory: `Cannot reserve N bytes of direct buffer memory`, before JDK 17 `Direct buffer memory`.
@@ -44,23 +44,23 @@ pub enum MemoryKind {
 /// Failures of one kind, size and place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutOfMemory {
-    /// What was missing.
+    /// The kind of memory that ran out.
     pub kind: MemoryKind,
-    /// Bytes asked for, where the message says it.
+    /// Bytes requested, if the message gives them.
     pub requested: Option<u64>,
-    /// Bytes taken at that time: the most that a message of this group says.
+    /// Bytes in use at the failure: the highest figure among the group's messages.
     pub allocated: Option<u64>,
     /// The limit in force.
     pub limit: Option<u64>,
-    /// Whose failure it was, by thread name, stack or logger.
+    /// The role of the failing thread, judged by thread name, stack or logger.
     pub role: ThreadRole,
     /// Names of the threads, where the log tells them.
     pub threads: Vec<String>,
-    /// How often, and the lines.
+    /// The number of occurrences, with their lines and times.
     pub repeats: Repeats,
-    /// The message of the first one.
+    /// The message of the first failure.
     pub message: String,
-    /// The stack of the first one, innermost frame first, without files and lines.
+    /// The stack of the first failure, innermost frame first, without files and lines.
     pub stack: Vec<String>,
 }
 
@@ -76,36 +76,36 @@ impl OutOfMemory {
 /// Receives that were refused because of their size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RefusedReceive {
-    /// The limit that they broke.
+    /// The size limit that the receives exceeded.
     pub limit: Option<u64>,
-    /// How often, and the lines.
+    /// The number of occurrences, with their lines and times.
     pub repeats: Repeats,
     /// Peers that the log names.
     pub peers: Vec<String>,
 }
 
-/// What a broker's log tells.
+/// The facts parsed from a broker's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerLog {
-    /// Failures for want of memory.
+    /// Out-of-memory failures, grouped by kind, size and stack.
     pub out_of_memory: Vec<OutOfMemory>,
     /// Receives refused, by their size as the broker read it.
     pub refused: BTreeMap<i64, RefusedReceive>,
-    /// `Processor got uncaught exception`.
+    /// Occurrences of `Processor got uncaught exception`.
     pub processor_errors: Repeats,
-    /// Kafka's version as it logs it at its start.
+    /// The Kafka version logged at startup, and its line.
     pub kafka_version: Option<(String, u64)>,
-    /// The values that the broker logs at its start (`KafkaConfig values:`), the last block.
+    /// The last `KafkaConfig values:` block that the broker logged, and its line.
     pub config: Option<(ServerProperties, u64)>,
-    /// GC lines that stand in the same file.
+    /// GC log lines found in the same file.
     pub gc: GcLog,
-    /// Lines that look like a log's.
+    /// Number of lines that look like log entries.
     pub entries: u64,
     /// Time of the last entry, on the writer's clock.
     pub last_ms: Option<i64>,
 }
 
-/// Takes lines of a log.
+/// Parses a broker's log line by line.
 #[derive(Debug, Default)]
 pub(crate) struct BrokerLogParser {
     found: BrokerLog,
@@ -123,7 +123,7 @@ pub(crate) struct BrokerLogParser {
     pending_is_quoted: bool,
     /// The pending failure is quoted in a title or sentence.
     pending_is_mention: bool,
-    /// Such failures with their lines; they count only if the text does not show the failure itself.
+    /// Failures quoted in prose, with their lines. They count only if the text does not show the failure itself.
     mentions: Vec<(OutOfMemory, String)>,
     /// An entry logged a Fetch request with its failure.
     pub(super) failed_in_fetch: bool,
@@ -144,7 +144,7 @@ struct Head {
     role: Option<ThreadRole>,
 }
 
-/// Most of an entry's first line that is kept, in bytes.
+/// Most bytes that are kept of an entry's first line.
 const MAX_HEAD_BYTES: usize = 4096;
 
 /// Whether a line is the first of a log entry.
@@ -402,7 +402,7 @@ impl BrokerLogParser {
         }
     }
 
-    /// Puts the failure that has its stack by now into its group.
+    /// Adds the pending failure, whose stack is now complete, to its group.
     pub(super) fn flush(&mut self, problems: &mut Problems) {
         let Some(pending) = self.pending.take() else { return };
         let Some(kind) = pending.kind() else {
@@ -441,7 +441,7 @@ impl BrokerLogParser {
                 && group.requested == failure.requested
                 && group.role == failure.role
                 && date(group.repeats.first_line).zip(date(line)).is_none_or(|(one, other)| one == other)
-                // Another limit is another run of the JVM.
+                // A different limit means a different run of the JVM.
                 && group.limit.zip(failure.limit).is_none_or(|(one, other)| one == other)
                 && group.stack.iter().zip(&failure.stack).take(5).all(|(one, other)| one == other)
         });

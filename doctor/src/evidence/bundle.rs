@@ -129,7 +129,7 @@ impl Bundle {
         self.open_dump(file, options, progress).map(|(heap, _)| heap)
     }
 
-    /// The same, with the open dump for further passes.
+    /// Like `read_dump`, and also returns the open dump for further passes.
     pub(crate) fn open_dump(
         &mut self,
         file: usize,

@@ -1,4 +1,4 @@
-//! `jcmd GC.class_histogram`: the classes that tell of direct memory, and the largest ones.
+//! Parses `jcmd GC.class_histogram`, keeping the largest classes and those related to direct memory.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +6,27 @@ use super::Parser;
 use super::lines::{Line, Problems, excerpt};
 use crate::language::text;
 
-/// Rows that are kept because they are the first, that is the largest.
+/// Number of leading rows, the largest classes, that are always kept.
 const LARGEST: u64 = 20;
 const MAX_CLASSES: usize = 1024;
 
-/// One row.
+/// The histogram's row for one class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClassRow {
-    /// Objects.
+    /// Number of instances.
     pub instances: u64,
-    /// Their shallow size in bytes.
+    /// Shallow size of all instances, in bytes.
     pub bytes: u64,
-    /// Its line.
+    /// The line number in the evidence file.
     pub line: u64,
 }
 
 /// The rows of interest and the total.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClassHistogram {
-    /// By class name, as Java writes it (`[B` for bytes).
+    /// Rows by class name as Java writes it (`[B` for byte arrays).
     pub classes: BTreeMap<String, ClassRow>,
-    /// All classes.
+    /// The row with the total of all classes.
     pub total: Option<ClassRow>,
     /// The version of the JDK that the rows name, such as `17.0.15`.
     pub java_version: Option<(String, u64)>,
@@ -39,7 +39,6 @@ impl ClassHistogram {
     }
 }
 
-/// Takes lines of `GC.class_histogram`.
 #[derive(Debug, Default)]
 pub(crate) struct ClassHistogramParser {
     found: ClassHistogram,

@@ -48,24 +48,25 @@ pub(crate) fn uptime_ms(text: &str) -> Option<i64> {
     Some(i64::from(seconds) * 1000 + i64::from(ms))
 }
 
-/// Something that happened again and again: how often, when, and its longest run without a break.
+/// A repeated event: its count, its times and its longest uninterrupted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Repeats {
-    /// All of them.
+    /// Total number of occurrences.
     pub count: u64,
-    /// Line of the first one.
+    /// Line of the first occurrence.
     pub first_line: u64,
-    /// Line of the last one.
+    /// Line of the last occurrence.
     pub last_line: u64,
-    /// Time of the first one in milliseconds, on the writer's clock.
+    /// Time of the first occurrence in milliseconds, on the writer's clock.
     pub first_ms: Option<i64>,
-    /// Time of the last one.
+    /// Time of the last occurrence, in milliseconds.
     pub last_ms: Option<i64>,
-    /// The latest time of all, also where the clock ran backwards.
+    /// The latest time of any occurrence, even if the clock ran backwards.
     pub latest_ms: Option<i64>,
-    /// Those of the longest run in which none is more than [`Repeats::RUN_GAP_MS`] after the one before.
+    /// Number of occurrences in the longest run in which none is more than [`Repeats::RUN_GAP_MS`] after the one
+    /// before.
     pub longest_run: u64,
-    /// How long that run took, in milliseconds.
+    /// Duration of the longest run, in milliseconds.
     pub longest_run_ms: i64,
     run: u64,
     run_start_ms: i64,
@@ -75,14 +76,14 @@ impl Repeats {
     /// A pause longer than this ends a run. A failing reservation takes half a second; several threads fail in turn.
     pub const RUN_GAP_MS: i64 = 3000;
 
-    /// One, at `line`, its time not known.
+    /// A single occurrence at `line`, at an unknown time.
     pub(crate) fn at(line: u64) -> Self {
         let mut repeats = Self::default();
         repeats.add(line, None);
         repeats
     }
 
-    /// Takes one.
+    /// Records an occurrence.
     pub(crate) fn add(&mut self, line: u64, at_ms: Option<i64>) {
         if self.count == 0 {
             self.first_line = line;

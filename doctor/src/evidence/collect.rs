@@ -25,21 +25,22 @@ use crate::hprof::is_heap_dump;
 use crate::language::text;
 use crate::pattern::pattern;
 
-/// How a file begins that stands for something that `weir doctor capture` could not get; what it was follows, then why.
+/// The prefix of a placeholder file for output that `weir doctor capture` could not collect. The output's name and the
+/// reason follow.
 pub const CAPTURE_FAILED: &str = "weir doctor capture: failed: ";
-/// Lines that are looked at for the reason of such a failure.
+/// Most lines that are searched for the reason of a capture failure.
 const MAX_REASON_LINES: usize = 200;
 
 /// A file that was looked at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileNote {
-    /// Where it is.
+    /// The path of the file as it was given.
     pub path: PathBuf,
-    /// What is in it; empty for a file that is of no kind that is known here.
+    /// The kinds of evidence in the file; empty if none was recognized.
     pub kinds: Vec<FileKind>,
     /// Lines read; 0 for a heap dump.
     pub lines: u64,
-    /// What in it could not be understood.
+    /// The parts of the file that could not be parsed.
     pub problems: Vec<Problem>,
 }
 
@@ -50,12 +51,12 @@ pub struct Found<T> {
     pub file: usize,
     /// The process that `jcmd` names.
     pub process_id: Option<u32>,
-    /// What was found.
+    /// The parsed value.
     pub value: T,
 }
 
 impl Found<()> {
-    /// Something that was found at the same place.
+    /// Wraps another value with the same file and process.
     pub(super) fn with<T>(&self, value: T) -> Found<T> {
         Found { file: self.file, process_id: self.process_id, value }
     }
@@ -100,7 +101,7 @@ impl Evidence {
         self.files.get(file).map_or(Path::new(""), |note| note.path.as_path())
     }
 
-    /// Reads one file. What it is follows from its content; gzip is looked through. Input is untrusted.
+    /// Reads one file, recognizing its kind by content and decompressing gzip. Input is untrusted.
     pub fn read(&mut self, path: &Path, input: impl Read) {
         let mut bundle = Bundle::default();
         std::mem::swap(self, &mut bundle.evidence);

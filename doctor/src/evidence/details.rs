@@ -40,7 +40,7 @@ pub(crate) enum Sign {
     Complaint,
     /// A sentence describes the process's memory use.
     Usage,
-    /// It has understood a response.
+    /// The client has parsed a response.
     Connected {
         of_task: bool,
         is_producer: bool,

@@ -215,7 +215,8 @@ impl PendingFailure {
 
     pub(super) fn finish(mut self, kind: MemoryKind) -> OutOfMemory {
         self.stack.append(&mut self.deep_frames);
-        // For direct memory the nearest frame is the owner, which an enclosing frame must not become.
+        // For direct memory the nearest frame identifies the owner, so enclosing frames are appended only for heap
+        // failures.
         if kind == MemoryKind::Heap {
             self.stack.append(&mut self.enclosing_frames);
         }

@@ -1,4 +1,5 @@
-//! GC logs, unified (JDK 9 and later) and old: pauses that `System.gc()` asked for, and what the JVM says of itself.
+//! GC logs, unified (JDK 9 and later) and old: pauses that `System.gc()` asked for, and the JVM's version, sizes and
+//! flags.
 
 use super::Parser;
 use super::clock::{Repeats, date_ms, uptime_ms};
@@ -6,20 +7,20 @@ use super::lines::{Line, Problems, excerpt};
 use super::{jvm_size, nmt_size};
 use crate::language::text;
 
-/// What a GC log tells.
+/// The facts parsed from a GC log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GcLog {
     /// Collections that `System.gc()` asked for: each failing reservation of direct memory asks for one.
     pub system_gc: Repeats,
-    /// Among them full, stop-the-world ones.
+    /// Number of `System.gc()` collections that were full, stop-the-world ones.
     pub full_system_gc: u64,
-    /// All pauses.
+    /// Number of pauses of any cause.
     pub pauses: u64,
     /// The JDK, such as `17.0.15+6`.
     pub java_version: Option<(String, u64)>,
     /// Memory that the JVM sees, in bytes: the container's limit where there is one.
     pub memory: Option<(u64, u64)>,
-    /// What the heap may grow to, in bytes.
+    /// The maximum heap size, in bytes.
     pub max_heap: Option<(u64, u64)>,
     /// The options of an old log's `CommandLine flags:` line.
     pub flags: Vec<(String, u64)>,
@@ -49,14 +50,13 @@ fn uptime_or_date(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Takes lines of a GC log.
 #[derive(Debug, Default)]
 pub(crate) struct GcLogParser {
     found: GcLog,
 }
 
 impl GcLogParser {
-    /// Takes a line; says whether it belongs to a GC log.
+    /// Parses a line and returns whether it belongs to a GC log.
     pub(crate) fn scan(&mut self, line: Line<'_>, problems: &mut Problems) -> bool {
         let text = line.text;
         if !is_gc_line(text) {

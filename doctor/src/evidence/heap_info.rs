@@ -9,11 +9,11 @@ use crate::language::text;
 pub struct HeapInfo {
     /// `G1`, `Parallel`, `Serial`, `ZGC` or `Shenandoah`.
     pub collector: Option<(&'static str, u64)>,
-    /// The heap as it is now.
+    /// The committed heap size, and its line.
     pub committed: Option<(u64, u64)>,
-    /// What objects take.
+    /// The bytes that objects occupy, and their line.
     pub used: Option<(u64, u64)>,
-    /// What the heap may grow to, where the collector says it.
+    /// The maximum heap size and its line, if the collector reports it.
     pub max: Option<(u64, u64)>,
     /// Metaspace that is used.
     pub metaspace_used: Option<(u64, u64)>,
@@ -37,7 +37,6 @@ pub(crate) fn is_head(text: &str) -> bool {
     HEADS.iter().any(|(head, _)| text.starts_with(head))
 }
 
-/// Takes lines of `GC.heap_info`.
 #[derive(Debug, Default)]
 pub(crate) struct HeapInfoParser {
     found: HeapInfo,

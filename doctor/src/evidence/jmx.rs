@@ -11,7 +11,7 @@ const MAX_COLUMNS: usize = 10_000;
 #[derive(Debug)]
 struct Column {
     meaning: Option<(Metric, String)>,
-    /// Cells that its value takes: a bean's own name has commas, and nothing quotes them.
+    /// Number of cells that the column takes: an MBean name contains commas, which are not quoted.
     cells: usize,
 }
 
@@ -22,7 +22,6 @@ impl Column {
     }
 }
 
-/// Takes lines of JMX text.
 #[derive(Debug, Default)]
 pub(crate) struct JmxParser {
     found: Metrics,
@@ -50,7 +49,7 @@ fn attribute(text: &str) -> Option<(&str, &str)> {
     Some((name.trim_end(), value.trim().trim_end_matches(';').trim_matches('"')))
 }
 
-/// What an attribute of a bean means.
+/// Maps an MBean attribute to its metric and label.
 fn meaning(bean_attribute: &str) -> Option<(Metric, String)> {
     let (bean, _) = bean_attribute.rsplit_once(':')?;
     // Listener and processor tell beans of one kind apart.
@@ -169,7 +168,7 @@ impl Parser for JmxParser {
     }
 }
 
-/// Cells with commas between them; quotes keep commas.
+/// Splits a line at commas outside quotes.
 fn cells(text: &str) -> Vec<String> {
     let mut cells = Vec::new();
     let mut cell = String::new();

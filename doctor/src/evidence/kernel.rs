@@ -1,6 +1,6 @@
-//! What the kernel says of a process, of the control group that it lives in and of the machine: `/proc/N/status`, `limits`,
-//! `smaps_rollup` and `cgroup`, `/proc/meminfo`, files of `/sys/fs/cgroup` as `grep . FILE…` prints them, `vm.max_map_count`
-//! as `sysctl` prints it, and the number of maps as `wc -l /proc/N/maps` does.
+//! Parses kernel figures for a process, its cgroup and the machine: `/proc/N/status`, `limits`, `smaps_rollup` and `cgroup`,
+//! `/proc/meminfo`, files of `/sys/fs/cgroup` as `grep . FILE…` prints them, `vm.max_map_count` as `sysctl` prints it, and
+//! the number of maps as `wc -l /proc/N/maps` does.
 
 use super::Parser;
 use super::lines::{Line, Problems, excerpt};
@@ -16,7 +16,7 @@ pub struct Kernel {
     pub name: At<String>,
     /// Memory in RAM, mapped files included.
     pub resident: At<u64>,
-    /// The most that this was.
+    /// Peak resident memory.
     pub resident_peak: At<u64>,
     /// Memory in RAM that no file backs: heap, buffers, stacks, what libraries allocate.
     pub anonymous: At<u64>,
@@ -24,7 +24,7 @@ pub struct Kernel {
     pub shared: At<u64>,
     /// Pages of mapped files in RAM.
     pub of_files: At<u64>,
-    /// What is swapped out.
+    /// Memory that is swapped out.
     pub swapped: At<u64>,
     /// Threads of the process.
     pub threads: At<u64>,
@@ -32,31 +32,31 @@ pub struct Kernel {
     pub open_files_limit: At<u64>,
     /// Soft limit on the address space; absent where there is none.
     pub address_space_limit: At<u64>,
-    /// Maps that the process has.
+    /// Number of memory mappings of the process.
     pub maps: At<u64>,
     /// `vm.max_map_count`: maps that a process may have.
     pub max_maps: At<u64>,
     /// Memory of the machine.
     pub machine: At<u64>,
-    /// The smallest limit on memory of the groups that hold the process; absent where none has one.
+    /// The smallest memory limit of the process's cgroups; absent if none has a limit.
     pub group_limit: At<u64>,
-    /// What the innermost group has taken, page cache included.
+    /// Memory use of the innermost cgroup, including page cache.
     pub group_current: At<u64>,
-    /// Processes that the kernel killed in the innermost group for want of memory; groups around it count strangers, too.
+    /// OOM kills in the innermost cgroup. Outer cgroups also count unrelated processes.
     pub group_kills: At<u64>,
     /// Free memory of the machine, from a crash log.
     pub(crate) machine_free: At<u64>,
     /// The kill happened because the machine ran out of memory, not a cgroup.
     pub(crate) host_exhausted: bool,
-    /// Length of the path of the innermost group so far.
+    /// Path length of the innermost cgroup seen so far.
     innermost: usize,
 }
 
 const GROUPS: &str = "/sys/fs/cgroup/";
-/// Version 1 says "no limit" by the largest multiple of a page; nothing has that much.
+/// A cgroup v1 reports "no limit" as the largest multiple of the page size. No real limit is as large as this threshold.
 const NO_LIMIT: u64 = 1 << 60;
 
-/// Whether a line gives such a text away.
+/// Whether a line identifies the text as kernel output.
 pub(crate) fn is_head(text: &str) -> bool {
     let first = |start: &str| text.starts_with(start);
     first("Name:\t")
@@ -93,14 +93,13 @@ fn maps(text: &str) -> Option<&str> {
     (path.ends_with("/maps") && !number.contains(' ')).then_some(number)
 }
 
-/// Takes lines of these texts.
 #[derive(Debug, Default)]
 pub(crate) struct KernelParser {
     found: Kernel,
 }
 
 impl KernelParser {
-    /// A file of a control group: `PATH/NAME:VALUE`, or `PATH/NAME:KEY VALUE` for a file of several figures.
+    /// Parses a line of a cgroup file: `PATH/NAME:VALUE`, or `PATH/NAME:KEY VALUE` for a file of several figures.
     fn group(&mut self, text: &str, line: Line<'_>, problems: &mut Problems) {
         let Some((path, value)) = text.rsplit_once(':') else {
             problems.add(
@@ -182,7 +181,7 @@ impl KernelParser {
         }
     }
 
-    /// `VmRSS: 1234 kB` and the like; a name that means nothing here is passed over.
+    /// Parses a line such as `VmRSS: 1234 kB`; unknown names are skipped.
     fn field(&mut self, name: &str, value: &str, line: Line<'_>, problems: &mut Problems) {
         let found = &mut self.found;
         let (slot, in_kib) = match name {

@@ -1,6 +1,6 @@
 //! Text evidence line by line in bounded memory: plain or gzip, UTF-8 or UTF-16, any bytes, every line with its number.
 //!
-//! Invariant: a line that is handed out is at most [`MAX_LINE_BYTES`] long and holds nothing that a terminal would obey.
+//! Invariant: a line that is handed out is at most [`MAX_LINE_BYTES`] long and contains no terminal control sequences.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read};
@@ -11,8 +11,8 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::language::{Text, text};
 
-/// Longest line that is read whole, in bytes; what follows in it is dropped and said so. The longest honest lines are
-/// class paths of a few ten thousand bytes.
+/// Longest line that is read whole, in bytes; the rest is dropped and reported. The longest real lines are class paths
+/// of some tens of kilobytes.
 pub const MAX_LINE_BYTES: usize = 256 << 10;
 
 /// Most problems that are kept of one file; a file with more says how many there were.
@@ -44,7 +44,7 @@ impl Problems {
         }
     }
 
-    /// Notes what ended the reading, once: it is kept however many problems there were before.
+    /// Records the error that ended reading. It is kept even if the problem limit was reached.
     fn end(&mut self, line: u64, text: Text) {
         self.kept.push(Problem { line, text });
     }
@@ -62,10 +62,10 @@ impl Problems {
     }
 }
 
-/// One line without its end.
+/// A line without its terminator.
 #[derive(Debug, Clone, Copy)]
 pub struct Line<'a> {
-    /// From 1.
+    /// The line number, starting at 1.
     pub number: u64,
     /// The text; control characters other than tabs are replaced, colour codes are gone.
     pub text: &'a str,
@@ -122,7 +122,7 @@ impl<'a> Lines<'a> {
         } else {
             Box::new(input)
         };
-        // A damaged gzip head is met again, and reported, by the first line.
+        // A corrupt gzip header is encountered again, and reported, when the first line is read.
         let start = input.fill_buf().unwrap_or_default();
         if start.starts_with(b"\xef\xbb\xbf") {
             input.consume(3);
@@ -153,7 +153,7 @@ impl<'a> Lines<'a> {
         self.compressed
     }
 
-    /// The bytes at hand, without taking them: enough to recognise a file by its first bytes.
+    /// The buffered bytes, without consuming them: enough to recognise a file by its first bytes.
     pub fn peek(&mut self) -> &[u8] {
         self.input.fill_buf().unwrap_or_default()
     }
@@ -229,7 +229,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Puts `raw` into `text` without what a terminal would obey: colour codes vanish, other control characters become `�`.
+/// Copies `raw` into `text`, safe for a terminal: colour codes are removed, and other control characters become `�`.
 /// Unusual spaces and full-width punctuation become ASCII. A line that is not UTF-8 is read as GB18030 or Windows-1252.
 pub(super) fn clean(raw: &[u8], text: &mut String) {
     text.clear();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 /// Most distinct series that are kept.
 const MAX_SERIES: usize = 2048;
-/// Most values that are kept one by one, of one metric.
+/// Most individual values that are kept of one metric.
 const MAX_POINTS: usize = 16_384;
 /// Longest label that is kept, in characters.
 const MAX_LABEL: usize = 256;
 
-/// A figure.
+/// A metric that the doctor uses, independent of the exporter's name for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Metric {
     /// Bytes that a buffer pool holds; the label is the pool, `direct` or `mapped`.
@@ -23,10 +23,10 @@ pub enum Metric {
     MemoryPoolAvailable,
     /// Kafka's request memory: bytes taken.
     MemoryPoolUsed,
-    /// Kafka's request memory: share of time without any left, from 0 to 1.
+    /// Kafka's request memory: the share of time that the pool was depleted, from 0 to 1.
     MemoryPoolAvgDepletedPercent,
-    /// Kafka's request memory: time without any left, in nanoseconds or milliseconds by Kafka's version; only growth
-    /// says something.
+    /// Kafka's request memory: total time that the pool was depleted. The unit is nanoseconds or milliseconds depending
+    /// on the Kafka version, so only growth is meaningful.
     MemoryPoolDepletedTimeTotal,
     /// Requests that wait for a request handler.
     RequestQueueSize,
@@ -44,7 +44,7 @@ pub enum Metric {
     RemoteCopyLagBytes,
     /// Heap in use, in bytes.
     HeapUsed,
-    /// What the heap may grow to, in bytes.
+    /// The maximum heap size, in bytes.
     HeapMax,
     /// Memory of the process as the kernel counts it.
     ResidentMemory,
@@ -54,16 +54,16 @@ pub enum Metric {
     ProcessStart,
 }
 
-/// One value as a scrape gave it, also one that is no number.
+/// One scraped value, which may be NaN.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Point {
-    /// The value.
+    /// The sample's value.
     pub value: f64,
-    /// Its line.
+    /// The line number in the evidence file.
     pub line: u64,
     /// Its time in milliseconds since 1970, where the scrape says it.
     pub at_ms: Option<i64>,
-    /// What tells processes apart that are in one file: the labels that name neither metric nor pool. Mostly empty.
+    /// The labels that name neither metric nor pool. They distinguish processes within one file, and are usually empty.
     pub target: String,
 }
 
@@ -76,7 +76,7 @@ fn has_history(metric: Metric, label: &str) -> bool {
     }
 }
 
-/// What became of one figure over the scrapes of a file.
+/// A summary of one series over the scrapes of a file.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Series {
     /// The first value and its line.
@@ -94,7 +94,7 @@ pub struct Series {
 /// Figures by metric and label.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Metrics {
-    /// The label tells series of one metric apart: pool, listener, processor; often empty.
+    /// Series by metric and label. The label is a pool, listener or processor, and is often empty.
     pub series: BTreeMap<(Metric, String), Series>,
     /// Values one by one in the order of the file, of the few metrics that are judged over time.
     pub points: BTreeMap<Metric, Vec<Point>>,
@@ -102,7 +102,7 @@ pub struct Metrics {
     pub selectors: BTreeMap<Metric, String>,
     /// The version of the JVM, where the exporter names it.
     pub java_version: Option<(String, u64)>,
-    /// Samples read, also those that mean nothing here.
+    /// Number of samples read, including those of unused metrics.
     pub samples: u64,
 }
 
@@ -120,7 +120,7 @@ impl Metrics {
             .map(|((_, label), series)| (label.as_str(), series))
     }
 
-    /// Takes a value with its time and the labels that tell processes apart; returns false when there is no room.
+    /// Records a value with its time and target; returns false if the series limit is reached.
     pub(crate) fn observe(&mut self, metric: Metric, label: &str, mut point: Point) -> bool {
         let (value, line) = (point.value, point.line);
         if has_history(metric, label) {
@@ -136,7 +136,7 @@ impl Metrics {
         self.record(metric, label, value, line)
     }
 
-    /// Notes how a metric is spelt, once.
+    /// Records the exporter's selector for a metric, the first time that it is seen.
     pub(crate) fn spelt(&mut self, metric: Metric, label: &str, selector: impl FnOnce() -> String) {
         let of_pool =
             matches!(metric, Metric::BufferPoolUsed | Metric::BufferPoolCapacity | Metric::BufferPoolCount);
@@ -146,7 +146,7 @@ impl Metrics {
         }
     }
 
-    /// Takes a value; returns false when there is no room for a new series.
+    /// Records a value; returns false if the limit allows no new series.
     pub(crate) fn record(&mut self, metric: Metric, label: &str, value: f64, line: u64) -> bool {
         if value.is_nan() {
             return true;
@@ -170,7 +170,7 @@ impl Metrics {
     }
 }
 
-/// A value as a number of bytes: none for what is negative, infinite or no number.
+/// Converts a value to bytes; `None` if it is negative, infinite or NaN.
 pub fn as_bytes(value: f64) -> Option<u64> {
     // The cast saturates; 2^63 and more stand for "no limit" and keep being huge.
     (value.is_finite() && value >= 0.0).then_some(value as u64)
@@ -181,9 +181,10 @@ pub(crate) fn squash(text: &str) -> String {
     text.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// What a name means. `name` is the squashed metric name with the labels that name a metric; `label` looks up others.
+/// Maps an exporter's name to a metric and label. `name` is the squashed metric name with the labels that name a metric;
+/// `label` looks up others.
 pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) -> Option<(Metric, String)> {
-    // Before they were final, OpenTelemetry's names began in another way.
+    // Before they were stable, OpenTelemetry's names had a different prefix.
     let name = name.strip_prefix("processruntime").unwrap_or(name);
     let buffer_pool = name.starts_with("javanio") || name.starts_with("jvmbuffer");
     if buffer_pool {
@@ -229,7 +230,7 @@ pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) 
         ("responsequeuesize", Metric::ResponseQueueSize),
     ] {
         if let Some((head, tail)) = name.split_once(word) {
-            // A meter has a count and rates over longer times too; only the present counts.
+            // A meter also has a count and longer-term rates; only the current value is used.
             if !matches!(tail, "" | "value" | "oneminuterate") {
                 return None;
             }

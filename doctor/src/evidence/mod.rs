@@ -86,13 +86,13 @@ pub(crate) mod parsers {
 
 /// A parser that takes a text line by line. Input is untrusted.
 pub(crate) trait Parser {
-    /// What it makes of the text.
+    /// The result of parsing the text.
     type Output;
 
     /// Takes the next line.
     fn line(&mut self, line: Line<'_>, problems: &mut Problems);
 
-    /// Gives what was found.
+    /// Ends parsing and returns the result.
     fn finish(self, problems: &mut Problems) -> Self::Output;
 }
 

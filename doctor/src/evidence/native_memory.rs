@@ -11,9 +11,9 @@ const MAX_CATEGORIES: usize = 128;
 /// One category of native memory, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Category {
-    /// Address space.
+    /// Reserved address space.
     pub reserved: u64,
-    /// What is backed by memory.
+    /// Committed memory.
     pub committed: u64,
     /// Bytes of live `malloc`s.
     pub malloc: Option<u64>,
@@ -21,24 +21,23 @@ pub struct Category {
     pub malloc_count: Option<u64>,
     /// Most `malloc`ed bytes so far; JDK 11 does not say.
     pub malloc_peak: Option<u64>,
-    /// Its line.
+    /// The line number in the evidence file.
     pub line: u64,
 }
 
-/// What native memory tracking says.
+/// The parsed output of Native Memory Tracking.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NativeMemory {
     /// The line that says tracking is off; then there is nothing else.
     pub disabled: Option<u64>,
-    /// All of the JVM.
+    /// The total over all categories.
     pub total: Option<Category>,
-    /// By name, such as `Java Heap`, `Thread` or `Other`, which holds direct buffers.
+    /// Categories by name, such as `Java Heap`, `Thread` or `Other`, which holds direct buffers.
     pub categories: BTreeMap<String, Category>,
     /// Rounding of the figures in bytes: 1024 unless `scale=` said otherwise.
     pub unit_bytes: u64,
 }
 
-/// Takes lines of `VM.native_memory`.
 #[derive(Debug, Default)]
 pub(crate) struct NativeMemoryParser {
     found: NativeMemory,

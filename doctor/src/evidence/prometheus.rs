@@ -8,7 +8,6 @@ use crate::language::text;
 /// Most labels that are looked at in one sample.
 const MAX_LABELS: usize = 64;
 
-/// Takes lines of Prometheus text.
 #[derive(Debug, Default)]
 pub(crate) struct PrometheusParser {
     found: Metrics,
@@ -25,7 +24,7 @@ pub(crate) struct Sample<'a> {
     pub(crate) at_ms: Option<i64>,
 }
 
-/// Labels that say which figure it is; all others say whose.
+/// Labels that identify the metric; all other labels identify the process.
 const TELLING_LABELS: [&str; 8] =
     ["pool", "id", "name", "attribute", "type", "area", "jvm_buffer_pool_name", "jvm.buffer.pool.name"];
 
@@ -44,7 +43,7 @@ impl Sample<'_> {
         text
     }
 
-    /// How Prometheus selects this figure of every process.
+    /// The selector that matches this metric for every process.
     fn selector(&self) -> String {
         let labels = self.labels(true);
         match (self.name.contains('.'), labels.is_empty()) {
@@ -160,7 +159,7 @@ impl Parser for PrometheusParser {
         }
         let mut name = squash(sample.name);
         if !name.starts_with("javanio") && !name.starts_with("jvm") {
-            // jmx_exporter without rules puts the bean's name into a label, behind the attribute's.
+            // jmx_exporter without rules puts the bean's name into a label, after the attribute's name.
             if let Some(value) = label("name") {
                 let attribute = sample.name.rsplit_once('_').map_or(String::new(), |(_, last)| squash(last));
                 if attribute == "value" || attribute.ends_with("rate") || attribute == "count" {

@@ -1,4 +1,5 @@
-//! Java's `.properties` syntax, line by line: comments, continued lines, escapes. A damaged line costs itself only.
+//! Java's `.properties` syntax, line by line: comments, continued lines, escapes. A malformed line does not affect
+//! other lines.
 
 use super::lines::{Line, Problems};
 use crate::language::text;
@@ -8,11 +9,11 @@ use crate::language::text;
 pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) value: String,
-    /// Where it begins.
+    /// The line on which the entry begins.
     pub(crate) line: u64,
 }
 
-/// Takes lines and gives entries.
+/// Assembles lines into entries.
 #[derive(Debug, Default)]
 pub(crate) struct PropertiesText {
     pending: String,
@@ -22,7 +23,7 @@ pub(crate) struct PropertiesText {
 /// Longest logical line, put together from continued ones.
 const MAX_LOGICAL_BYTES: usize = 1 << 20;
 
-/// Capacity for properties that are kept: so many, and so many bytes of names and values together.
+/// The remaining budget for properties: a number of entries, and bytes of names and values together.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     entries: usize,
@@ -132,7 +133,7 @@ fn split(text: &str) -> (&str, &str) {
     (text, "")
 }
 
-/// Resolves escapes; the error is the bad one.
+/// Resolves escapes; the error holds the invalid escape.
 fn unescape(text: &str) -> Result<String, String> {
     if !text.contains('\\') {
         return Ok(text.to_owned());
@@ -161,7 +162,7 @@ fn unescape(text: &str) -> Result<String, String> {
             None => {}
         }
     }
-    // Values are shown to people: nothing that a terminal obeys, however it was written.
+    // Values are printed, so control characters are replaced even if they were written as escapes.
     Ok(plain.chars().map(|c| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }).collect())
 }
 

@@ -5,7 +5,7 @@ use crate::pattern::pattern;
 
 use super::{broker_log, gc_log, heap_info, jmx, kernel, prometheus, vm_version};
 
-/// What a file, or a part of one, is taken for.
+/// The recognized kind of a file, or of a part of one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileKind {
     /// `jcmd VM.flags`.
@@ -38,12 +38,12 @@ pub enum FileKind {
     GcLog,
     /// A heap dump.
     HeapDump,
-    /// A folder, of which something was not read.
+    /// A folder that was not read completely.
     Folder,
 }
 
 impl FileKind {
-    /// The kind in a report.
+    /// The kind's name in a report.
     pub fn label(self) -> Text {
         match self {
             Self::Kernel => text!("kernel", "内核"),

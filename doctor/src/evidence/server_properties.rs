@@ -1,4 +1,5 @@
-//! Kafka's `server.properties`, read leniently: one damaged value costs itself only. Defaults come from the property table.
+//! Kafka's `server.properties`, read leniently: an invalid value does not affect the others. Defaults come from the
+//! property table.
 
 use std::collections::BTreeMap;
 
@@ -12,39 +13,39 @@ use super::properties_text::{Capacity, Entry, PropertiesText};
 use crate::language::text;
 use crate::secrets::{REDACTED, is_harmless};
 
-/// A number and where it was said.
+/// A numeric setting and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Number {
-    /// The value.
+    /// The setting's value.
     pub value: i64,
-    /// Its line; `None` for a default or an override.
+    /// The line that sets the value; `None` for a default or an override.
     pub line: Option<u64>,
     /// Whether it is the default.
     pub is_default: bool,
 }
 
-/// A listener as a network-thread pool: what it speaks decides what its threads keep.
+/// A listener with its own network threads. Its security protocol decides how large their cached buffers get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerListener {
-    /// Its name in upper case.
+    /// The listener's name in upper case.
     pub name: String,
-    /// What it speaks; `None` when the map does not say.
+    /// The security protocol; `None` if the protocol map does not give one.
     pub protocol: Option<SecurityProtocol>,
     /// Whether it serves controllers.
     pub is_controller: bool,
-    /// Its line.
+    /// The line that defines the listener.
     pub line: Option<u64>,
 }
 
 /// The settings of a JVM broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerProperties {
-    /// As written.
+    /// The properties as the file gives them.
     pub settings: PropertySet,
 }
 
 impl ServerProperties {
-    /// Reads a file; what is wrong in it is said in the problems.
+    /// Parses a file, and returns the settings and the problems found.
     pub fn parse(bytes: &[u8]) -> (Self, Vec<super::Problem>) {
         super::parse_text::<ServerPropertiesParser>(bytes)
     }
@@ -62,7 +63,7 @@ impl ServerProperties {
         self.settings.get(name).map(|setting| setting.value.trim())
     }
 
-    /// A whole number of the table; its default where it is not written or not readable.
+    /// The value of an integer property, or its default if it is missing or invalid.
     pub fn number(&self, name: &str) -> Number {
         let row = lookup(Scope::Broker, name);
         let as_number = |value: Value| match value {
@@ -200,7 +201,6 @@ pub(crate) fn is_broker_setting(name: &str) -> bool {
     name.starts_with("listener.name.") || lookup(Scope::Broker, name).is_some()
 }
 
-/// Takes lines of `server.properties`.
 #[derive(Debug, Default)]
 pub(crate) struct ServerPropertiesParser {
     text: PropertiesText,

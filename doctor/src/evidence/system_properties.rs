@@ -12,7 +12,7 @@ const MAX_VALUE_CHARACTERS: usize = 1024;
 /// System properties by name, with value and line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SystemProperties {
-    /// By name.
+    /// Each property's value and line, by name.
     pub properties: BTreeMap<String, (String, u64)>,
 }
 
@@ -28,7 +28,6 @@ impl SystemProperties {
     }
 }
 
-/// Takes lines of `VM.system_properties`.
 #[derive(Debug, Default)]
 pub(crate) struct SystemPropertiesParser {
     text: PropertiesText,

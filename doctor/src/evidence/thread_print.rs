@@ -10,18 +10,18 @@ const MAX_NAME_CHARACTERS: usize = 256;
 /// What a thread was doing with direct memory when the dump was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NativeUse {
-    /// Nothing that its stack shows.
+    /// The stack shows no use of direct memory.
     None,
-    /// It reads or writes through a temporary direct buffer: the buffer is on its stack, not in its cache.
+    /// The thread reads or writes through a temporary direct buffer: the buffer is on its stack, not in its cache.
     InTransfer,
-    /// It waits for room in direct memory.
+    /// The thread is waiting to reserve direct memory.
     Reserving,
 }
 
 /// One thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrintedThread {
-    /// Its name.
+    /// The thread's name.
     pub name: String,
     /// `RUNNABLE` and so on; VM threads have none.
     pub state: Option<String>,
@@ -29,7 +29,7 @@ pub struct PrintedThread {
     pub is_java: bool,
     /// See [`NativeUse`].
     pub native_use: NativeUse,
-    /// Its line.
+    /// The line number in the evidence file.
     pub line: u64,
 }
 
@@ -51,7 +51,6 @@ impl ThreadPrint {
     }
 }
 
-/// Takes lines of `Thread.print`.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadPrintParser {
     found: ThreadPrint,

@@ -19,7 +19,7 @@ pub enum ThreadRole {
     LogCleaner,
     /// The KRaft thread.
     Raft,
-    /// None of them, or not known.
+    /// Any other role, or an unknown one.
     Other,
 }
 
@@ -30,7 +30,7 @@ impl fmt::Display for ThreadRole {
 }
 
 impl ThreadRole {
-    /// Its name in a report.
+    /// The role's name in a report.
     pub fn label(&self) -> Text {
         match self {
             Self::Network => text!("network threads", "网络线程"),
@@ -43,7 +43,7 @@ impl ThreadRole {
         }
     }
 
-    /// The role that a frame or a logger's name gives away.
+    /// The role that a stack frame or a logger's name indicates.
     pub fn of_frame(frame: &str) -> Option<Self> {
         [
             ("kafka.network.Processor", Self::Network),

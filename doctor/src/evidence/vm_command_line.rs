@@ -5,7 +5,7 @@ use super::{Parser, jvm_size};
 use crate::language::text;
 
 const MAX_ARGUMENTS: usize = 4096;
-/// All arguments together.
+/// Most bytes that are kept of all arguments together.
 const MAX_BYTES: usize = 1 << 20;
 
 /// The arguments of a JVM and what it runs.
@@ -63,7 +63,6 @@ impl VmCommandLine {
     }
 }
 
-/// Takes lines of `VM.command_line`.
 #[derive(Debug, Default)]
 pub(crate) struct VmCommandLineParser {
     found: VmCommandLine,
@@ -120,7 +119,7 @@ impl Parser for VmCommandLineParser {
     }
 }
 
-/// `kafka_2.13-3.9.2.jar`
+/// Whether a file name is that of the broker's jar, such as `kafka_2.13-3.9.2.jar`.
 fn is_kafka_jar(name: &str) -> bool {
     name.strip_prefix("kafka_2.").is_some_and(|rest| rest.ends_with(".jar"))
 }

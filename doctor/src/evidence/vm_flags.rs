@@ -17,22 +17,22 @@ pub struct Flag {
     pub value: String,
     /// Where the value comes from as `-all` says it, such as `default`, `command line` or `ergonomic`.
     pub origin: Option<String>,
-    /// Its line.
+    /// The line number in the evidence file.
     pub line: u64,
 }
 
 /// The flags of a JVM.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VmFlags {
-    /// By name.
+    /// The flags by name.
     pub flags: BTreeMap<String, Flag>,
-    /// The table of `-all`: it names every flag, so a missing one does not exist in this JVM. The plain form leaves out
-    /// what has its default value.
+    /// Whether this is the table of `-all`, which lists every flag, so a missing one does not exist in this JVM. The
+    /// plain form leaves out what has its default value.
     pub all: bool,
 }
 
 impl VmFlags {
-    /// A flag.
+    /// Looks up a flag by name.
     pub fn get(&self, name: &str) -> Option<&Flag> {
         self.flags.get(name)
     }
@@ -49,7 +49,6 @@ impl VmFlags {
     }
 }
 
-/// Takes lines of `VM.flags`.
 #[derive(Debug, Default)]
 pub(crate) struct VmFlagsParser {
     found: VmFlags,

@@ -8,9 +8,9 @@ use crate::pattern::{groups, pattern};
 /// The JVM's version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VmVersion {
-    /// Such as `OpenJDK 64-Bit Server VM version 17.0.15+6`.
+    /// The VM's description, such as `OpenJDK 64-Bit Server VM version 17.0.15+6`, and its line.
     pub vm: Option<(String, u64)>,
-    /// Such as `17.0.15`.
+    /// The Java version, such as `17.0.15`, and its line.
     pub java_version: Option<(String, u64)>,
 }
 
@@ -30,7 +30,6 @@ fn stated(text: &str) -> Option<&str> {
     groups(forms, text).map(|[version]| version)
 }
 
-/// Takes lines of `VM.version`.
 #[derive(Debug, Default)]
 pub(crate) struct VmVersionParser {
     found: VmVersion,

@@ -33,7 +33,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     findings
 }
 
-/// A name that is not the property's.
+/// The finding for a misspelt property name.
 fn misspelt(name: &str, value: &str, proof: &Proof) -> Finding {
     let (name, value) = (excerpt(name), intended_bytes(value));
     Finding {
@@ -52,12 +52,12 @@ fn misspelt(name: &str, value: &str, proof: &Proof) -> Finding {
     }
 }
 
-/// Settings that were meant to be this one and have no effect: its value is no plain number, or, where it is not set at
-/// all, names that are nearly its own.
+/// Attempts to set the property that have no effect: a value that is not a plain number or, if the property is not set,
+/// similar names.
 pub(crate) fn traps(facts: &Facts<'_>) -> Vec<(String, String, Proof)> {
     let mut candidates = facts.system_properties(|name| name == NAME || is_misspelt(name));
     let has_right = candidates.iter().any(|(name, _, _)| name == NAME);
-    // What Long.parseLong takes, and what the JDK then accepts.
+    // The JDK accepts a value that `Long.parseLong` parses and that is not negative.
     let is_in_force = |value: &str| value.parse::<i64>().is_ok_and(|number| number >= 0);
     candidates.retain(|(name, value, _)| if has_right { name == NAME && !is_in_force(value) } else { true });
     candidates

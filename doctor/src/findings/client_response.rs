@@ -15,7 +15,7 @@ const TLS_ALERT_BYTES: u64 = 0x1503_0300;
 pub(super) enum Response {
     /// Plaintext was sent to a TLS listener.
     WrongProtocol,
-    /// It was a real response.
+    /// The size was that of a real response.
     Fetched,
     /// The evidence does not decide.
     Either,

@@ -7,7 +7,7 @@ use super::{Finding, Proof, Remedy, Severity, Text, decode_size, exact, human, t
 use crate::evidence::{Gauge, MemoryKind, OutOfMemory};
 use crate::pattern::pattern;
 
-/// What to recommend after a failure under an unknown limit.
+/// The fetch size to recommend after a failure under an unknown limit.
 const SMALL_FETCH_BYTES: u64 = 4 << 20;
 const DEFAULT_FETCH_BYTES: u64 = 50 << 20;
 const DEFAULT_PARTITION_BYTES: u64 = 1 << 20;

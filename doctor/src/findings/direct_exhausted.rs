@@ -17,7 +17,7 @@ use crate::jvm_plan::{JvmPlan, JvmTerm};
 use crate::known_owners::Area;
 use crate::report::holders::percent;
 
-/// Network threads of a listener that do for most brokers: Kafka's default.
+/// Network threads per listener that suffice for most brokers; this is Kafka's default.
 const FEW_THREADS: u64 = 3;
 /// The threads that make large transfers in a large broker, and in a client's process.
 const MANY_BROKER_THREADS: u64 = 256;
@@ -43,7 +43,7 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     });
     let mut found = explain(model, telling, shortage, usage);
     if let Some(framework) = known_owner::by_trace(model, Area::Direct) {
-        // It overrides the JVM's flag.
+        // This framework's own limit overrides the JVM's flag.
         found.remedies.retain(|remedy| fixes::subject(remedy) != "-XX:MaxDirectMemorySize");
         let first = if response(model, telling) == Some(Response::WrongProtocol) {
             0
@@ -82,7 +82,7 @@ fn explain(
     if let Some(found) = below_one_fetch(model, failure) {
         return found.unconfirmed();
     }
-    // A dump of the full pool knows who fills it; one of another time does not.
+    // A dump of the full pool shows its holders; a dump from another time does not.
     let full = facts.dumps.iter().rev().find(|dump| {
         dump.account.limit_bytes.is_some_and(|limit| dump.account.direct.found.bytes >= limit / 2)
     });

@@ -1,4 +1,5 @@
-//! `-XX:+DisableExplicitGC`: dropped direct buffers are freed by the collector, and nobody asks it to run.
+//! `-XX:+DisableExplicitGC`: only a collection frees unreachable direct buffers, and this flag stops the JDK from
+//! requesting one.
 
 use super::{Facts, Finding, Remedy, Severity, text};
 use crate::evidence::MemoryKind;

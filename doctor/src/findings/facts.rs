@@ -1,5 +1,5 @@
-//! What the pieces of evidence say together: the JVM, its heap, the limit of direct memory and why it is that, the pool,
-//! the broker's settings. Each fact keeps the places that it was read from.
+//! Facts combined from all evidence: the JVM, its heap, the direct memory limit and its origin, the pool, and the broker's
+//! settings. Each fact keeps its sources.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,49 +20,49 @@ use super::{Proof, Text, exact, text};
 pub struct Dump<'e> {
     /// The file as it was given.
     pub path: &'e Path,
-    /// What was read.
+    /// The parsed dump.
     pub heap: &'e Heap,
-    /// What it adds up to.
+    /// The sums of the dump's native allocations.
     pub account: &'e Account,
 }
 
 impl Dump<'_> {
-    /// The dump as a place.
+    /// Cites the dump as evidence.
     pub(crate) fn proof(&self, says: impl Into<Text>) -> Proof {
         Proof { file: self.path.to_path_buf(), line: 0, says: says.into() }
     }
 }
 
-/// A fact and where it is written.
+/// A fact with its sources.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cited<T> {
-    /// What is known.
+    /// The value of the fact.
     pub value: T,
-    /// From where.
+    /// The places in the evidence that show the value.
     pub proofs: Vec<Proof>,
 }
 
-/// Why the limit of direct memory is what it is.
+/// The origin of the direct memory limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitReason {
-    /// `-XX:MaxDirectMemorySize` says so.
+    /// `-XX:MaxDirectMemorySize` sets the limit.
     Flag,
-    /// There is no flag, so it is as large as the heap may grow.
+    /// No flag is set, so the limit equals the maximum heap size.
     Heap,
-    /// Only a failure's message or a dump names it.
+    /// Only a failure's message or a dump gives the limit.
     Message,
 }
 
 /// Facts about one JVM and its broker.
 #[derive(Debug)]
 pub struct Facts<'e> {
-    /// All texts.
+    /// All text evidence.
     pub evidence: &'e Evidence,
     /// The dumps.
     pub dumps: Vec<Dump<'e>>,
     /// Major version of the JDK.
     pub java: Option<Cited<u32>>,
-    /// What the heap may grow to, in bytes.
+    /// The maximum heap size, in bytes.
     pub max_heap: Option<Cited<u64>>,
     /// The limit of direct memory in bytes.
     pub limit: Option<Cited<(u64, LimitReason)>>,
@@ -139,7 +139,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// A place in a file.
+    /// Cites a line of a file, with secrets redacted.
     pub fn proof(&self, file: usize, line: u64, says: impl Into<Text>) -> Proof {
         let Text { en, zh } = says.into();
         let says = Text { en: redact(&en).into_owned(), zh: redact(&zh).into_owned() };
@@ -159,7 +159,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// Failures for want of memory of a kind, with the file of each.
+    /// The out-of-memory failures of one kind, each with its file index.
     pub fn failures(&self, kind: MemoryKind) -> impl Iterator<Item = (usize, &'e OutOfMemory)> {
         let logs: &'e [Found<BrokerLog>] = &self.evidence.broker_logs;
         logs.iter().flat_map(move |log| {
@@ -168,7 +168,7 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// The place of a failure.
+    /// Cites a failure as evidence.
     pub fn failure_proof(&self, file: usize, failure: &OutOfMemory) -> Proof {
         let repeats = &failure.repeats;
         let says = match repeats.count {
@@ -230,7 +230,7 @@ impl<'e> Facts<'e> {
         Some(Cited { value, proofs })
     }
 
-    /// System properties whose names fit, from the JVM's table or its command line, once each.
+    /// The system properties whose names match `fits`, from the JVM's table or its command line, once each.
     pub fn system_properties(&self, fits: impl Fn(&str) -> bool) -> Vec<(String, String, Proof)> {
         let mut found: Vec<(String, String, Proof)> = Vec::new();
         let mut add = |file, name: &str, value: &str, line| {
@@ -324,7 +324,7 @@ impl<'e> Facts<'e> {
         number("MaxRAMPercentage").or_else(fraction).filter(|percent| !is_overridden && agrees(percent))
     }
 
-    /// A setting as a place.
+    /// Cites a setting as evidence.
     pub fn setting_proof(&self, settings: &Found<ServerProperties>, name: &str) -> Proof {
         let number = settings.value.number(name);
         let value = number.value;
@@ -354,7 +354,7 @@ impl<'e> Facts<'e> {
         rows.max_by_key(|(_, row, _)| row.instances)
     }
 
-    /// The JDK, if it is one whose temporary buffers are in no books of the direct pool and under no limit: 24 and later.
+    /// The JDK version if it is 24 or later, where temporary buffers count against neither the direct pool nor its limit.
     pub(super) fn java_that_counts_no_temporary(&self) -> Option<&Cited<u32>> {
         self.java.as_ref().filter(|java| java.value >= 24)
     }
@@ -379,8 +379,8 @@ impl<'e> Facts<'e> {
         })
     }
 
-    /// The memory that the process can have at most: the smallest limit of its control groups, or what the JVM sees, or
-    /// the machine's.
+    /// The memory that the process can have at most: the smallest limit of its cgroups, or what the JVM sees, or the
+    /// machine's.
     pub fn memory_at_most(&self) -> Option<Cited<u64>> {
         let group = self.kernel(text!("cgroup memory limit", "控制组（cgroup）的上限"), |kernel| {
             kernel.group_limit
@@ -480,7 +480,7 @@ impl<'e> Facts<'e> {
                     Some((bytes, self.proof(found.file, line, format!("-XX:MaxDirectMemorySize={text}"))))
                 })
             });
-        // The last failure is the nearest to the present start of the JVM.
+        // The last failure is the most likely to be from the JVM's current run.
         let failures = self.failures(MemoryKind::Direct).filter(|(_, failure)| failure.limit.is_some());
         let message = failures
             .max_by_key(|(_, failure)| failure.repeats.latest_ms)
@@ -502,7 +502,7 @@ impl<'e> Facts<'e> {
             (Some((bytes, flag)), Some((limit, message))) if bytes == limit => {
                 Some(Cited { value: (limit, LimitReason::Flag), proofs: vec![flag, message] })
             }
-            // What the JVM itself said when it failed outranks flags of perhaps another start.
+            // The limit in a failure's message outranks flags, which may be from another run.
             (_, Some((limit, message))) => match &self.max_heap {
                 Some(heap) if heap.value == limit => {
                     let proofs = heap.proofs.iter().cloned().chain([message]).collect();
@@ -572,7 +572,7 @@ mod tests {
         assert_eq!(limit(&[heap, &message(1024)]), Some((1024, LimitReason::Heap)));
         assert_eq!(limit(&[both, &message(77)]), Some((77, LimitReason::Message)));
         assert_eq!(limit(&["jvm_buffer_pool_used_bytes{pool=\"direct\"} 1\n"]), None);
-        // Of two starts the later one counts, in whatever order their logs come.
+        // Of two runs the later one counts, whatever the order of their logs.
         let dated =
             |day: u32, limit: u64| format!("[2026-11-{day:02} 10:00:00,000] ERROR x (y)\n{}", message(limit));
         assert_eq!(limit(&[&dated(30, 88), &dated(29, 77)]), Some((88, LimitReason::Message)));

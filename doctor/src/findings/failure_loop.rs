@@ -4,7 +4,7 @@
 use super::{Facts, Finding, Remedy, Severity, Text, text};
 use crate::evidence::{MemoryKind, OutOfMemory, Repeats, ThreadRole};
 
-/// Failures in one run that make a loop.
+/// Number of consecutive failures that count as a loop.
 const LOOP: u64 = 5;
 
 fn said(what: &str, repeats: &Repeats) -> Text {
@@ -97,7 +97,7 @@ mod tests {
     fn single_failures_are_no_loop() {
         assert!(one("failure-loop", &[&log(6, 30)]).is_none());
         assert!(one("failure-loop", &[&log(2, 1)]).is_none());
-        // Another error, as often, is another matter.
+        // A different error at the same rate is not this loop.
         let heap = log(6, 1).replace(
             "Cannot reserve 9 bytes of direct buffer memory (allocated: 1, limit: 2)",
             "Java heap space",

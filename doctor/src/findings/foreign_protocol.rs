@@ -1,4 +1,4 @@
-//! Somebody speaks another protocol to a Kafka port: the first four bytes of a TLS hello or an HTTP request, read as a
+//! A peer speaks another protocol to a Kafka port: the first four bytes of a TLS hello or an HTTP request, read as a
 //! request's size.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Facts, Finding, Proof, Remedy, Severity, Text, exact, text};
 use crate::evidence::MemoryKind;
 
-/// Peers that are written out.
+/// Most peers that are listed.
 const PEERS: usize = 8;
 
-/// What a size means when its four bytes are the start of another protocol.
+/// The protocol whose first four bytes read as this size, if any.
 pub fn decode_size(size: u64) -> Option<Text> {
     let bytes = u32::try_from(size).ok()?.to_be_bytes();
     Some(match &bytes {

@@ -1,4 +1,4 @@
-//! Direct memory that nobody uses any more and that no collection has given back.
+//! Direct memory of unreachable buffers that no garbage collection has freed yet.
 
 use super::{Facts, Finding, Remedy, Severity, exact, human, text};
 use crate::account::Class;

@@ -1,14 +1,14 @@
-//! What a report says first: what failed, why, and the cure, each in a sentence of the findings.
+//! The headline of a report: what failed, why, and the fix, each as a sentence from the findings.
 //!
-//! What failed is what somebody was woken up for; the finding that explains it stands behind it in the list and gives the
-//! reason and the remedy.
+//! The failure is the symptom that the operator saw. The finding that explains it comes later in the list, and supplies
+//! the cause and the fix.
 
 use serde_json::{Value, json};
 
 use super::explanation::is_unconfirmed;
 use super::{Finding, Language, Remedy, Severity, Text, text};
 
-/// Failures, the one that others follow from first.
+/// Failure rules, ordered so that a cause precedes its consequences.
 const FAILURES: [&str; 12] = [
     "heap-not-reserved",
     "direct-memory-exhausted",
@@ -24,7 +24,7 @@ const FAILURES: [&str; 12] = [
     "unknown-out-of-memory",
 ];
 
-/// What explains a failure, by the failure.
+/// The rules that can explain a failure.
 fn causes(failure: &str) -> &'static [&'static str] {
     match failure {
         "direct-memory-exhausted" | "failure-loop" | "waiting-for-direct-memory" => {
@@ -37,7 +37,7 @@ fn causes(failure: &str) -> &'static [&'static str] {
     }
 }
 
-/// Where a finding stands among those of its severity: failures first, the one that others follow from before these.
+/// A finding's rank within its severity: failures first, and among them causes before consequences.
 pub(super) fn rank(finding: &Finding) -> usize {
     let place = FAILURES.iter().position(|id| *id == finding.id);
     place.filter(|_| finding.severity == Severity::Critical).unwrap_or(FAILURES.len())
@@ -46,18 +46,18 @@ pub(super) fn rank(finding: &Finding) -> usize {
 /// The first lines of a report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Headline {
-    /// How grave it is; none if there is no finding at all.
+    /// The severity of the first finding; `None` if there are no findings.
     pub severity: Option<Severity>,
-    /// What failed, or the gravest finding where nothing did.
+    /// What failed, or the most severe finding if nothing did.
     pub what: Text,
-    /// Why, where something is graver than a note.
+    /// The cause, if a finding is more severe than a note.
     pub why: Option<Text>,
-    /// What helps best.
+    /// The best fix.
     pub cure: Option<Remedy>,
 }
 
 impl Headline {
-    /// Makes it of findings in the order of [`super::diagnose`].
+    /// Builds the headline from findings in the order of [`super::diagnose`].
     pub fn of(findings: &[Finding]) -> Self {
         let plain = |severity, what| Self { severity, what, why: None, cure: None };
         let Some(first) = findings.first() else {
@@ -88,7 +88,8 @@ impl Headline {
             .filter(|first| first.severity == Severity::Critical || first.id == "direct-pool-level")?;
         let mut related = findings.iter().filter(|finding| causes(first.id).contains(&finding.id));
         let mut urgent = related.clone().filter(|finding| finding.severity != Severity::Note);
-        // A size of another protocol that was reserved is the reason of all that follows; a refused one is none.
+        // Reserving a size that was really another protocol's bytes causes all that follows; a rejected size causes
+        // nothing.
         let foreign = urgent
             .clone()
             .find(|finding| finding.id == "foreign-protocol" && finding.severity == Severity::Critical);
@@ -105,7 +106,7 @@ impl Headline {
             .or_else(|| urgent.find(|finding| !is_cached && finding.id == "explicit-gc-disabled"))
     }
 
-    /// As JSON; `null` for what there is not.
+    /// The headline as JSON, with `null` for absent parts.
     pub fn to_json(&self, language: Language) -> Value {
         json!({
             "severity": self.severity.map(Severity::name),

@@ -8,7 +8,7 @@ use crate::graph::{HeapUse, Holder, Holders, short_step};
 use crate::known_holders::KnownHolder;
 use crate::report::holders::{describe, percent, sources};
 
-/// A holder with less than one part in so many of the live objects explains nothing.
+/// A holder explains nothing if it has less than the live bytes divided by this.
 const LEAST_SHARE: u64 = 10;
 const MIB: u64 = 1 << 20;
 
@@ -26,7 +26,7 @@ impl<'a> Measured<'a> {
         Some(Self { heap, holders, max_bytes: model.sizes.heap.or(holders.max_heap_bytes) })
     }
 
-    /// Whether the live objects take so many percent of the heap; `None` if its size is unknown.
+    /// Whether the live objects take at least `percent` percent of the heap; `None` if its size is unknown.
     fn fills(&self, percent: u64) -> Option<bool> {
         self.max_bytes.map(|max| self.holders.live_bytes >= max / 100 * percent)
     }
@@ -37,7 +37,7 @@ impl<'a> Measured<'a> {
 
     fn explain(&self, model: &Model<'_>) -> Explanation {
         let Holders { largest, live_bytes, .. } = self.holders;
-        // What is missing from a dump can hold more than what is there, and can be the only way to it.
+        // The missing part of a dump can hold more than the rest, and can contain the only path to it.
         let least =
             if self.heap.is_complete { live_bytes / LEAST_SHARE } else { self.heap.size_bytes / LEAST_SHARE };
         let Some(first) = largest.first().filter(|first| first.bytes >= least) else {
@@ -83,7 +83,7 @@ impl<'a> Measured<'a> {
         found
     }
 
-    /// A text of the table with its values.
+    /// Fills in the placeholders of a text from the table of known holders.
     fn fill(&self, model: &Model<'_>, holder: &Holder, words: [&str; 2]) -> Text {
         let heap = self.max_bytes.unwrap_or(self.holders.live_bytes);
         let part = |parts: u64| (heap / parts / MIB).max(1) * MIB;

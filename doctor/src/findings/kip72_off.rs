@@ -36,7 +36,7 @@ pub(super) fn find(facts: &Facts<'_>, heap_failed: bool) -> Vec<Finding> {
     let request = u64::try_from(request).unwrap_or(0);
     let queue = u64::try_from(number("queued.max.requests", 500)).unwrap_or(0);
     let (worst, request_text) = (exact(queue.saturating_mul(request)), exact(request));
-    // What the pool would hand out at most, with the least that Kafka accepts.
+    // The most that the pool would allocate under the smallest limit that Kafka accepts.
     let bounded = exact(request.saturating_mul(2).saturating_sub(1));
     evidence.extend(
         facts

@@ -10,7 +10,7 @@ use crate::pattern::pattern;
 
 /// A population that retains less is worth no warning before anything fails.
 const WARNING_BYTES: u64 = 256 << 20;
-/// A native owner is allowed at least one part in so many of the container.
+/// A native owner is allowed at least the container's size divided by this.
 const MIN_ROOM_SHARE: u64 = 32;
 /// The number of buffers that an owner is assumed to hold if the evidence gives no higher one.
 const ASSUMED_BUFFERS: u64 = 16;
@@ -189,7 +189,7 @@ pub(super) fn byte_arrays(model: &Model<'_>) -> Option<ClassRow> {
     model.facts.evidence.class_histograms.last()?.value.classes.get("[B").copied()
 }
 
-/// What each of so many records can hold: its own objects, and its part of the byte arrays.
+/// The bytes that each of `count` records can hold: its own objects and its share of the byte arrays.
 fn record_bytes(model: &Model<'_>, count: u64) -> Option<u64> {
     let arrays = byte_arrays(model)?;
     // A record has a few arrays at most, and any JVM has tens of thousands of small ones for its strings.

@@ -1,4 +1,4 @@
-//! Which limit of direct memory holds, and why.
+//! Reports the direct memory limit in force and its origin.
 
 use super::{Facts, Finding, LimitReason, Severity, exact, human, text};
 

@@ -1,4 +1,4 @@
-//! The memory for classes is full: its own flag bounds it, and neither heap nor direct memory has to do with it.
+//! Metaspace is full. It has its own limit, independent of the heap and of direct memory.
 
 use super::explanation::Explanation;
 use super::known_owner;

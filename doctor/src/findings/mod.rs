@@ -73,9 +73,9 @@ pub use crate::language::{Language, Text};
 pub enum Severity {
     /// Something has failed, or is about to.
     Critical,
-    /// Something will fail when the load is right.
+    /// Something will fail under enough load.
     Warning,
-    /// Worth knowing.
+    /// Information that needs no immediate action.
     Note,
 }
 
@@ -89,7 +89,7 @@ impl Severity {
         }
     }
 
-    /// Several of it, in a report.
+    /// The severity's label for `count` findings, in the plural where needed.
     pub(crate) fn counted(self, count: usize) -> Text {
         match self {
             Self::Warning if count != 1 => text!("warnings", "警告"),
@@ -98,7 +98,7 @@ impl Severity {
         }
     }
 
-    /// The same in a report.
+    /// The severity's label in a report.
     pub fn label(self) -> Text {
         match self {
             Self::Critical => text!("critical", "严重"),
@@ -115,7 +115,7 @@ pub struct Proof {
     pub file: PathBuf,
     /// The line, from 1; 0 for the file as a whole.
     pub line: u64,
-    /// What stands there: in the words of the evidence, or a sum of them.
+    /// A quotation or summary of the evidence at that place.
     pub says: Text,
 }
 
@@ -124,16 +124,16 @@ pub(crate) fn proof_json(proof: &Proof, language: Language) -> Value {
     json!({ "file": proof.file.to_string_lossy(), "line": proof.line, "says": proof.says.get(language) })
 }
 
-/// Something that helps.
+/// A recommended fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remedy {
     /// What to do.
     pub action: Text,
     /// Bytes that it frees at most, where that can be computed.
     pub frees_bytes: Option<u64>,
-    /// Whether it takes a restart of the broker.
+    /// Whether the fix needs a restart of the broker.
     pub needs_restart: bool,
-    /// What it does not do, or what to watch out for.
+    /// The fix's limitations or risks.
     pub caution: Option<Text>,
 }
 
@@ -163,20 +163,20 @@ impl Remedy {
     }
 }
 
-/// What the evidence means.
+/// A problem or observation that a rule derived from the evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// Stable name of the rule, for scripts.
     pub id: &'static str,
-    /// How much it matters.
+    /// How serious the finding is.
     pub severity: Severity,
-    /// One line.
+    /// A one-line summary.
     pub title: Text,
-    /// Why it is so.
+    /// The explanation of the cause.
     pub cause: Text,
-    /// Where it is written.
+    /// The places in the evidence that support the finding.
     pub evidence: Vec<Proof>,
-    /// What helps, the best first.
+    /// The recommended fixes, best first.
     pub remedies: Vec<Remedy>,
 }
 
@@ -204,13 +204,13 @@ impl Finding {
 /// The cap on cached buffers that is advised: small enough to free nearly all, large enough to keep the buffers of ordinary
 /// requests.
 const CAP_BYTES: u64 = 1 << 20;
-/// A size of requests and fetches that is still generous.
+/// The recommended size limit for requests and fetches, which is still generous.
 const TRANSFER_BYTES: u64 = 16 << 20;
 
 /// Findings that say what the heap could hold, not what it does.
 const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
 
-/// A rule: the facts in, what it finds out.
+/// A rule derives findings from the facts.
 type Rule = fn(&Facts<'_>) -> Vec<Finding>;
 
 const RULES: [Rule; 20] = [
@@ -236,8 +236,8 @@ const RULES: [Rule; 20] = [
     limit_in_force::find,
 ];
 
-/// Applies every rule to the texts and to the dumps among them; the gravest findings first, among equals what failed, then
-/// what frees the most. [`crate::diagnosis::Diagnosis`] also covers client settings and errors of unknown kind.
+/// Applies every rule to the texts and to the dumps among them. Findings are sorted by severity, then failures first, then
+/// by the bytes that a fix frees. [`crate::diagnosis::Diagnosis`] also covers client settings and errors of unknown kind.
 pub fn diagnose(evidence: &Evidence, dumps: &[Dump<'_>]) -> Vec<Finding> {
     apply_rules(&Model::of(&Facts::of(evidence, dumps), &Details::default()))
 }

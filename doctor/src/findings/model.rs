@@ -41,12 +41,12 @@ impl Sizes {
         Some(self.heap?.saturating_add(self.direct.unwrap_or(0)).saturating_add(self.non_heap()))
     }
 
-    /// Whether the container holds that with a margin; `None` if a figure is missing.
+    /// Whether the container holds the JVM's limits with a margin; `None` if a figure is missing.
     pub(super) fn fits(self) -> Option<bool> {
         Some(self.claimed()? <= usable(self.container?))
     }
 
-    /// The smallest container in which it fits.
+    /// The smallest container that holds the JVM's limits with a margin.
     pub(super) fn container_needed(self) -> Option<u64> {
         (self.claimed()? / 9).saturating_mul(10).checked_add(MIB)?.checked_next_multiple_of(64 * MIB)
     }

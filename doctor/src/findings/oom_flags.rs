@@ -1,4 +1,4 @@
-//! Flags that should dump or end the JVM when memory runs out, and do not when it is direct memory.
+//! Flags that should dump the heap or exit the JVM when memory runs out, but do not fire for direct memory.
 
 use super::{Facts, Finding, Remedy, Severity, text};
 use crate::evidence::MemoryKind;

@@ -15,7 +15,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     }
     let mut evidence = limit.proofs.clone();
     let breaking: Vec<_> = plan.terms.iter().take(plan.breaking().len().max(1)).collect();
-    // The settings of the terms that break it, each once.
+    // The settings of the terms that exceed the limit, each once.
     let mut names: Vec<&str> = Vec::new();
     for text in breaking.iter().flat_map(|term| [&term.threads_from, &term.size_from]) {
         if let Some((name, _)) = text.en.split_once('=').filter(|(name, _)| !names.contains(name)) {

@@ -1,9 +1,9 @@
-//! Kafka's request memory (KIP-72) runs dry: clients wait until others have finished.
+//! Kafka's request memory pool (KIP-72) is depleted, so clients wait until other requests finish.
 
 use super::{Facts, Finding, Remedy, Severity, text};
 use crate::evidence::Metric;
 
-/// Below this share of the time a dry pool is a moment of load.
+/// Depletion for less than this share of the time is only a load spike.
 const OFTEN: f64 = 0.01;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
@@ -96,7 +96,7 @@ mod tests {
         assert!(one("request-pool-depleted", &[labelled]).unwrap().cause.en.contains("have not arrived"));
         let negative = "kafka_network_socketserver_memorypoolavailable -5\n";
         assert_eq!(one("request-pool-depleted", &[negative]).unwrap().severity, Severity::Warning);
-        // One dry moment of a broker that is well again.
+        // A brief depletion on a broker that has recovered.
         let moment = "kafka_server_socket_server_metrics_memorypoolavgdepletedpercent 0.0003\n";
         assert_eq!(one("request-pool-depleted", &[moment]).unwrap().severity, Severity::Note);
     }

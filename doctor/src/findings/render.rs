@@ -1,4 +1,4 @@
-//! Evidence and findings as text that fits a terminal. What comes from evidence cannot command it.
+//! Renders evidence and findings for a terminal. Text from the evidence cannot inject control sequences.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::report::{Layout, plain, text_columns, wrap};
 
 /// Width of the column with labels.
 const LABEL: usize = 12;
-/// Proofs that are written out; more are counted.
+/// Most evidence lines that are listed; the rest are counted.
 const PROOFS: usize = 8;
 
 impl Severity {
@@ -24,7 +24,7 @@ impl Severity {
     }
 }
 
-/// What each file was taken for, and what in it could not be read.
+/// Lists each file's recognized kinds and the parts that could not be read.
 pub fn evidence_text(evidence: &Evidence, layout: Layout) -> String {
     let mut out = String::new();
     for file in &evidence.files {
@@ -48,7 +48,7 @@ pub fn evidence_text(evidence: &Evidence, layout: Layout) -> String {
     out
 }
 
-/// The findings, the gravest first.
+/// Renders the findings, the most severe first.
 pub fn findings_text(findings: &[Finding], layout: Layout) -> String {
     let mut out = findings_after_summary(findings, None, &[], layout);
     if findings.is_empty() {
@@ -115,13 +115,13 @@ pub(crate) fn proofs(out: &mut String, layout: Layout, all: &[Proof], most: usiz
     }
 }
 
-/// What failed, why, and the cure: the first lines of a report.
+/// What failed, why, and the fix: the first lines of a report.
 pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     let mut out = String::new();
     let (label, colour) = match headline.severity {
         Some(Severity::Note) => (text!("fine", "正常"), "1;32"),
         Some(severity) => (severity.label(), severity.colour()),
-        // Which is not health: there may have been nothing to judge.
+        // No finding does not prove health: there may have been nothing to judge.
         None => (text!("unknown", "未知"), "1"),
     };
     labelled_in(&mut out, layout, &layout.say(&label), &layout.say(&headline.what), Some(colour));
@@ -154,7 +154,7 @@ fn remedy_text(remedy: &Remedy) -> Text {
     }
 }
 
-/// A place and what stands there.
+/// Renders a file, line and quotation.
 fn proof_text(proof: &Proof, language: Language) -> String {
     let file = plain(&proof.file.display().to_string());
     let place = if proof.line > 0 { format!("{file}:{}", proof.line) } else { file };

@@ -7,7 +7,7 @@ use super::{Finding, Remedy, Severity, exact, human, text};
 use crate::evidence::Metric;
 use crate::known_owners::Area;
 
-/// Below this share and size the gap is measuring at different moments.
+/// A smaller gap can result from measuring at different moments.
 const LEAST_BYTES: u64 = 256 << 20;
 
 /// The owner of native memory outside the JVM's limits, if the evidence names one.

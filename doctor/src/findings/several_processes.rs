@@ -1,4 +1,4 @@
-//! The evidence is of more than one JVM: then figures that are put side by side may not belong together.
+//! The evidence comes from more than one JVM, so figures that are compared may not belong together.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The threads' temporary buffers are what fills direct memory: who has how much, what gives the sizes, what each cure frees.
+//! The threads' temporary buffers fill direct memory: which threads hold how much, what determines the sizes, and what each
+//! fix frees.
 
 use super::{
     CAP_BYTES, Dump, Facts, Finding, Proof, Remedy, Severity, TRANSFER_BYTES, Text, decode_size, exact,
@@ -8,21 +9,21 @@ use crate::account::{Account, Class};
 use crate::evidence::ThreadRole;
 use crate::heap::{Books, Heap, Held};
 
-/// Groups that are written out.
+/// Most thread groups that are listed.
 const GROUPS: usize = 8;
-/// A network thread sees the request's header before the batch that the handler writes: that much larger.
+/// The bytes by which a request that a network thread reads exceeds the batch that the handler writes, because of its header.
 const HEADER_BYTES: std::ops::RangeInclusive<u64> = 32..=512;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     facts.dumps.iter().filter_map(|dump| finding(facts, dump)).collect()
 }
 
-/// What threads keep, and what they use in calls that are under way, which they keep afterwards.
+/// Bytes that threads cache, plus those of I/O calls in progress, which are cached afterwards.
 pub(super) fn kept_or_used(account: &Account) -> u64 {
     account.sum(Class::Cached).bytes.saturating_add(account.sum(Class::InFlight).bytes)
 }
 
-/// What a cap on kept buffers would give back.
+/// Bytes that a cap on cached buffers would free.
 pub(super) fn above(heap: &Heap, cap: u64) -> u64 {
     heap.allocations
         .iter()
@@ -55,7 +56,7 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     let percent = u128::from(cached.bytes) * 100 / u128::from(whole_bytes.max(1));
     let (bytes, size, count) = (exact(cached.bytes), human(cached.bytes), exact(cached.count));
     let mut evidence: Vec<Proof> = Vec::new();
-    // Groups that matter; the first one always does.
+    // Only significant groups are listed, always including the first.
     let least = dump.account.groups.first().map_or(0, |group| group.spread.sum / 100).max(1);
     for group in dump.account.groups.iter().filter(|group| group.spread.sum >= least).take(GROUPS) {
         let says = {
@@ -191,7 +192,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
     if above > 0 {
         remedies.push(super::fixes::cap_thread_cache().frees(Some(above)));
     }
-    // What the buffers of some roles exceed a smaller transfer by.
+    // Bytes by which the buffers of these roles exceed a smaller transfer size.
     let beyond = |roles: &[ThreadRole]| -> u64 {
         let of_role = |thread: usize| {
             let name = heap.threads.get(thread).and_then(|thread| thread.name.as_deref());
@@ -243,7 +244,7 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
             ThreadRole::Raft | ThreadRole::Other => continue,
         };
         let (name, threads) = (group.label(), group.threads);
-        // Which threads end is not ours to choose, so the share of the mean is what can be promised.
+        // The operator cannot choose which threads end, so the saving is estimated from the mean.
         let half = group.spread.sum / 2;
         // The other pools are resized while the broker runs; that of readers only in later releases.
         let is_fixed = group.role == ThreadRole::RemoteLogReader;

@@ -1,9 +1,9 @@
-//! From JDK 24 on temporary buffers are outside the direct pool's books and outside its limit: only native memory
-//! tracking sees them.
+//! From JDK 24 on, temporary buffers count against neither the direct pool nor its limit. Only Native Memory Tracking
+//! shows them.
 
 use super::{CAP_BYTES, Cited, Facts, Finding, Remedy, Severity, exact, human, text};
 
-/// Less is noise: other native memory is in the category too.
+/// A smaller amount is noise, because the category includes other native memory too.
 const LEAST_BYTES: u64 = 32 << 20;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {

@@ -1,9 +1,9 @@
-//! Threads that wait for room in direct memory at the moment of a thread dump: the exhaustion as it happens.
+//! Threads that are waiting to reserve direct memory in a thread dump, which shows exhaustion in progress.
 
 use super::{Facts, Finding, Severity, fixes, text};
 use crate::evidence::NativeUse;
 
-/// Threads that are written out.
+/// Most threads that are listed.
 const THREADS: usize = 8;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {

@@ -10,9 +10,9 @@ use crate::hprof::{ClassDump, FieldType, Place, Reading, Root, Visitor, number};
 
 const MAX_CLASSES: usize = 1 << 17;
 const MAX_LABELS: usize = 1 << 19;
-/// Beyond so many frames, a local variable is reported without its method.
+/// Most stack frames that are kept. Beyond this, a local variable is reported without its method.
 const MAX_FRAMES: usize = 1 << 17;
-/// So many arrays must have space for 8-byte references to show that they are not compressed.
+/// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
 /// The longest array whose place is kept, because it may be the text of a name.
 const MAX_TEXT_ELEMENTS: u32 = 512;
@@ -62,10 +62,10 @@ pub(super) struct Label {
 pub(super) struct Class {
     pub(super) symbol: u64,
     pub(super) super_id: u64,
-    /// Its own instance fields, as labels.
+    /// The class's own instance fields, as a range of labels.
     pub(super) fields: Range<u32>,
     pub(super) instances: u64,
-    /// The field bytes of all its instances in the dump.
+    /// The field bytes of all of the class's instances in the dump.
     pub(super) dumped_bytes: u64,
     pub(super) is_array: bool,
 }
@@ -89,7 +89,7 @@ pub(super) struct Census {
     pub(super) is_over_limit: bool,
     /// The limit of direct memory. Unlike `java.nio.Bits`, its class is loaded in every JVM.
     pub(super) direct_limit_bytes: Option<u64>,
-    /// The names of that class and of its field.
+    /// The symbols of the class and the field that hold the direct memory limit.
     direct_limit_symbols: (u64, u64),
     class_by_serial: IdMap,
     methods: HashMap<(u32, u64), u32>,

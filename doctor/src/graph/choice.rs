@@ -10,12 +10,12 @@ use super::groups::Groups;
 use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 
 const MAX_HOLDERS: usize = 12;
-/// A holder has at least one part in so many of the heap.
+/// A holder has at least the heap's bytes divided by this.
 const LEAST_SHARE: u64 = 100;
-/// Bytes accumulate in a field whose largest value is so many times its largest part.
+/// Bytes accumulate in a field if its largest value is at least this many times its largest part.
 const ACCUMULATION: u64 = 8;
-/// An application's field is not part of a known holder if one value has one part in so many of the heap. A callback leads
-/// from Kafka's structures to anything.
+/// An application's field is not part of a known holder if one value holds the heap's bytes divided by this. A callback
+/// leads from Kafka's structures to anything.
 const APPLICATION_SHARE: u64 = 20;
 
 /// What makes groups on different paths one holder.
@@ -101,9 +101,9 @@ fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Optio
 struct Search<'a> {
     groups: &'a Groups,
     keys: &'a [Option<Key>],
-    /// Those bytes, in and below each group.
+    /// The bytes that no known holder has, in and below each group.
     rest: &'a [u64],
-    /// The children that have enough of them.
+    /// Each group's children that have enough of those bytes.
     children: HashMap<u32, Vec<u32>>,
 }
 

@@ -13,7 +13,7 @@ use crate::report::plain;
 
 const MAX_NAME_BYTES: usize = 256;
 const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
-/// Fields of all classes that have instances, with inherited ones.
+/// Most fields over all classes that have instances, including inherited fields.
 const MAX_LAYOUT_FIELDS: usize = 1 << 20;
 /// Superclasses that are followed; more would be a cycle.
 const MAX_SUPERCLASSES: usize = 64;
@@ -48,9 +48,9 @@ pub(super) struct Layout {
     /// The size of an instance in the JVM.
     pub(super) bytes: u32,
     pub(super) is_array: bool,
-    /// Its fields are not shown in paths.
+    /// Whether paths omit the class's fields.
     pub(super) is_transparent: bool,
-    /// It only holds other objects, so it is not counted as an entry.
+    /// Whether the class only holds other objects, and so is not counted as an entry.
     pub(super) is_container: bool,
 }
 

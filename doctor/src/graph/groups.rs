@@ -9,9 +9,9 @@ use crate::heap::ids::IdMap;
 /// Beyond these limits, an object stays in the group of its parent.
 const MAX_GROUPS: usize = 1 << 17;
 const MAX_DEPTH: usize = 48;
-/// Once half of the groups are used, a new one needs a parent object that holds one part in so many of the heap.
+/// Once half of the groups are used, a new one needs a parent object that holds at least the heap's bytes divided by this.
 const SCARCE_SHARE: u64 = 10_000;
-/// The group of all static fields that hold less than that. It has no children.
+/// The group of all static fields that hold less than that share of the heap. It has no children.
 const SMALL: u32 = 1;
 
 /// Group 0 is the whole heap. A group comes after its parent.
@@ -19,9 +19,9 @@ const SMALL: u32 = 1;
 pub(super) struct Group {
     pub(super) parent: u32,
     pub(super) label: u32,
-    /// Its own objects, without those of its children.
+    /// Bytes of the group's own objects, without those of its children.
     pub(super) own_bytes: u64,
-    /// With its children.
+    /// Bytes of the group, including its children.
     pub(super) bytes: u64,
     /// The most bytes below one reference of its field, and the object that this refers to.
     pub(super) largest: (u64, u32),

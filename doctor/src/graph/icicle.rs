@@ -8,7 +8,7 @@ use super::groups::Groups;
 use super::short_step;
 
 const MAX_ROWS: usize = 6;
-/// A box has at least one part in so many of the heap.
+/// A box has at least the heap's bytes divided by this.
 const LEAST_SHARE: u64 = 50;
 
 #[derive(Debug, Clone)]
@@ -16,14 +16,14 @@ pub(crate) struct Icicle {
     pub(crate) row: usize,
     pub(crate) offset_bytes: u64,
     pub(crate) bytes: u64,
-    /// Several steps if all but the last only pass their bytes on.
+    /// The box's path steps: several if all but the last only pass their bytes on.
     pub(crate) steps: Vec<String>,
-    /// The rank of the holder that it belongs to.
+    /// The rank of the holder that the box belongs to.
     pub(crate) holder: Option<u8>,
 }
 
 impl Icicle {
-    /// Its last step, with an ellipsis for the others.
+    /// The box's last step, with an ellipsis for the others.
     pub(crate) fn label(&self) -> String {
         let last = self.steps.last().map_or(String::new(), |step| short_step(step));
         if self.steps.len() > 1 { format!("… {last}") } else { last }

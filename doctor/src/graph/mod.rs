@@ -42,9 +42,9 @@ use tree::Tree;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scope {
-    /// All except those of a direct memory failure, which the graph does not help with.
+    /// All dumps except those of a direct memory failure, which the graph does not help with.
     Relevant,
-    /// All.
+    /// Every dump, whatever failed.
     All,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Holders {
     pub(crate) failed_in: Option<String>,
     /// The thread failed while it defined a class.
     pub(crate) is_loading_class: bool,
-    /// The largest first. No byte counts for two of them.
+    /// The holders, largest first. No byte counts for two of them.
     pub(crate) largest: Vec<Holder>,
     pub(crate) icicles: Vec<Icicle>,
     /// Bytes by [`Holder::key`], also of fields that are too small to be holders.
@@ -83,29 +83,29 @@ pub(crate) struct Holders {
 #[derive(Debug, Clone)]
 pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
-    /// `package.Class.field`.
+    /// The holding field, as `package.Class.field`.
     pub(crate) field: String,
     /// If the field is the JDK's, the application's field that refers to its object.
     pub(crate) application_field: Option<String>,
-    /// From a GC root to the field. If there are several, the one with the most bytes.
+    /// The path from a GC root to the field. If there are several, the one with the most bytes.
     pub(crate) path: Vec<String>,
-    /// The bytes that are reached through it.
+    /// The bytes that are reached through the field.
     pub(crate) bytes: u64,
     /// The part that no other field keeps alive.
     pub(crate) retained_bytes: u64,
-    /// The class and the number of its entries.
+    /// The class and the number of the holder's entries.
     pub(crate) entries: Option<(String, u64)>,
     pub(crate) sources: Option<Sources>,
 }
 
 impl Holder {
-    /// What identifies it in another dump.
+    /// The key that identifies the holder in another dump.
     pub(crate) fn key(&self) -> &str {
         self.known.map_or(&self.field, |known| known.id)
     }
 }
 
-/// Who is behind the largest entries of a holder.
+/// The clients, addresses, topics or groups that a holder's largest entries belong to.
 #[derive(Debug, Clone)]
 pub(crate) struct Sources {
     pub(crate) kind: SourceKind,

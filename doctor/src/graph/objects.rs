@@ -56,7 +56,7 @@ impl Lengths {
 pub(super) struct Graph<'a> {
     pub(super) classes: &'a Classes,
     class: &'a [u32],
-    /// In units of 8 bytes.
+    /// Each object's size, in units of 8 bytes.
     size: &'a [u32],
     /// Where an object's words begin.
     start: &'a [u32],
@@ -280,7 +280,7 @@ struct Linker<'a, 'i> {
 }
 
 impl Linker<'_, '_> {
-    /// Records an object that needs so many words; false if it is left out.
+    /// Records an object that needs `words` words; false if it is left out.
     #[inline]
     fn begin(&mut self, id: u64, class: u32, bytes: u64, words: usize) -> bool {
         let is_next = id != 0 && self.index.addresses.get(self.last + 1) == Some(&id);

@@ -21,7 +21,7 @@ pub(super) struct Tree<'a> {
     pub(super) live_bytes: u64,
     /// The objects of `order` whose transparent references have been followed.
     unpacked: usize,
-    /// Those whose fields have been followed too.
+    /// The objects of `order` whose fields have been followed too.
     followed: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Puts together what the passes found: names, holders, one allocation for each piece of memory.
+//! Assembles the results of the passes: names, holders, and one allocation for each piece of memory.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -23,7 +23,7 @@ pub(super) struct Found {
     pub(super) sought: Vec<Sought>,
     pub(super) graph: Graph,
     pub(super) texts: Texts,
-    /// Objects that hold maps: index of the class, fields.
+    /// The objects that hold file mappings, by id: class index and field bytes.
     pub(super) holders: HashMap<u64, (usize, Box<[u8]>)>,
     pub(super) passes: usize,
     pub(super) bytes_read: u64,
@@ -69,7 +69,7 @@ impl Found {
         })
     }
 
-    /// Names of the threads. A redacted one, empty or all zeros, is none.
+    /// The threads' names; `None` for a redacted name, which is empty or all zeros.
     fn names(&self) -> Vec<Option<String>> {
         let name = |id: u64| match self.texts.text(&self.first.classes, id) {
             TextLookup::Known(text) => Some(text).filter(|text| text.chars().any(|c| c != '\u{fffd}')),
@@ -119,7 +119,7 @@ impl Found {
         self.first.thread_roots.iter().all(|(id, _, _)| others.contains(id))
     }
 
-    /// The way down to a buffer that was sought.
+    /// The reference path to a buffer whose holder was searched for.
     fn way(&self, reached: &Reached<'_>, sought: &Sought) -> Way {
         let starts = starts(&self.natives, sought);
         reached.way(starts.clone()).unwrap_or_else(|| self.graph.climb(&self.first.classes, starts))
@@ -198,7 +198,7 @@ impl Found {
         symbols
     }
 
-    /// Also sums up buffers that have no cleaner and that nothing holds.
+    /// Builds the allocations, and sums the unreachable buffers that have no cleaner.
     fn allocations(
         &self,
         naming: &Naming<'_>,
@@ -212,10 +212,10 @@ impl Found {
         let mut sought = self.sought.iter().peekable();
         let mut class_names: HashMap<u32, Name> = HashMap::new();
         let mut allocations: Vec<Allocation> = Vec::with_capacity(self.natives.buffers.len());
-        // The largest of each owner: its place, who is sought for it.
+        // Each owner's largest allocation: its index and its holder search.
         let mut largest: HashMap<(Name, Books), (usize, &Sought)> = HashMap::new();
         for (index, buffer) in (0..).zip(&self.natives.buffers) {
-            // Both are in the order of the buffers.
+            // The searches are in the same order as the buffers.
             let sought = sought.next_if(|sought| sought.buffer == index);
             let cached = self.natives.cached.get(&buffer.id);
             let (books, bytes) = match buffer.role {
@@ -271,7 +271,7 @@ impl Found {
                 file,
             });
         }
-        // The largest of each owner has the path; thousands of them would fill memory with the same words.
+        // Only each owner's largest allocation gets a path; thousands of equal paths would waste memory.
         for (place, sought) in largest.into_values() {
             if let Some(Held::Objects(holder)) = allocations.get_mut(place).map(|largest| &mut largest.held) {
                 holder.path = naming.path(&self.way(reached, sought));

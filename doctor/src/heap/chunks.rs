@@ -1,8 +1,8 @@
-//! Which part of a dump has which objects and points where, coarsely: what lets later passes leave most of a dump unread.
+//! A coarse index of the objects and references in each part of a dump, which lets later passes skip most of it.
 //!
 //! A chunk is about 1 MiB of the dump. For each the first pass keeps the range of its objects' ids, and a bitmap of the 16 KiB
 //! pages of the heap that its references point at. A bit can be set for two pages, so a chunk may be read in vain; it is never
-//! left out wrongly. The number of chunks is bounded: they grow with the dump.
+//! left out wrongly. The number of chunks is bounded: a larger dump has larger chunks.
 
 use crate::hprof::{Part, Place};
 
@@ -11,7 +11,7 @@ use super::ids::IdSet;
 const BITS: u32 = 13;
 const WORDS: usize = 1 << (BITS - 6);
 const PAGE_SHIFT: u32 = 14;
-/// At 1 KiB each.
+/// Most chunks that are kept, at 1 KiB each.
 const MAX_CHUNKS: usize = 12 << 10;
 const MIN_CHUNK_BYTES: u64 = 1 << 20;
 
@@ -102,7 +102,7 @@ impl Chunks {
         }
     }
 
-    /// Joins neighbours, two by two.
+    /// Merges neighbouring chunks in pairs.
     fn coarsen(&mut self) {
         self.chunk_bytes *= 2;
         let mut joined: Vec<Chunk> = Vec::with_capacity(self.list.len() / 2 + 1);
@@ -160,7 +160,7 @@ mod tests {
     fn a_chunk_in_a_record_that_goes_on_behind_its_length_is_walked_to_its_real_end() {
         let mut chunks = Chunks::new(10);
         let place = |at, record_end| Place { at, record_end };
-        // At the record, in it, and behind it.
+        // Places at the record, inside it and after it.
         for (from, object) in [(place(100, 100), 1), (place(200, 250), 2), (place(900, 900), 3)] {
             chunks.boundary(from, false);
             chunks.object(object);

@@ -1,4 +1,4 @@
-//! The classes of a dump: what an object of each is to us, where its references lie, and how a field is found.
+//! The classes of a dump: the kind of each, the offsets of its references, and field lookup.
 //!
 //! Fields are found by declaring class, name and type; no offset and no order is taken for granted, since JDKs differ in both.
 
@@ -9,22 +9,22 @@ use crate::hprof::{ClassDump, FieldType, Visitor, number};
 use super::ids::IdMap;
 use super::pass::PartVisitor;
 
-/// Superclasses that are followed; deeper is a cycle.
+/// Most superclasses that are followed; a deeper chain is treated as a cycle.
 const MAX_DEPTH: usize = 200;
-/// Classes that are kept. A large application server has 100,000.
+/// Most classes that are kept. A large application server has 100,000.
 const MAX_CLASSES: usize = 1 << 20;
-/// Fields of all classes that are kept, each once.
+/// Most declared fields that are kept, over all classes.
 const MAX_FIELDS: usize = 1 << 20;
-/// Static fields that are kept before it is known whose they are.
+/// Most static fields that are kept before their classes' names are known.
 const MAX_STATICS: usize = 1 << 18;
-/// Fields of all classes with those of their superclasses, which are what layouts are made of.
+/// Most fields in all layouts, counting inherited fields for each class.
 const MAX_LAYOUT_FIELDS: usize = 1 << 24;
-/// References in all layouts.
+/// Most references in all layouts.
 const MAX_REFERENCES: usize = 1 << 22;
-/// Bytes of symbols that are kept, their places included.
+/// Most bytes of symbols that are kept, including their bookkeeping.
 const MAX_SYMBOL_BYTES: usize = 4 << 20;
 
-/// What an object is to the account.
+/// The role of an object in the account of native memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Other,
@@ -44,9 +44,9 @@ pub(crate) enum Kind {
     Cleaner,
     /// A memory segment outside of the heap.
     Segment,
-    /// What says whether an arena is open.
+    /// The session that records whether an arena is open.
     Session,
-    /// What an arena does when it is closed.
+    /// The list of cleanup actions that an arena runs when it is closed.
     ResourceList,
     ResourceCleanup,
     /// A counter behind a static field.
@@ -162,9 +162,9 @@ pub(crate) struct Static {
 pub(crate) struct Class {
     pub(crate) id: u64,
     pub(crate) super_id: u64,
-    /// The symbol of its name.
+    /// The symbol of the field's name.
     pub(crate) name: u64,
-    /// What stack frames call it.
+    /// The serial number by which stack frames refer to the class.
     pub(crate) serial: u32,
     fields: (usize, usize),
 }
@@ -177,7 +177,7 @@ pub(crate) struct Layout {
     count: u32,
 }
 
-/// See the module.
+/// The classes of a dump, with their fields and layouts.
 #[derive(Debug)]
 pub(crate) struct Classes {
     id_bytes: usize,
@@ -192,7 +192,7 @@ pub(crate) struct Classes {
     pub(crate) statics: Vec<Static>,
     /// Where the last symbol or frame was seen.
     pub(crate) symbols_end: u64,
-    /// More classes, fields or symbols than are kept.
+    /// Whether the dump has more classes, fields or symbols than are kept.
     pub(crate) overflow: bool,
     /// Whether the walk ends with the first object.
     stop_at_objects: bool,
@@ -202,7 +202,7 @@ pub(crate) struct Classes {
 }
 
 impl Classes {
-    /// To be filled by a walk.
+    /// Creates an empty table, which a walk fills.
     pub(crate) fn new(id_bytes: usize, stop_at_objects: bool) -> Self {
         Self {
             id_bytes,
@@ -243,10 +243,10 @@ impl Classes {
             }
             let kind = self.kind_of(index);
             let from = references.len();
-            // A buffer's own references are understood one by one; these others hold no memory of applications.
+            // A buffer's own references are interpreted separately, and the other kinds here hold no application memory.
             let followed = !matches!(kind, Kind::Direct | Kind::Deallocator | Kind::Unmapper | Kind::Cleaner);
             let mut offset = 0;
-            // A soft reference keeps its object until memory is short; the others of its kind do not.
+            // A soft reference keeps its object until memory is short; other `Reference` types do not.
             let mut keeps = false;
             for class in self.chain(index) {
                 let class_name = self.known_name(class);
@@ -467,7 +467,7 @@ impl Classes {
         self.symbols.insert(id, String::from_utf8_lossy(bytes).into_owned());
     }
 
-    /// An object was seen, so all classes were, as HotSpot writes them.
+    /// Notes the first object. HotSpot writes all classes before any object.
     fn object(&mut self) {
         self.done |= self.stop_at_objects;
     }

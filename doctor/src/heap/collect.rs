@@ -17,7 +17,7 @@ const MAX_THREAD_ROOTS: usize = 1 << 18;
 pub(crate) struct Object {
     pub(crate) id: u64,
     pub(crate) at: u64,
-    /// Index of its class.
+    /// Index of the object's class.
     pub(crate) class: u32,
     from: u32,
     bytes: u32,
@@ -29,9 +29,9 @@ pub(crate) struct Object {
 #[derive(Debug, Default)]
 pub(crate) struct VirtualThreads {
     pub(crate) count: u64,
-    /// Those that have begun, are not over, and lie in the heap with their stacks.
+    /// Number of virtual threads that have started, have not ended, and are unmounted, with their stacks in the heap.
     pub(crate) unmounted: u64,
-    /// Those that run: the thread and what carries it.
+    /// The running virtual threads, each with its carrier thread.
     pub(crate) carried: Vec<(u64, u64)>,
 }
 
@@ -59,10 +59,10 @@ impl VirtualThreads {
     }
 }
 
-/// What an arena holds at most: places in it are 32 bits.
+/// Most bytes of an arena, because offsets into it have 32 bits.
 const MAX_ARENA: usize = u32::MAX as usize;
 
-/// See the module.
+/// The visitor of the first object pass, which keeps the objects that the account needs.
 pub(crate) struct Collector<'a> {
     classes: &'a Classes,
     counters: &'a IdSet,
@@ -75,7 +75,7 @@ pub(crate) struct Collector<'a> {
     pub(crate) virtual_threads: VirtualThreads,
     pub(crate) object_count: u64,
     pub(crate) roots: u64,
-    /// A class was seen that the classes' walk had not found.
+    /// Whether this pass saw a class that the class pass had not found.
     pub(crate) late_classes: bool,
     pub(crate) symbols_end: u64,
     /// The limit was reached.
@@ -233,10 +233,10 @@ impl PartVisitor for Collector<'_> {
     }
 }
 
-/// What was kept, of all threads of the pass.
+/// The objects that all threads of the pass kept.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
-    /// By id.
+    /// The objects, sorted by id.
     list: Vec<Object>,
     arenas: Vec<Vec<u8>>,
 }
@@ -251,8 +251,8 @@ impl Objects {
         if self.list.is_empty() { self.list = objects } else { self.list.append(&mut objects) }
     }
 
-    /// To be called when all were taken over. Of an object that is there more than once (a file with several dumps), the last
-    /// one counts.
+    /// Sorts the objects by id, after all visitors were merged. If an id repeats (a file with several dumps), the last object
+    /// counts.
     pub(crate) fn index(&mut self) {
         self.list.sort_unstable_by_key(|object| (object.id, std::cmp::Reverse(object.at)));
         self.list.dedup_by_key(|object| object.id);

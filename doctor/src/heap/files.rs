@@ -1,4 +1,5 @@
-//! Names of mapped files. A map has none; the object that holds it often has: Kafka's indexes have a `File` beside it.
+//! Finds the names of mapped files. A mapping has no name, but its holder often does: Kafka's indexes have a `File`
+//! field.
 
 use std::collections::{HashMap, HashSet};
 

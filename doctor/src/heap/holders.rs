@@ -1,4 +1,4 @@
-//! Who holds a buffer: referrers of referrers, up to a static field, a thread, or another root.
+//! Finds a buffer's holders by following referrers up to a static field, a thread, or another root.
 //!
 //! A dump has references in one direction only, so each level upwards costs a pass; the chunks' bitmaps keep it short.
 //! References that do not keep an object alive (`Reference.referent`, but of soft ones) are not followed.
@@ -10,45 +10,46 @@ use crate::hprof::Root;
 use super::classes::{Classes, Kind};
 use super::search::{By, MAX_REFERRERS, Referrer};
 
-/// Objects whose referrers are asked for in one pass.
+/// Most objects whose referrers are searched for in one pass.
 pub(crate) const MAX_FRONTIER: usize = 1 << 18;
-/// Referrers that all passes together keep.
+/// Most referrers that all passes together keep.
 const MAX_KEPT: usize = 1 << 21;
-/// Different steps of a way that are kept; a longer way loses those in the middle.
+/// Most distinct steps that are kept of a path; a longer path loses those in the middle.
 const MAX_STEPS: u8 = 48;
 /// What holds the temporary buffers of a scattering read or a gathering write.
 const VECTOR: &str = "sun/nio/ch/IOVecWrapper";
 /// No path, or no step.
 const NONE: u32 = u32::MAX;
 
-/// One step of the way, from the root down: an object's class and how it refers to the next. Classes are their indexes.
+/// One step of a reference path from the root: an object's class and how it refers to the next object. Classes are given by
+/// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The object's class; the class that declares the field, symbol of the field's name.
+    /// An instance field: the object's class, the declaring class and the symbol of the field's name.
     Field { class: usize, declared_by: usize, name: u64 },
-    /// The array's class.
+    /// An array element: the array's class and the index.
     Element { class: usize, index: u32 },
-    /// The class, symbol of the field's name.
+    /// A static field: the class and the symbol of the field's name.
     Static { class: usize, name: u64 },
-    /// A root.
+    /// A GC root.
     Root(Root),
     /// Steps that are left out.
     More,
 }
 
-/// The way down to a buffer.
+/// The reference path to a buffer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Way {
-    /// From the top down; each as often as it follows itself.
+    /// The steps from the top down, each with the number of times that it occurs in a row.
     pub(crate) steps: Vec<(Step, u32)>,
-    /// Whether the top is a root.
+    /// Whether the path begins at a GC root.
     pub(crate) complete: bool,
     /// The thread that the top is a part of.
     pub(crate) thread: Option<u64>,
 }
 
 impl Way {
-    /// The local variable that the way begins at: serial of the thread, number of the frame.
+    /// The local variable at which the path begins: thread serial and frame number.
     pub(crate) fn frame(&self) -> Option<(u32, i32)> {
         match self.steps.first()?.0 {
             Step::Root(Root::JavaFrame { thread, frame } | Root::JniLocal { thread, frame }) => {
@@ -59,22 +60,22 @@ impl Way {
     }
 }
 
-/// The last step of the way from a root down to an object; objects share the ways of what holds them.
+/// The last step of the path from a root to an object. Objects share the paths of their holders.
 #[derive(Debug, Clone, Copy)]
 struct Path {
     /// Index of the path above, `NONE` at the top.
     above: u32,
     /// Index of the referrer, `NONE` for steps that are left out.
     referrer: u32,
-    /// How often the step follows itself.
+    /// Number of times that the step occurs in a row.
     count: u32,
-    /// Steps with all repeated ones.
+    /// Number of steps, including repeats.
     length: u32,
-    /// Different steps.
+    /// Number of steps, without repeats.
     steps: u8,
 }
 
-/// Objects that a root holds, as far as is known, and the shortest way to each.
+/// The objects known to be reachable from a root, and the shortest path to each.
 #[derive(Debug)]
 pub(crate) struct Reached<'a> {
     graph: &'a Graph,
@@ -127,7 +128,7 @@ impl Reached<'_> {
         Some(Path { above, referrer, count: 1, length, steps })
     }
 
-    /// The shortest way to one of `starts`.
+    /// The shortest path to one of `starts`.
     pub(crate) fn way(&self, starts: impl Iterator<Item = u64>) -> Option<Way> {
         let paths = starts.filter_map(|id| self.path(id));
         let shortest = paths.min_by_key(|path| self.get(*path).map_or(u32::MAX, |path| path.length))?;
@@ -153,11 +154,11 @@ impl Reached<'_> {
 /// What the passes found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Graph {
-    /// By what they refer to, then in the order of the file.
+    /// The referrers, sorted by target and then in file order.
     referrers: Vec<Referrer>,
     /// Objects whose referrers were looked for, in order.
     searched: Vec<u64>,
-    /// Those that have more referrers than are kept.
+    /// Objects that have more referrers than are kept.
     overfull: Vec<u64>,
 }
 
@@ -194,8 +195,8 @@ impl Graph {
         }
     }
 
-    /// Takes over what a pass found: what was looked for, in order, how many referrers each has, and the first of them. False if
-    /// that is more than is kept.
+    /// Merges the results of a pass: its sorted targets, each target's referrer count, and the first referrers. Returns false if
+    /// that exceeds the limit.
     pub(crate) fn add(&mut self, targets: &[u64], counts: &[u32], mut referrers: Vec<Referrer>) -> bool {
         referrers.sort_unstable();
         let mut last = (0, 0);
@@ -258,7 +259,8 @@ impl Graph {
         Below(below)
     }
 
-    /// What roots hold; local variables, the weakest of reasons, count after all others and only if `frames`.
+    /// Finds the objects that roots reach. Local variables are the weakest holders, so they count last, and only if `frames` is
+    /// set.
     pub(crate) fn reached<'a>(&'a self, classes: &'a Classes, frames: bool) -> Reached<'a> {
         let below = self.below(classes);
         let path_of = vec![NONE; self.referrers.len()];
@@ -344,7 +346,7 @@ impl Graph {
         open
     }
 
-    /// As far up as is known, without a root: first referrers of first referrers.
+    /// The longest known path without a root, following the first referrer of each object.
     pub(crate) fn climb(&self, classes: &Classes, mut starts: impl Iterator<Item = u64>) -> Way {
         let mut steps: Vec<(Step, u32)> = Vec::new();
         let mut seen = HashSet::new();

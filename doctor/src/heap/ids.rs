@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 
-/// An odd number that whoever writes a dump cannot know, lest its ids all fall into one place.
+/// A random odd multiplier, so that a crafted dump cannot make all its ids collide.
 fn multiplier() -> u64 {
     static MULTIPLIER: OnceLock<u64> = OnceLock::new();
     *MULTIPLIER.get_or_init(|| RandomState::new().hash_one(0) | 1)
@@ -15,7 +15,7 @@ fn spread(id: u64, multiplier: u64) -> u64 {
     (id >> 2).wrapping_mul(multiplier)
 }
 
-/// Id to number, open addressing. The id 0 is no object and never in it.
+/// A map from id to number, with open addressing. The id 0 is null and is never stored.
 #[derive(Debug, Clone)]
 pub(crate) struct IdMap {
     slots: Vec<(u64, u32)>,
@@ -81,7 +81,7 @@ impl IdMap {
     }
 }
 
-/// A set of ids behind a bitmap that says no to nearly all others.
+/// A set of ids, with a bitmap filter that rejects nearly all other ids.
 #[derive(Debug, Default)]
 pub(crate) struct IdSet {
     map: IdMap,

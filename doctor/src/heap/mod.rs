@@ -1,8 +1,8 @@
 //! What a heap dump says of native memory: every allocation that a Java object knows of, and who holds it.
 //!
-//! [`Heap::read`] makes a few passes over the dump: the classes (up to the first object), all objects once, then as many as a
-//! way up from the buffers to their roots takes, each over the chunks that can have something of it; names last, from the
-//! front. Memory follows the objects of interest (threads, buffers, what holds them), not the dump. Input is untrusted.
+//! [`Heap::read`] makes a few passes over the dump: the classes (up to the first object), all objects once, then as many as the
+//! paths from the buffers to their roots need, each over the relevant chunks only, and last the names at the front. Memory use
+//! grows with the objects of interest (threads, buffers, what holds them), not with the dump. Input is untrusted.
 
 mod assemble;
 mod chunks;
@@ -33,11 +33,11 @@ pub use pass::Progress;
 /// How a dump is read.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Threads that read; 0 = as many as there are processors.
+    /// Number of reader threads; 0 means one per processor.
     pub threads: usize,
-    /// Passes that follow ways up to roots.
+    /// Most passes that follow references up to the roots.
     pub max_levels: usize,
-    /// Bytes of objects of interest that are kept; beyond it the account is incomplete and says so.
+    /// Most bytes of objects of interest that are kept. Beyond this the account is incomplete and says so.
     pub limit_bytes: usize,
 }
 
@@ -50,13 +50,13 @@ impl Default for Options {
 /// The dump as a file, and what of it could not be read.
 #[derive(Debug, Clone, Default)]
 pub struct Condition {
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// Bytes of the file.
+    /// Size of the file on disk, in bytes.
     pub stored_bytes: u64,
-    /// Bytes of the dump.
+    /// Size of the dump after decompression, in bytes.
     pub size_bytes: u64,
-    /// Members of a gzip file; 0: plain.
+    /// Number of gzip members; 0 for an uncompressed file.
     pub gzip_members: usize,
     /// The last number of the format's version 1.0.x.
     pub version: u8,
@@ -64,31 +64,31 @@ pub struct Condition {
     pub id_bytes: usize,
     /// When the dump was begun, milliseconds since 1970.
     pub time_ms: u64,
-    /// Whether the dump ends inside of a record; bytes that are missing at least.
+    /// If the dump ends inside a record, the least number of bytes that are missing.
     pub truncated: Option<u64>,
-    /// A dump in segments that lacks its last record, or one that lacks all of its objects.
+    /// Whether a segmented dump lacks its end record, or the dump lacks all of its objects.
     pub end_missing: bool,
     /// Records that could not be read.
     pub problems: Vec<Problem>,
-    /// Problems beyond those kept.
+    /// Number of further problems that were not kept.
     pub more_problems: u64,
     /// What is wrong with the gzip data.
     pub gzip_problem: Option<Text>,
-    /// Roots of all kinds.
+    /// Number of GC roots of all kinds.
     pub roots: u64,
-    /// Roots that are threads.
+    /// Number of GC roots that are threads.
     pub thread_roots: usize,
     /// Whether stacks are missing that the JVM had: all of them, or those of virtual threads that do not run (JDK 21 and before).
     pub stacks_missing: bool,
-    /// Whether all names of threads are gone, as a redacted dump has them.
+    /// Whether all thread names are blank, as in a redacted dump.
     pub names_redacted: bool,
-    /// Whether all numbers are gone.
+    /// Whether the dump's numbers were redacted: it has buffers, and all have a capacity and an address of 0.
     pub numbers_redacted: bool,
-    /// More objects of interest than the limit allows, or more referrers.
+    /// Whether the dump has more objects of interest, or more referrers, than the limits allow.
     pub overflow: bool,
-    /// Classes that stood behind objects and cost one more pass.
+    /// Whether classes came after objects in the file, which costs an extra pass.
     pub late_classes: bool,
-    /// Passes over the dump or over parts of it, names aside.
+    /// Number of passes over the dump or parts of it, not counting those for names.
     pub passes: usize,
     /// Bytes of the dump that all passes read.
     pub bytes_read: u64,
@@ -104,7 +104,7 @@ impl Condition {
             && !self.overflow
     }
 
-    /// Whether what nothing was found to hold is garbage.
+    /// Whether a buffer for which no holder was found is certainly garbage.
     pub fn proves_garbage(&self) -> bool {
         self.is_complete() && !self.stacks_missing
     }
@@ -113,13 +113,13 @@ impl Condition {
 /// A platform thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thread {
-    /// Its object.
+    /// The id of the thread's object.
     pub id: u64,
-    /// Its name, if the dump has it.
+    /// The thread's name, if the dump has it.
     pub name: Option<String>,
-    /// Its class.
+    /// The name of the thread's class.
     pub class: String,
-    /// Caches of temporary buffers that it has: one with traces of I/O through heap buffers, empty or not.
+    /// Number of temporary buffer caches of the thread. A cache, even an empty one, shows I/O through heap buffers.
     pub caches: u32,
 }
 
@@ -137,15 +137,15 @@ pub enum Books {
 /// How an allocation is held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Held {
-    /// In the cache of a thread (index), or of one that was not found.
+    /// In the cache of the thread with this index; `None` if the thread was not found.
     Cached(Option<usize>),
-    /// A temporary buffer of an I/O call that is under way in a thread (index): class and method of the frame.
+    /// A temporary buffer of an I/O call in progress, with the thread's index and the frame's class and method.
     InFlight(Option<usize>, String),
-    /// By objects of the application or of the JDK.
+    /// Held by objects of the application or of the JDK.
     Objects(Holder),
-    /// By nothing: its memory comes back when its cleaner runs.
+    /// Unreachable: the memory is freed when the buffer's cleaner runs.
     Garbage,
-    /// Nothing that holds it was found, in a dump that cannot prove there is nothing.
+    /// No holder was found, but the dump cannot prove that there is none.
     Unknown,
 }
 
@@ -154,55 +154,55 @@ pub enum Held {
 pub struct Holder {
     /// `class.field` of the nearest holder that is no collection and no part of the JDK, else of the nearest one.
     pub owner: Name,
-    /// Steps from the root down to the buffer, of the largest buffer of each owner; of the others empty.
+    /// The steps from the root to the buffer. Empty except for each owner's largest buffer.
     pub path: Vec<String>,
-    /// Whether the first step is a root.
+    /// Whether the path begins at a GC root.
     pub complete: bool,
     /// The thread (index) at the top of the path.
     pub thread: Option<usize>,
 }
 
-/// Native memory that a Java object stands for. Each is here once, whatever views there are.
+/// Native memory that a Java object represents. It appears once, however many views it has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
-    /// The buffer; of garbage whose buffer is gone, its cleaner.
+    /// The id of the buffer, or of its cleaner if the buffer was already collected.
     pub id: u64,
     /// Class of the buffer.
     pub class: Name,
     /// Bytes as the JVM counts them.
     pub bytes: u64,
-    /// Bytes that can be used.
+    /// The usable capacity in bytes.
     pub capacity: u64,
-    /// The buffer's limit: of a cached temporary buffer the bytes of its last use.
+    /// The buffer's limit. For a cached temporary buffer, this is the size of its last use.
     pub limit: u64,
     /// The buffer's position.
     pub position: u64,
     /// Where the memory begins.
     pub address: u64,
-    /// Slices, duplicates and other views of it.
+    /// Number of slices, duplicates and other views of the buffer.
     pub views: u64,
-    /// Where the JVM counts it.
+    /// The JVM pool that counts the allocation, if any.
     pub books: Books,
-    /// How it is held.
+    /// How the allocation is held.
     pub held: Held,
     /// Name of the mapped file, where the dump has it.
     pub file: Option<String>,
 }
 
-/// Buffers without a cleaner that nothing holds. Temporary buffers of JDK 24 and later that were given back look so until the
-/// next collection. If the memory of one is still there, no Java object knows of it: none of them is an allocation.
+/// Unreachable buffers without a cleaner. On JDK 24 and later, freed temporary buffers look like this until the next collection.
+/// No Java object tracks their memory, so they do not count as allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Unheld {
-    /// Buffers.
+    /// Number of buffers.
     pub count: u64,
-    /// Their capacities.
+    /// The sum of the buffers' capacities.
     pub bytes: u64,
 }
 
-/// See the module.
+/// The threads and native allocations found in a heap dump.
 #[derive(Debug, Clone, Default)]
 pub struct Heap {
-    /// The dump as a file.
+    /// The file's properties, and the parts that could not be read.
     pub condition: Condition,
     /// Objects in the dump.
     pub objects: u64,
@@ -220,12 +220,12 @@ pub struct Heap {
     pub torn_caches: u64,
     /// Every allocation, in the order of the dump.
     pub allocations: Vec<Allocation>,
-    /// What looks like an allocation and is none.
+    /// Buffers that look like allocations but are not.
     pub unheld: Unheld,
     /// Views of allocations, which hold no bytes of their own.
     pub views: u64,
     /// Views whose buffer the dump does not have.
     pub lost_views: u64,
-    /// What the JDK's static fields say.
+    /// The values of the JDK's static fields for native memory.
     pub statics: Statics,
 }

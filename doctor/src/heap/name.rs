@@ -5,12 +5,12 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A text that costs its bytes once, however many have it.
+/// A shared string, stored once however many allocations use it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name(Arc<str>);
 
 impl Name {
-    /// The text.
+    /// Borrows the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }

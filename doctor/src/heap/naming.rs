@@ -1,4 +1,4 @@
-//! Makes texts of ids: names of classes and threads, frames, ways from roots to buffers, and how a buffer is held.
+//! Turns ids into text: names of classes and threads, frames, paths from roots to buffers, and how a buffer is held.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -11,13 +11,13 @@ use super::read::{ALL_LEVELS, Sought};
 use super::symbols::Frame;
 use super::{Books, Held, Holder, Name};
 
-/// Makes texts of ids.
+/// Turns ids into names.
 pub(super) struct Naming<'a> {
     pub(super) classes: &'a Classes,
     pub(super) symbols: HashMap<u64, String>,
     pub(super) stacks: HashMap<u32, Vec<Frame>>,
     pub(super) thread_of_serial: HashMap<u32, (u64, u32)>,
-    /// By object; virtual threads stand for what carries them.
+    /// Thread indexes by object id. A virtual thread maps to its carrier.
     pub(super) thread_index: HashMap<u64, usize>,
     pub(super) has_virtual_threads: bool,
     pub(super) class_of_serial: HashMap<u32, usize>,
@@ -27,7 +27,7 @@ pub(super) struct Naming<'a> {
 }
 
 impl Naming<'_> {
-    /// A name that is in memory once.
+    /// Interns a name.
     pub(super) fn shared(&self, text: &str) -> Name {
         let mut shared = self.shared.borrow_mut();
         if let Some(name) = shared.get(text) {
@@ -66,7 +66,7 @@ impl Naming<'_> {
         (self.thread_index.get(object).copied(), text)
     }
 
-    /// `complete`: the dump was read whole. `known`: all that may hold it was looked at.
+    /// Decides how a buffer is held. `complete`: the whole dump was read. `known`: every possible holder was examined.
     pub(super) fn held(
         &self,
         graph: &Graph,
@@ -185,7 +185,7 @@ impl Naming<'_> {
     }
 }
 
-/// `[Ljava/lang/String;` is `java.lang.String[]`.
+/// Converts a JVM class name to source form: `[Ljava/lang/String;` becomes `java.lang.String[]`.
 pub(crate) fn java_name(symbol: &str) -> String {
     let dimensions = symbol.bytes().take_while(|byte| *byte == b'[').count();
     let element = symbol.get(dimensions..).unwrap_or_default();

@@ -9,32 +9,32 @@ use super::classes::{Classes, Kind};
 use super::collect::{Object, Objects};
 use super::segments;
 
-/// Links that are followed in lists that a dump may have made a circle of.
+/// Most links that are followed in a list, which a corrupt dump may have made circular.
 pub(super) const MAX_LINKS: usize = 1 << 22;
 
-/// No memory is larger, 1 TiB. What a hostile dump claims beyond it is cut to it, so that no sum over objects overflows: those are
-/// fewer than 2^23, by what is kept of a dump.
+/// The largest size that is accepted, 1 TiB. Larger sizes in a hostile dump are clamped, so that no sum overflows: fewer than 2^23
+/// objects are kept of a dump.
 pub(super) const MAX_BYTES: u64 = 1 << 40;
 
-/// A size as a dump has it.
+/// Clamps a size from the dump to the accepted range.
 pub(super) fn size(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0).min(MAX_BYTES)
 }
 
-/// What a buffer is.
+/// How a buffer relates to its memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Its cleaner frees `size` bytes of memory.
+    /// The buffer's cleaner frees `size` bytes of memory.
     Owner { size: u64 },
-    /// Its cleaner unmaps `size` bytes of a file.
+    /// The buffer's cleaner unmaps `size` bytes of a file.
     Map { size: u64 },
     /// Part of another buffer, or of a memory segment.
     View { of: u64 },
     /// A memory segment of which an arena frees `size` bytes; `reserved`: in the pool.
     Segment { size: u64, reserved: bool },
-    /// Nothing says who frees it.
+    /// The dump does not show what frees the memory.
     Foreign,
-    /// Its memory is given back already.
+    /// The memory is already freed.
     Freed,
 }
 
@@ -77,11 +77,11 @@ pub struct Pool {
     pub used_bytes: u64,
     /// Sum of capacities, which may be smaller (page alignment, empty buffers).
     pub capacity_bytes: u64,
-    /// Buffers.
+    /// Number of buffers.
     pub count: u64,
 }
 
-/// What static fields of the JDK say.
+/// The values of the JDK's static fields for native memory.
 #[derive(Debug, Clone, Default)]
 pub struct Statics {
     /// `java.nio.Bits`: the direct pool.
@@ -100,7 +100,7 @@ pub struct Statics {
     pub cleaner_list: Option<(u64, u64)>,
 }
 
-/// See the module.
+/// The buffers, caches, threads and JVM counters found among the kept objects.
 #[derive(Debug, Default)]
 pub(crate) struct Natives {
     pub(crate) buffers: Vec<Buffer>,
@@ -116,7 +116,7 @@ pub(crate) struct Natives {
     /// Caches whose own count differs from the buffers found in them.
     pub(crate) torn_caches: u64,
     pub(crate) statics: Statics,
-    /// More was to be looked at than a dump of a JVM has.
+    /// Whether a limit was exceeded that no real JVM's dump reaches.
     pub(crate) overflow: bool,
 }
 
@@ -143,7 +143,7 @@ impl Views {
         self.range(id).iter().map(|(_, view)| *view)
     }
 
-    /// How many there are of one buffer.
+    /// The number of views of one buffer.
     pub(crate) fn count(&self, id: u64) -> u64 {
         self.range(id).len() as u64
     }
@@ -155,7 +155,7 @@ type Slot = Option<(usize, FieldType)>;
 pub(super) struct Reader<'a> {
     pub(super) classes: &'a Classes,
     pub(super) objects: &'a Objects,
-    /// By class and the texts' places.
+    /// Field locations, keyed by class and by the addresses of the two name strings.
     slots: RefCell<HashMap<(u32, *const str, *const str), Slot>>,
 }
 
@@ -173,12 +173,12 @@ impl<'a> Reader<'a> {
         self.classes.value_at(self.objects.bytes(object), offset, kind)
     }
 
-    /// An id, or an address.
+    /// Reads a field that holds an id or an address; 0 if it is missing.
     pub(super) fn reference(&self, object: &Object, declared_by: &'static str, name: &'static str) -> u64 {
         self.value(object, declared_by, name).unwrap_or(0).cast_unsigned()
     }
 
-    /// A size.
+    /// Reads a field that holds a size; 0 if it is missing.
     pub(super) fn bytes(&self, object: &Object, declared_by: &'static str, name: &'static str) -> u64 {
         size(self.value(object, declared_by, name).unwrap_or(0))
     }
@@ -196,7 +196,7 @@ struct Cleaning {
     capacity: u64,
     address: u64,
     mapped: bool,
-    /// Whether it is still to run.
+    /// Whether the cleaner has yet to run.
     live: bool,
 }
 
@@ -233,7 +233,8 @@ impl Natives {
                         Cleaning { size, .. } => Role::Owner { size },
                     }
                 }
-                // The cleaner says whose the memory is even if what it does is not known, or lies behind the end of the dump.
+                // A cleaner shows that the buffer owns its memory, even if its action is unknown or lies after the end of the
+                // dump.
                 None if cleaner != 0 => match reader.reference(object, "java/nio/MappedByteBuffer", "fd") {
                     0 => Role::Owner { size: number("capacity") },
                     _ => Role::Map { size: number("capacity") },
@@ -318,7 +319,7 @@ impl Natives {
 
     fn read_threads(&mut self, reader: &Reader<'_>) {
         let mut thread_of_cache: HashMap<u64, u32> = HashMap::new();
-        // Nothing of this is shared; were it, every thread would be as long as the longest table.
+        // Real threads never share these objects. Each is read only once, so a corrupt dump that shares them stays cheap.
         let mut tables = HashSet::new();
         let mut arrays = HashSet::new();
         let mut objects: Vec<&Object> = reader.objects.of(Kind::Thread).collect();
@@ -448,7 +449,7 @@ fn cleaning(reader: &Reader<'_>, cleaner: u64) -> Option<Cleaning> {
         CLEANERS.iter().find_map(|class| reader.value(object, class, name)).unwrap_or(0).cast_unsigned()
     };
     let thunk = field("thunk");
-    // One that has run is taken from the list and points at itself.
+    // A cleaner that has run is removed from the list and points at itself.
     let waits = field("next") != object.id;
     if let Some(thunk) = reader.object(thunk, Kind::Deallocator) {
         let number = |name: &'static str| reader.bytes(thunk, "java/nio/Direct*", name);
@@ -473,7 +474,7 @@ pub(super) fn unmapping(reader: &Reader<'_>, unmapper: &Object) -> (u64, u64, u6
     (reader.bytes(unmapper, UNMAPPER, "size"), reader.bytes(unmapper, UNMAPPER, "cap"), address)
 }
 
-/// Walks the JVM's own list of cleaners; none if it is not whole.
+/// Walks the JVM's own list of cleaners; `None` if it is incomplete.
 fn cleaner_list(reader: &Reader<'_>, first: u64) -> Option<(u64, u64)> {
     let (mut count, mut bytes) = (0, 0_u64);
     let mut at = first;

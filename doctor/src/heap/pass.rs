@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::hprof::{Header, Origin, Part, Place, Problem, Visitor, Walk};
 
-/// How far the reading of a dump is, for whoever shows it. Counted in bytes of the dump.
+/// The progress of reading a dump, for display. It is counted in bytes of the dump.
 #[derive(Debug, Default)]
 pub struct Progress {
     done: AtomicU64,
@@ -15,7 +15,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Number of the pass from 1, bytes of it that are done, bytes of it in all (0: not known).
+    /// Returns the pass number (from 1), the bytes done in that pass, and its total bytes (0 if unknown).
     pub fn now(&self) -> (usize, u64, u64) {
         let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
         (self.pass.load(Ordering::Relaxed), read(&self.done), read(&self.total))
@@ -50,7 +50,7 @@ impl Outcome {
         self.truncated.is_none() && self.has_end(header)
     }
 
-    /// Whether all records are there that a dump must have. The one that ends it is new in version 1.0.2.
+    /// Whether the dump has all required records. The end record exists only from version 1.0.2 on.
     pub(crate) fn has_end(&self, header: &Header) -> bool {
         self.dump_seen && (header.version < 2 || self.end_seen)
     }
@@ -154,7 +154,7 @@ pub(crate) fn run<V: PartVisitor>(
     let next = AtomicUsize::new(0);
     let stop = AtomicBool::new(false);
     let failed = Mutex::new(None);
-    // Gzip that was never read to its end is inflated by a thread of its own.
+    // Gzip that was never read to its end is decompressed by a thread of its own.
     let first_reading = origin.is_gzip() && origin.size_bytes().is_none();
     let threads = if origin.is_divisible() { threads.clamp(1, parts.len().max(1)) } else { 1 };
     let work = || {

@@ -1,4 +1,4 @@
-//! The passes, one after the other.
+//! Runs the passes over a dump in order.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -28,7 +28,7 @@ pub(super) struct Sought {
     /// Index of the buffer.
     pub(super) buffer: u32,
     pub(super) books: Books,
-    /// Whether the result is wanted whatever it takes, or only the nearest holders.
+    /// How many levels of referrers are searched: all of them, or only the nearest.
     pub(super) levels: u8,
     done: bool,
 }
@@ -41,7 +41,7 @@ pub(super) fn starts<'a>(natives: &'a Natives, sought: &Sought) -> impl Iterator
     std::iter::once(id).chain(natives.views.of(id)).chain(session)
 }
 
-/// As [`Sought::levels`]: all.
+/// The value of [`Sought::levels`] that searches up to the roots.
 pub(super) const ALL_LEVELS: u8 = u8::MAX;
 
 struct Pass<'a> {
@@ -52,7 +52,7 @@ struct Pass<'a> {
     progress: &'a Progress,
 }
 
-/// Everything of the first two passes.
+/// The results of the first two passes.
 pub(super) struct First {
     pub(super) classes: Classes,
     pub(super) chunks: Chunks,
@@ -70,13 +70,13 @@ impl Heap {
     /// Reads a heap dump, plain or gzip. Input is untrusted.
     ///
     /// # Errors
-    /// The file cannot be read, or is no heap dump of a JVM. A dump that is damaged behind its header is no error:
+    /// The file cannot be read, or is no heap dump of a JVM. A dump that is corrupt after its header is not an error:
     /// `Condition` says what could not be read.
     pub fn read(path: &Path, options: &Options, progress: &Progress) -> Result<Self, DoctorError> {
         Self::read_origin(&Origin::open(path)?, options, progress)
     }
 
-    /// The same of a dump that was opened already.
+    /// Reads a dump that is already open.
     ///
     /// # Errors
     /// As [`Heap::read`].
@@ -158,13 +158,13 @@ impl Pass<'_> {
         found.assemble(self.origin, self.header)
     }
 
-    /// The classes, then all objects.
+    /// Reads the classes, then all objects.
     fn first(&self) -> io::Result<(First, Objects)> {
         let (first, objects) = self.try_first(true)?;
         if !first.late {
             return Ok((first, objects));
         }
-        // Not HotSpot's order: all classes first, then the objects again.
+        // The dump is not in HotSpot's order, so read all classes first and then the objects again.
         drop((first, objects));
         let (mut first, objects) = self.try_first(false)?;
         first.late = true;
@@ -232,7 +232,7 @@ impl Pass<'_> {
     }
 }
 
-/// Buffers that are in no cache: who holds them is the question.
+/// The buffers outside the caches, whose holders must be searched for.
 fn seek(natives: &Natives) -> Vec<Sought> {
     let mut sought = Vec::new();
     for (index, buffer) in natives.buffers.iter().enumerate() {

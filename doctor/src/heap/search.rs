@@ -8,17 +8,17 @@ use super::classes::{Classes, Kind, Layout};
 use super::ids::IdSet;
 use super::pass::PartVisitor;
 
-/// Referrers that are kept of an object; more are counted.
+/// Most referrers that are kept of one object; further ones are only counted.
 pub(crate) const MAX_REFERRERS: usize = 16;
-/// Referrers in all that one pass keeps.
+/// Most referrers that one pass keeps.
 const MAX_HITS: usize = 1 << 20;
 /// Longer texts are cut.
 const MAX_TEXT: usize = 16 << 10;
-/// Texts in all that one pass keeps.
+/// Most bytes of text that one pass keeps.
 const MAX_TEXTS_BYTES: usize = 16 << 20;
 /// Fields of a holder that are kept to find the name of a mapped file.
 const MAX_FIELDS: usize = 2 << 10;
-/// Fields of holders in all that one pass keeps.
+/// Most bytes of holders' fields that one pass keeps.
 const MAX_HOLDERS_BYTES: usize = 16 << 20;
 /// A class that is not known.
 const NO_CLASS: u32 = u32::MAX;
@@ -26,13 +26,13 @@ const NO_CLASS: u32 = u32::MAX;
 /// How an object is held. Classes are their indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum By {
-    /// By a field of an object: its id, its class, offset of the field.
+    /// An instance field: the object's id, its class and the field's offset.
     Field(u64, u32, u32),
-    /// By an element of an array: its id, its class, index.
+    /// An array element: the array's id, its class and the index.
     Element(u64, u32, u32),
-    /// By a static field: the class, symbol of the name.
+    /// A static field: the class and the symbol of the field's name.
     Static(u32, u64),
-    /// By the JVM.
+    /// A GC root of the JVM.
     Root(Root),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Referrer {
 /// An object that was asked for by its id.
 #[derive(Debug, Clone)]
 pub(crate) enum Found {
-    /// Index of its class, its fields.
+    /// An instance: its class index and its field bytes.
     Object(usize, Vec<u8>),
     /// An array of bytes or chars.
     Array(FieldType, Vec<u8>),
@@ -64,16 +64,16 @@ pub(crate) struct Query {
     pub(crate) with_fields: IdSet,
 }
 
-/// See the module.
+/// The visitor of a later pass, which collects the referrers and texts that a query asks for.
 pub(crate) struct Search<'a> {
     classes: &'a Classes,
     query: &'a Query,
     id_bytes: usize,
     /// Threads that share what a pass may keep.
     threads: usize,
-    /// In the order of the file, as far as this thread read it.
+    /// The referrers that this thread found, in file order.
     pub(crate) referrers: Vec<Referrer>,
-    /// How many each of the targets has, those not kept included.
+    /// The number of referrers of each target, including those not kept.
     pub(crate) counts: Vec<u32>,
     pub(crate) holders: HashMap<u64, (usize, Box<[u8]>)>,
     pub(crate) found: HashMap<u64, Found>,

@@ -1,8 +1,8 @@
-//! Memory segments of `java.lang.foreign`: what arenas will free, and the segments and buffers that look into it.
+//! Memory segments of `java.lang.foreign`: what arenas will free, and the segments and buffers that refer to that memory.
 //!
 //! An arena's session has a list of what to do when it is closed. An entry that frees memory says where and how much; segments
-//! only say what part of it they show. The global arena keeps no list, since nothing of it is ever freed. In the pool are
-//! automatic arenas alone.
+//! only say what part of it they show. The global arena keeps no list, since nothing of it is ever freed. Only automatic
+//! arenas count against the direct pool.
 
 use std::collections::HashMap;
 
@@ -67,7 +67,7 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
             links -= 1;
             at = reader.reference(cleanup, FOREIGN, "next");
             let Some(Freed { size, capacity, address, role }) = freed(reader, cleanup) else { continue };
-            // The segment that shows most of it stands for it, the others are views.
+            // The segment that covers most of the memory represents it; the others are views.
             let from = segments.partition_point(|each| each.address < address);
             let to = segments.partition_point(|each| each.address < address.saturating_add(size.max(1)));
             let mut owner = None;
@@ -92,7 +92,7 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
         }
     }
 
-    // What no arena frees. The longest are views of all memory, not allocations.
+    // Segments that no arena frees. The longest ones are views of all memory, not allocations.
     let mut last: Option<(u64, u64)> = None;
     for segment in segments.iter().filter(|each| !each.taken && (1..MAX_BYTES).contains(&each.length)) {
         let Segment { object, address, length, session, .. } = *segment;
@@ -112,7 +112,7 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
 }
 
 fn freed(reader: &Reader<'_>, cleanup: &Object) -> Option<Freed> {
-    // JDK 24 and later; before.
+    // Each pair has the field's name in JDK 24 and later, then its earlier name.
     let either =
         |names: [&'static str; 2]| names.into_iter().find_map(|name| reader.value(cleanup, FOREIGN, name));
     if let Some(address) = either(["val$allocationBase", "val$buf"]) {

@@ -76,7 +76,7 @@ impl Visitor for Symbols<'_> {
 
 impl PartVisitor for Symbols<'_> {}
 
-/// Nothing that a terminal would obey.
+/// Replaces control characters, so that the text is safe for a terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -1,8 +1,7 @@
-//! Gzip of any number of members, inflated in order, from the beginning or from a place that was noted on the way.
+//! Sequential decompression of gzip with any number of members, from the beginning or from a recorded restart point.
 //!
-//! Member starts are recorded, and inside a member a copy of the decoder state is kept at intervals, so
-//! that a file which was read once can be read from nearly any place, also one of a single member. Damage is the end of the data.
-//! Input is untrusted.
+//! Member starts are recorded, and inside a member a copy of the decoder state is kept at intervals, so that a file which was
+//! read once can be read from nearly any place, also one of a single member. Corruption ends the data. Input is untrusted.
 
 use std::io;
 use std::sync::Arc;
@@ -17,14 +16,14 @@ pub(super) const GZIP: [u8; 2] = [0x1f, 0x8b];
 const INPUT: usize = 128 << 10;
 /// Most bytes that are decompressed at once.
 const OUTPUT: usize = 256 << 10;
-/// Inflated bytes between two points in a member, at first.
+/// The initial distance between restart points in a member, in decompressed bytes.
 const POINT_BYTES: u64 = 4 << 20;
-/// Points in members that are kept, at about 48 KiB each; with more of them every other one goes.
+/// Most restart points inside members, at about 48 KiB each. Beyond this, every other one is dropped.
 const MAX_INSIDE: usize = 192;
-/// Members that are noted; later ones are reached by inflating from the last of these.
+/// Most member starts that are recorded; later members are reached by decompressing from the last one.
 const MAX_MEMBERS: usize = 1 << 20;
 
-/// Where inflating can begin: in the file, and in what it inflates to.
+/// A restart point for decompression, with its offsets in the file and in the decompressed data.
 #[derive(Debug, Clone)]
 pub(super) struct Point {
     pub(super) stored_at: u64,
@@ -88,7 +87,7 @@ enum State {
     Over,
 }
 
-/// Inflates member after member.
+/// Decompresses one member after another.
 #[derive(Debug)]
 pub(super) struct Decoder {
     stored: Stored,
@@ -102,7 +101,7 @@ pub(super) struct Decoder {
     problem: Option<Text>,
 }
 
-/// Points that were noted, in order.
+/// The recorded restart points, in order.
 #[derive(Debug)]
 pub(super) struct Points {
     pub(super) list: Vec<Point>,
@@ -172,7 +171,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Where the next byte that is given lies.
+    /// The offset of the next byte in the decompressed data.
     pub(super) fn at(&self) -> u64 {
         self.at
     }
@@ -181,12 +180,12 @@ impl Decoder {
         self.problem.as_ref()
     }
 
-    /// What was noted.
+    /// Returns the recorded points, the final offset and the corruption found, if any.
     pub(super) fn into_parts(self) -> (Option<Points>, u64, Option<Text>) {
         (self.points, self.at, self.problem)
     }
 
-    /// Up to `into.len()` bytes, 0 at the end.
+    /// Reads up to `into.len()` bytes; returns 0 at the end.
     pub(super) fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let (start, length) = (self.at, into.len().min(OUTPUT));
         while self.at == start && length > 0 {
@@ -264,8 +263,8 @@ impl Decoder {
     }
 }
 
-/// Inflates the member at a place whole, behind `out`'s beginning: its bytes, and where it ends in the file. None if it is longer
-/// than `most`, damaged, or none.
+/// Decompresses the whole member at `stored_at` into the start of `out`; returns its length and its end in the file. `None` if it
+/// is longer than `most`, corrupt, or not a member.
 pub(super) fn member(
     stored: &mut Stored,
     stored_at: u64,

@@ -1,7 +1,7 @@
-//! Heap dumps in the HPROF format, versions 1.0.1 and 1.0.2, as a stream of records that is never held.
+//! Heap dumps in the HPROF format, versions 1.0.1 and 1.0.2, as a stream of records that is never held in memory.
 //!
-//! [`Origin`] is the file, [`Walk`] goes over its records and shows them to a [`Visitor`]. Everything is u64, no length is
-//! believed before its bytes are there, arrays pass in pieces. Input is untrusted.
+//! [`Origin`] is the file, [`Walk`] goes over its records and shows them to a [`Visitor`]. Offsets are u64, no length is
+//! trusted before its bytes have been read, and arrays are passed in pieces. Input is untrusted.
 
 mod gzip;
 mod inflate;
@@ -28,7 +28,7 @@ pub fn is_heap_dump(head: &[u8]) -> bool {
     head.starts_with(MAGIC)
 }
 
-/// What stands before the first record.
+/// The file header, which precedes the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     /// The last number of the version 1.0.x: 1 or 2.

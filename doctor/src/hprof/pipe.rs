@@ -1,8 +1,8 @@
-//! A gzip file from its beginning, inflated by other threads than the one that reads.
+//! Decompresses a gzip file from its beginning, on threads other than the reader's.
 //!
-//! Members can be inflated side by side, but where one begins is only known when the one before was inflated. What looks like the
-//! beginning of a member is taken for one in advance; it counts when the member before ends there, and is thrown away otherwise.
-//! Long members, damage and whatever else does not fit are left to one thread that inflates in order.
+//! Members can be decompressed in parallel, but a member's start is known only after the previous one is decompressed. So
+//! anything that looks like a member start is decompressed speculatively, and is discarded unless the previous member ends there.
+//! Long members, corruption and all other cases fall back to one thread that decompresses in order.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,20 +16,20 @@ use regex::bytes::Regex;
 use super::gzip::{Decoder, Point, Points, Stored, member};
 use super::source::{Inflated, Origin, Store};
 
-/// What the inflating thread hands over at once.
+/// Bytes that the decompressing thread hands over at once.
 const BLOCK: usize = 256 << 10;
-/// The longest member that is inflated in advance; `jcmd` writes members of 1 MiB.
+/// The longest member that is decompressed speculatively; `jcmd` writes members of 1 MiB.
 const MAX_MEMBER: usize = 2 << 20;
 /// How far the next beginning of a member is looked for.
 const MAX_STORED: u64 = 4 << 20;
-/// Smaller files are inflated in order.
+/// Smaller files are decompressed sequentially.
 const MIN_STORED: u64 = 1 << 20;
 
 /// The magic number, the method (deflate) and valid flags. The search runs under the workers' lock, so it must be fast.
 static MEMBER_START: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(?-u)\x1f\x8b\x08[\x00-\x1f]").expect("the pattern is a literal"));
 
-/// See the module.
+/// A reader of gzip data that background threads decompress.
 #[derive(Debug)]
 pub(super) struct Piped<'a> {
     origin: &'a Origin,
@@ -138,7 +138,7 @@ impl<'a> Piped<'a> {
     }
 }
 
-/// One thread that inflates in order.
+/// One thread that decompresses sequentially.
 #[derive(Debug)]
 struct InOrder {
     full: Option<Receiver<Block>>,
@@ -167,7 +167,7 @@ impl InOrder {
         if let Some(empty) = &self.empty
             && done.capacity() > 0
         {
-            // No room means that enough blocks go round.
+            // A full channel means that enough blocks are in circulation.
             let _ = empty.try_send(done);
         }
         let received = self.full.as_ref().and_then(|full| full.recv().ok());
@@ -232,7 +232,7 @@ fn inflate(
     }
 }
 
-/// Threads that inflate members side by side.
+/// Threads that decompress members in parallel.
 #[derive(Debug)]
 struct Members {
     shared: Arc<Shared>,
@@ -246,7 +246,7 @@ struct Members {
 enum Next {
     Bytes(Vec<u8>, usize),
     End,
-    /// What comes next is not for this.
+    /// The next data cannot be decompressed in parallel.
     Unfit,
 }
 
@@ -256,22 +256,22 @@ struct Shared {
     stored_bytes: u64,
     ahead: u64,
     state: Mutex<State>,
-    /// Something was inflated, or nothing more will be.
+    /// Signalled when a member was decompressed, or when no more will be.
     ready: Condvar,
-    /// More may be inflated.
+    /// Signalled when workers may decompress more.
     room: Condvar,
 }
 
-/// A member: its bytes, how many of them, where it ends in the file.
+/// A decompressed member: its buffer, its length, and its end in the file.
 type Whole = (Vec<u8>, usize, u64);
 
 #[derive(Debug, Default)]
 struct State {
-    /// What looks like a beginning and nobody has taken; none behind the last.
+    /// The next candidate member start that no worker has taken; `None` after the last.
     next: Option<u64>,
     claimed: u64,
     taken: u64,
-    /// By number: where it begins, and what it is.
+    /// Finished candidates by sequence number: the start offset, and the member if it was one.
     done: BTreeMap<u64, (u64, Option<Whole>)>,
     spare: Vec<Vec<u8>>,
     stop: bool,
@@ -282,7 +282,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What looks like the beginning of a member behind `at`.
+    /// Finds the next candidate member start after `at`.
     fn beginning_behind(&self, at: u64, window: &mut Vec<u8>) -> Option<u64> {
         window.resize(64 << 10, 0);
         // No member is shorter.
@@ -315,8 +315,8 @@ impl Shared {
             if out.is_empty() {
                 out.resize(MAX_MEMBER / 2 + 1, 0);
             }
-            // What cannot be read now is read again in order, and told then. A panic is our fault; whoever waits for this member
-            // must not wait for ever.
+            // A member that fails here is read again sequentially, which reports the error. A panic is our bug, but must not
+            // block the reader that waits for this member.
             let found = catch_unwind(AssertUnwindSafe(|| {
                 member(&mut stored, at, &mut out, MAX_MEMBER).ok().flatten()
             }));
@@ -345,7 +345,7 @@ impl Members {
         Self { shared, threads, expected: 0, number: 0, points: Points::new() }
     }
 
-    /// The next member. `at`: where it begins in what all inflates to.
+    /// Returns the next member. `at` is its offset in the decompressed data.
     fn next(&mut self, at: u64) -> Next {
         loop {
             let mut state = self.shared.lock();
@@ -357,7 +357,7 @@ impl Members {
                     break None;
                 }
                 if self.threads.iter().all(JoinHandle::is_finished) {
-                    // A thread that panicked: in order it will be told.
+                    // A worker panicked; the sequential fallback reports any error.
                     return Next::Unfit;
                 }
                 let wait = std::time::Duration::from_millis(100);
@@ -371,7 +371,7 @@ impl Members {
             drop(state);
             self.shared.room.notify_all();
             if begins < self.expected {
-                // It lies in a member, and only looked like one.
+                // The candidate lies inside a member, so it was not a member start.
                 if let Some((bytes, ..)) = found {
                     self.give_back(bytes);
                 }

@@ -1,8 +1,8 @@
 //! Where a dump's bytes come from: a plain file, read by position, or gzip of any number of members.
 //!
-//! What the content is decides, not its name. A gzip file that was inflated once can be read from any place afterwards, for the
-//! price of inflating what lies between that and the point before it which was noted. Input is untrusted: damage ends the data at
-//! that place and is told by [`Reader::problem`].
+//! The format is recognized by content, not by name. A gzip file that was decompressed once can be read from any place
+//! afterwards, at the cost of decompressing from the preceding restart point. Input is untrusted: corruption ends the data at
+//! that place and is reported by [`Reader::problem`].
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -44,7 +44,7 @@ pub struct Origin {
     inflated: OnceLock<Inflated>,
 }
 
-/// What is known of a gzip file once it was inflated to its end.
+/// What is known of a gzip file once it was decompressed to its end.
 #[derive(Debug)]
 pub(super) struct Inflated {
     points: Vec<Point>,
@@ -95,12 +95,12 @@ impl Origin {
         Ok(Self { path, file, stored_bytes, gzip, inflated: OnceLock::new() })
     }
 
-    /// The file.
+    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Bytes of the file itself.
+    /// Size of the file on disk, in bytes.
     pub fn stored_bytes(&self) -> u64 {
         self.stored_bytes
     }
@@ -110,7 +110,7 @@ impl Origin {
         self.gzip
     }
 
-    /// Bytes of the dump; of gzip only known after a whole first reading.
+    /// Size of the dump in bytes. For gzip it is known only after one complete read.
     pub fn size_bytes(&self) -> Option<u64> {
         if self.gzip { self.inflated.get().map(|known| known.size_bytes) } else { Some(self.stored_bytes) }
     }
@@ -134,12 +134,12 @@ impl Origin {
         &self.file
     }
 
-    /// What a first reading learned.
+    /// Stores what the first complete read learned.
     pub(super) fn is_inflated(&self, inflated: Inflated) {
         let _ = self.inflated.set(inflated);
     }
 
-    /// A reader for any place. Of gzip that was not yet inflated to its end, only going forward is cheap.
+    /// A random-access reader. In gzip that was not yet decompressed to its end, only forward seeks are cheap.
     pub fn reader(&self) -> Reader<'_> {
         Reader(match self.gzip {
             false => Kind::Plain(&self.file),
@@ -147,7 +147,7 @@ impl Origin {
         })
     }
 
-    /// A reader from the beginning; gzip is inflated by other threads, and where it can be read from is kept.
+    /// A sequential reader from the beginning. Other threads decompress gzip, and restart points are recorded.
     pub fn stream(&self) -> Reader<'_> {
         Reader(match self.gzip {
             false => Kind::Plain(&self.file),
@@ -156,7 +156,7 @@ impl Origin {
     }
 }
 
-/// Reads from one place after the other.
+/// Reads a dump's bytes by offset.
 #[derive(Debug)]
 pub struct Reader<'a>(Kind<'a>);
 
@@ -173,7 +173,7 @@ impl Reader<'_> {
         matches!(self.0, Kind::Plain(_))
     }
 
-    /// Fills `into` with the bytes from `at` on; fewer only at the end of the data, which damage may have brought forward.
+    /// Fills `into` with the bytes from `at` on; fewer only at the end of the data, which corruption may cause early.
     pub fn fill(&mut self, at: u64, into: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             Kind::Plain(file) => {
@@ -193,7 +193,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Why gzip data ended before its time.
+    /// The reason why gzip data ended early, if it did.
     pub fn problem(&self) -> Option<Text> {
         match &self.0 {
             Kind::Plain(_) => None,
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn members_are_inflated_side_by_side_whatever_looks_like_one() {
         let mut content = mixed(6 << 20);
-        // Members that are stored as they are show these as they are.
+        // Uncompressed members contain these false member starts verbatim.
         for at in (1_000..content.len() - 20).step_by(50_000) {
             content[at..at + 10].copy_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
         }
@@ -374,7 +374,7 @@ mod tests {
         check_everywhere(&origin, &content);
         assert_eq!(origin.members(), content.len().div_ceil(300_000));
 
-        // Damage in the middle ends the data there.
+        // Corruption in the middle ends the data there.
         let mut damaged = packed;
         let middle = damaged.len() / 2;
         damaged[middle..middle + 64].fill(0x55);

@@ -9,14 +9,14 @@ use super::walk::Place;
 /// A part of a dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// Where a walk of it begins.
+    /// The place where a walk of the part begins.
     pub from: Place,
-    /// Where it ends; `u64::MAX`: with the dump.
+    /// The part's end offset; `u64::MAX` for the end of the dump.
     pub end: u64,
 }
 
-/// Divides what lies from `from` on into parts of at least `part_bytes`, by looking at the heads of records alone, the first at
-/// or behind `undivided`. A record whose length cannot be believed lies in the last part.
+/// Divides what lies from `from` on into parts of at least `part_bytes`, by reading only record headers, the first at or after
+/// `undivided`. A record whose length cannot be trusted lies in the last part.
 pub fn split(origin: &Origin, from: Place, undivided: Place, part_bytes: u64) -> io::Result<Vec<Part>> {
     let mut parts = Vec::new();
     let Some(size_bytes) = origin.size_bytes().filter(|_| !origin.is_gzip()) else {
@@ -30,7 +30,7 @@ pub fn split(origin: &Origin, from: Place, undivided: Place, part_bytes: u64) ->
         let last = at >= size_bytes || reader.fill(at, &mut head)? < head.len();
         let length = number(&head[5..]);
         let next = at.saturating_add(9).saturating_add(length);
-        // Old writers cut lengths of 4 GiB to 32 bits; killed ones leave 0: the walk decides what such a record is.
+        // Old writers truncate lengths of 4 GiB or more to 32 bits, and killed writers leave 0. The walk resolves such records.
         let dump = matches!(head[0], 0x0c | 0x1c);
         let doubtful = dump && (length == 0 || head[0] == 0x0c && size_bytes - at.min(size_bytes) >= 1 << 32);
         if last || doubtful || next > size_bytes {

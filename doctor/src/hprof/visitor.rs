@@ -4,23 +4,23 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum FieldType {
-    /// A reference.
+    /// A Java reference, as wide as an object id.
     Object = 2,
-    /// One byte.
+    /// A Java `boolean`, one byte.
     Boolean = 4,
-    /// Two bytes.
+    /// A Java `char`, two bytes.
     Char = 5,
-    /// Four bytes.
+    /// A Java `float`, four bytes.
     Float = 6,
-    /// Eight bytes.
+    /// A Java `double`, eight bytes.
     Double = 7,
-    /// One byte.
+    /// A Java `byte`, one byte.
     Byte = 8,
-    /// Two bytes.
+    /// A Java `short`, two bytes.
     Short = 9,
-    /// Four bytes.
+    /// A Java `int`, four bytes.
     Int = 10,
-    /// Eight bytes.
+    /// A Java `long`, eight bytes.
     Long = 11,
 }
 
@@ -68,9 +68,9 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
 /// A class as dumped. Its tables were checked: they are complete and their types are known.
 #[derive(Debug, Clone, Copy)]
 pub struct ClassDump<'a> {
-    /// The class.
+    /// The id of the class.
     pub id: u64,
-    /// Its superclass, 0 for none.
+    /// The id of the superclass, or 0 if there is none.
     pub super_id: u64,
     /// Sum of the sizes of all instance fields, inherited ones too.
     pub instance_bytes: u32,
@@ -140,14 +140,14 @@ pub enum Root {
     JniLocal {
         /// Serial of the thread.
         thread: u32,
-        /// Frame, 0 = top, -1 = none.
+        /// The frame number: 0 is the top frame, and -1 means none.
         frame: i32,
     },
     /// A local variable.
     JavaFrame {
         /// Serial of the thread.
         thread: u32,
-        /// Frame, 0 = top, -1 = none.
+        /// The frame number: 0 is the top frame, and -1 means none.
         frame: i32,
     },
     /// Held by a native frame.
@@ -166,9 +166,9 @@ pub enum Root {
     Monitor,
     /// A live thread.
     Thread {
-        /// Its serial.
+        /// Serial of the thread.
         thread: u32,
-        /// Serial of its stack trace.
+        /// Serial of the thread's stack trace.
         trace: u32,
     },
 }
@@ -176,9 +176,9 @@ pub enum Root {
 /// What a visitor wants of an array's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// Pass over it.
+    /// Skip the content.
     Skip,
-    /// Show it, piece by piece.
+    /// Pass the content to the visitor in pieces.
     Show,
 }
 
@@ -207,12 +207,12 @@ pub trait Visitor {
         let _ = (serial, thread, frames);
     }
 
-    /// A root.
+    /// Visits a GC root.
     fn root(&mut self, at: u64, id: u64, root: Root) {
         let _ = (at, id, root);
     }
 
-    /// A class.
+    /// Visits a class dump.
     fn class(&mut self, at: u64, class: ClassDump<'_>) {
         let _ = (at, class);
     }
@@ -244,7 +244,7 @@ pub trait Visitor {
         let _ = bytes;
     }
 
-    /// A place at which a later walk can begin; now and then.
+    /// Called periodically with a place at which a later walk can begin.
     fn boundary(&mut self, place: super::Place) {
         let _ = place;
     }

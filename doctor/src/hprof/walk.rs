@@ -1,7 +1,7 @@
 //! Goes over the records of a dump, or over a part of it that begins at a [`Place`].
 //!
-//! A record that makes no sense costs the rest of its dump record and no more: sub-records have no length, so the walk goes on
-//! behind it. Input is untrusted; a walk ends whatever the bytes are, and holds one window.
+//! An invalid sub-record loses only the rest of its dump record: sub-records have no length, so the walk resumes after that
+//! record. Input is untrusted; a walk ends whatever the bytes are, and holds one window.
 
 use std::io;
 
@@ -18,17 +18,17 @@ const TRACE: u8 = 0x05;
 const HEAP_DUMP: u8 = 0x0c;
 const HEAP_DUMP_SEGMENT: u8 = 0x1c;
 const HEAP_DUMP_END: u8 = 0x2c;
-/// Tag, time, length.
+/// Bytes of a record header: tag, time and length.
 const RECORD_HEAD: usize = 9;
-/// Longer symbols are passed over: Java allows 65,535 bytes.
+/// Longer symbols are skipped: Java allows 65,535 bytes.
 const MAX_SYMBOL: usize = 1 << 17;
-/// Problems that are kept; more are counted.
+/// Most problems that are kept; further ones are only counted.
 const MAX_PROBLEMS: usize = 20;
 
 /// Where a walk can begin: at a record, or at a sub-record inside of a dump record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Offset.
+    /// The offset in the dump.
     pub at: u64,
     /// End of the dump record that `at` lies in; `at` itself outside of any.
     pub record_end: u64,
@@ -39,17 +39,17 @@ pub struct Place {
 pub struct Problem {
     /// Offset of the record.
     pub at: u64,
-    /// What is wrong with it, and what that costs.
+    /// What is wrong with the record, and what data is lost.
     pub what: Text,
 }
 
 /// What one sub-record was.
 enum Step {
-    /// So many bytes long.
+    /// A complete sub-record of this many bytes.
     Done(usize),
     /// More bytes are needed to tell.
     Short(usize),
-    /// An array whose content is to be shown or passed over.
+    /// An array whose content is to be shown or skipped.
     Array { head: usize, count: u64, element_bytes: usize, objects: bool, reading: Reading },
     /// An object that is longer than a window.
     Oversized(u64),
@@ -66,17 +66,17 @@ pub struct Walk<'a> {
     size_bytes: Option<u64>,
     /// What could not be read, in the order of the file.
     pub problems: Vec<Problem>,
-    /// Problems beyond those kept.
+    /// Number of further problems that were not kept.
     pub more_problems: u64,
     /// Whether there was a dump record at all.
     pub dump_seen: bool,
     /// Whether the record that ends a segmented dump was seen.
     pub end_seen: bool,
-    /// A dump record that went on behind the end which its length gave: where it begins and ends.
+    /// The start and end of a dump record that continued past its stated length.
     pub stretched: Option<(u64, u64)>,
-    /// What lengths were cut by: 4 GiB.
+    /// The modulus of truncated lengths: 4 GiB.
     wrap: u64,
-    /// Whether the data ended inside of a record; bytes that are missing at least.
+    /// If the dump ends inside a record, the least number of bytes that are missing.
     pub truncated: Option<u64>,
     /// Where the walk ended.
     pub ended_at: u64,
@@ -178,7 +178,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Passes over a record's body; false if the dump ends in it.
+    /// Skips a record's body; false if the dump ends in it.
     fn pass(&mut self, at: u64, length: u64, left: Option<u64>) -> io::Result<bool> {
         if self.window.skip(length)? {
             return Ok(true);
@@ -380,7 +380,7 @@ impl<'a> Walk<'a> {
         Ok(false)
     }
 
-    /// Shows or passes over an array's content that the window does not hold whole.
+    /// Shows or skips an array's content that the window does not hold whole.
     fn array<V: Visitor, const W: usize>(
         &mut self,
         body: u64,
@@ -425,7 +425,7 @@ fn four(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk::<4>().map(|four| u32::from_be_bytes(*four))
 }
 
-/// Shows a record that stands between dump records. One that is too short for its kind is passed over.
+/// Shows a record that stands between dump records. One that is too short for its kind is skipped.
 fn record<V: Visitor, const W: usize>(tag: u8, body: &[u8], visitor: &mut V) -> Option<()> {
     match tag {
         UTF8 => visitor.utf8(id::<W>(body, 0)?, body.get(W..)?),
@@ -647,7 +647,7 @@ mod tests {
             body.extend(instance(11, 0));
             let bytes = dump(HEAP_DUMP, body.len() % 64, &body);
             let (ids, problems, stretched) = walked(gzip(&bytes), 64, u64::MAX);
-            // A remainder of nothing is what a writer leaves that was interrupted.
+            // A truncated length of 0 looks like that of an interrupted writer, so it is reported.
             let said = usize::from(body.len().is_multiple_of(64));
             assert_eq!((ids, problems.len()), ((1..=11).collect(), said), "{extra}: {problems:?}");
             if said == 0 {

@@ -9,7 +9,7 @@ pub(crate) const WINDOW: usize = 512 << 10;
 /// More than the largest class dump: three tables of 65,535 entries.
 pub(crate) const MAX_WINDOW: usize = 4 << 20;
 
-/// See the module.
+/// A buffered window over a dump's bytes.
 #[derive(Debug)]
 pub(crate) struct Window<'a> {
     reader: Reader<'a>,
@@ -18,7 +18,7 @@ pub(crate) struct Window<'a> {
     to: usize,
     /// Place of `buffer[from]` in the dump.
     at: u64,
-    /// Nothing behind this is read.
+    /// The offset at which reading stops.
     end: u64,
     /// The data ended at `at + available`.
     dry: bool,
@@ -85,7 +85,7 @@ impl<'a> Window<'a> {
         self.at += count as u64;
     }
 
-    /// Goes `count` bytes on; false if the data ends before. A file that seeks is not read for it.
+    /// Skips `count` bytes; false if the data ends first. A seekable file is not read for this.
     pub(crate) fn skip(&mut self, count: u64) -> io::Result<bool> {
         let available = (self.to - self.from) as u64;
         if count <= available {

@@ -1,4 +1,4 @@
-//! What a JVM broker's direct memory can come to: a static upper estimate by thread role, before it happens.
+//! A static upper estimate of a JVM broker's direct memory, by thread role.
 //!
 //! On a plaintext listener every read and write of a heap buffer goes through a temporary direct buffer as large as the
 //! whole rest of the request or response, and each thread keeps the largest that it ever needed. So the high-water mark is
@@ -29,7 +29,7 @@ const RAFT_BATCH_BYTES: u64 = 8 << 20;
 /// for assumed values, replica fetchers and plugins.
 pub(crate) const KEPT_PERCENT: u64 = 70;
 
-/// What is planned for.
+/// The JVM and broker settings that a plan is computed from.
 #[derive(Debug, Clone, Copy)]
 pub struct JvmInputs<'a> {
     /// The broker's settings.
@@ -47,7 +47,7 @@ pub struct JvmInputs<'a> {
 /// One term of the sum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JvmTerm {
-    /// Whose threads.
+    /// The role of the threads.
     pub role: ThreadRole,
     /// The listener, for network threads.
     pub listener: Option<String>,
@@ -55,26 +55,26 @@ pub struct JvmTerm {
     pub threads: u64,
     /// Largest transfer of one thread, in bytes.
     pub each_bytes: u64,
-    /// What one thread keeps of it.
+    /// Bytes that one thread caches after its largest transfer.
     pub kept_each_bytes: u64,
     /// The property that gives the number of threads, with its value.
     pub threads_from: Text,
     /// The property that gives the size, with its value.
     pub size_from: Text,
-    /// For a term that `socket.request.max.bytes` bounds: the least that it can be lowered to, in bytes. Below it nothing
-    /// is won, or batches are refused that the topics may hold.
+    /// For a term that `socket.request.max.bytes` bounds: the least that it can be lowered to, in bytes. A lower value
+    /// saves nothing, or rejects batches that the topics allow.
     pub least_request_bytes: Option<u64>,
     /// Whether the term depends on code that is not Kafka's own.
     pub depends_on_plugin: bool,
 }
 
 impl JvmTerm {
-    /// All threads in their largest transfer at once.
+    /// Bytes in use if all threads make their largest transfer at once.
     pub fn peak_bytes(&self) -> u64 {
         self.threads.saturating_mul(self.each_bytes)
     }
 
-    /// What all threads keep afterwards.
+    /// Bytes that the term's threads cache afterwards.
     pub fn kept_bytes(&self) -> u64 {
         self.threads.saturating_mul(self.kept_each_bytes)
     }
@@ -94,7 +94,7 @@ pub struct JvmPlan {
 }
 
 impl JvmPlan {
-    /// All threads in their largest transfers at once.
+    /// Bytes in use if all threads make their largest transfer at once.
     pub fn peak_bytes(&self) -> u64 {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.peak_bytes()))
     }
@@ -104,7 +104,7 @@ impl JvmPlan {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.kept_bytes()))
     }
 
-    /// By how much the peak passes the limit; 0 when it fits.
+    /// Bytes by which the peak exceeds the limit; 0 if it fits.
     pub fn excess_bytes(&self) -> u64 {
         self.peak_bytes().saturating_sub(self.limit_bytes)
     }
@@ -135,7 +135,7 @@ impl JvmPlan {
         breaking
     }
 
-    /// The largest `socket.request.max.bytes` with which the sum fits, if there is one that serves.
+    /// The largest `socket.request.max.bytes` with which the sum fits, if there is a usable one.
     pub fn fitting_request_bytes(&self) -> Option<u64> {
         let bounded = |term: &&JvmTerm| term.least_request_bytes.is_some();
         let threads = self.terms.iter().filter(bounded);
@@ -153,7 +153,7 @@ pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
     let properties = inputs.properties;
     let bytes = |name: &str| u64::try_from(properties.number(name).value).unwrap_or(0);
     let said = |name: &str, value: u64| Text::verbatim(format!("{name}={value}"));
-    // Of equal ones the first, which is the one that a user would change.
+    // Of equal values the first wins, because a user would change that one.
     let largest = |names: &[&str]| -> (u64, Text) {
         let largest = names.iter().rev().map(|name| (bytes(name), *name)).max_by_key(|(value, _)| *value);
         let (value, name) = largest.unwrap_or_default();
@@ -295,7 +295,7 @@ mod tests {
         assert_eq!(super::tests::plan(&text, 1 << 30, Some(2 << 30), 4, None).excess_bytes(), 0);
     }
 
-    /// Requests are not all that network threads carry, and a limit that refuses the topics' own batches is no cure.
+    /// Requests are not all that network threads carry, and a limit that rejects the topics' own batches is not a fix.
     #[test]
     fn what_is_said_to_fit_does_fit_and_serves() {
         // The responses with records of tiered storage stay as large as fetch.max.bytes, however small requests are.

@@ -130,7 +130,7 @@ pub fn plan_text_assuming(
 }
 
 impl Shown<'_> {
-    /// Whose threads, with the listener.
+    /// The term's thread role, with its listener.
     fn name(&self, term: &JvmTerm, layout: Layout) -> String {
         let role = term.role.label();
         let name = match &term.listener {
@@ -309,7 +309,7 @@ mod tests {
         }
     }
 
-    /// A published re-check of these readers gave 5.77 GiB, which are GB.
+    /// A published check of these readers gave 5.77 GiB, but that figure is in GB.
     #[test]
     fn sums_are_exact_bytes_beside_one_binary_unit() {
         let (readers, _) = plan("remote.log.storage.system.enable=true\nremote.log.reader.threads=100\n");

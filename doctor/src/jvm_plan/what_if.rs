@@ -1,5 +1,5 @@
-//! Settings that a plan is made with: those of a file, and overrides that ask "what if". A what-if that changes nothing for
-//! want of a letter is refused: its result would be believed.
+//! The settings for a plan: a file's, plus what-if overrides. A misspelt override is rejected, because it would change
+//! nothing and its result would still be believed.
 
 use weir_metadata::properties::{PropertyType, Scope, lookup, nearest};
 
@@ -21,7 +21,7 @@ impl WhatIf {
     /// Sets a property of the broker, or `jdk.nio.maxCachedBufferSize`.
     ///
     /// # Errors
-    /// A sentence that names the value and what is taken.
+    /// A sentence that names the value and the accepted values.
     pub fn set(&mut self, setting: &str) -> Result<(), String> {
         let Some((name, value)) = setting.split_once('=').map(|(name, value)| (name.trim(), value.trim()))
         else {

@@ -1,6 +1,6 @@
 //! Numbers as people read them: exact bytes with thousands marked, one named binary unit beside them.
 
-/// Digits in groups of three.
+/// Formats a number with its digits in groups of three.
 pub fn bytes(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,7 +13,7 @@ pub fn bytes(value: u64) -> String {
     text
 }
 
-/// The same for a difference, with its sign.
+/// Formats a difference with grouped digits and its sign.
 pub(crate) fn signed(value: i128) -> String {
     let sign = match value {
         0 => "",

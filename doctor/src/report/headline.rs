@@ -7,7 +7,7 @@ use crate::language::{Text, text};
 
 use super::format::{bytes, size};
 
-/// How many findings there are of each severity, the gravest first; none of those that do not occur.
+/// The number of findings of each severity that occurs, the most severe first.
 pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {
     [Severity::Critical, Severity::Warning, Severity::Note]
         .into_iter()
@@ -16,7 +16,7 @@ pub(super) fn counts(findings: &[Finding]) -> Vec<(Severity, usize)> {
         .collect()
 }
 
-/// Where the direct memory of a dump stands and who has most of it.
+/// A sentence on a dump's direct memory use and its largest holder.
 pub(super) fn standing(account: &Account) -> Text {
     let used = account.direct.counted.map_or(account.direct.found.bytes, |pool| pool.used_bytes);
     let (exact, readable) = (bytes(used), size(used));

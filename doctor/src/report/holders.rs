@@ -10,14 +10,14 @@ use crate::language::{Language, Text, text};
 
 /// The holders that a report lists; JSON has all.
 const ROWS: usize = 5;
-/// The holders whose paths it shows.
+/// The number of holders whose paths a report shows.
 const PATHS: usize = 3;
 
 pub(crate) fn percent(part: u64, whole: u64) -> u128 {
     u128::from(part) * 100 / u128::from(whole.max(1))
 }
 
-/// "Cache.entries holds 80 MiB (76 % of the live heap) in 49,017 × Entry."
+/// Describes a holder, as in "Cache.entries holds 80 MiB (76 % of the live heap) in 49,017 × Entry."
 pub(crate) fn describe(holder: &Holder, live_bytes: u64) -> Text {
     let field = short_step(&holder.field);
     let field = match (holder.application_field.as_deref().map(short_step), holder.known) {
@@ -50,7 +50,7 @@ fn source_kind(kind: SourceKind) -> (&'static str, Text) {
     }
 }
 
-/// "The 1,000 largest entries by topic: "orders" (990, 30 MiB)."
+/// Describes the sources of a holder's entries, as in "The 1,000 largest entries by topic: "orders" (990, 30 MiB)."
 pub(crate) fn sources(sources: &Sources) -> Text {
     let largest = sources.largest.iter();
     let list: Vec<_> = largest

@@ -71,12 +71,13 @@ fn allocation(heap: &Heap, allocation: &Allocation) -> Value {
     value
 }
 
-/// The account of one dump as JSON, what is said in it in a language. Written allocation by allocation: there may be many.
+/// The account of one dump as JSON, with its texts in one language. Allocations are serialized one at a time, because
+/// there may be many.
 #[derive(Debug, Clone, Copy)]
 pub struct Json<'a> {
     /// The dump's heap.
     pub heap: &'a Heap,
-    /// Its account.
+    /// The account of the heap's native memory.
     pub account: &'a Account,
     /// The language of texts.
     pub language: Language,
@@ -102,12 +103,12 @@ impl Serialize for Allocations<'_> {
     }
 }
 
-/// The same as a value, for accounts that are not large.
+/// The account as a JSON value in memory, for accounts that are not large.
 pub fn json(heap: &Heap, account: &Account, language: Language) -> Value {
     serde_json::to_value(Json { heap, account, language }).unwrap_or_default()
 }
 
-/// All but the allocations.
+/// Every part of the JSON except the allocations.
 fn sums(heap: &Heap, account: &Account, language: Language) -> Value {
     let condition = &heap.condition;
     let lines = account.lines.iter().map(|Line { class, books: of, sum: total }| {
@@ -252,7 +253,7 @@ mod tests {
             Value::Object(object) => {
                 for (key, value) in object {
                     found.insert(key.clone());
-                    // Its keys are names of figures, one check has these and another those.
+                    // The keys under `numbers` are names of figures, which differ between checks.
                     if key != "numbers" {
                         keys(value, found);
                     }

@@ -1,5 +1,5 @@
-//! Sections of sentences, tables and charts, in both languages: what text and HTML both write, so that they cannot say
-//! different things; and the account of a dump as such sections. A number is a number here; how it is written is the writer's.
+//! The report model: sections of sentences, tables and charts in both languages, and the account of a dump as such sections.
+//! Text and HTML are both rendered from it, so they cannot disagree. The renderers format the numbers.
 
 use crate::account::{Account, Class, Conclusion, Group, Holds, Reconciled, Spread};
 use crate::graph::Icicle;
@@ -8,13 +8,13 @@ use crate::language::{Text, text};
 
 use super::format::{bytes, moment, signed, size};
 
-/// Groups that are listed for each row of other lists: of a broker there are some dozens, of names that are made up as many
-/// as somebody likes.
+/// Thread groups that are listed per row allowed in other lists. A broker has some dozens, but arbitrary thread names can make
+/// any number.
 const GROUPS_PER_ROW: usize = 4;
-/// Groups that are drawn.
+/// Most thread groups that a chart draws.
 const BARS: usize = 40;
 
-/// How a sentence is meant.
+/// The tone in which a sentence is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
     Plain,
@@ -29,16 +29,16 @@ pub(crate) struct Note {
     pub(crate) text: Text,
 }
 
-/// What stands in a column.
+/// The kind of value in a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Words,
     Count,
-    /// Exact, the readable size beside it.
+    /// Exact bytes, with the readable size beside them.
     Bytes,
     /// One of several sizes beside each other, which a narrow page shows in one unit.
     Sizes,
-    /// Exact; the readable size only where there is room.
+    /// Exact bytes. Terminal output omits the readable size.
     Exact,
     Share,
 }
@@ -54,7 +54,7 @@ pub(crate) enum Cell {
     Of(u64, u64),
     Bytes(u64),
     Difference(i128),
-    /// 0 to 1.
+    /// A share from 0 to 1.
     Share(f64),
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Table {
     pub(crate) more: u64,
 }
 
-/// Something that holds buffers, and the way down to the largest.
+/// A holder of buffers, and the reference path to its largest one.
 #[derive(Debug, Clone)]
 pub(crate) struct Way {
     pub(crate) name: String,
@@ -81,7 +81,7 @@ pub(crate) struct Way {
 /// A part of what fills direct memory.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    /// Class of its colour.
+    /// The CSS class of the segment's colour.
     pub(crate) kind: &'static str,
     pub(crate) label: Text,
     pub(crate) bytes: u64,
@@ -112,36 +112,36 @@ pub(crate) enum Chart {
 pub(crate) enum Block {
     Note(Note),
     Table(Table),
-    /// A table of details, where there is room.
+    /// A table of details, which terminal output omits.
     Details(Table),
     Chart(Chart),
     Ways(Vec<Way>, u64),
-    /// What a dump proves, under these heads where there are columns.
+    /// What a dump proves, under these headers where there are columns.
     Judged([Text; 3], Vec<Judged>),
     /// Values that differ: a name, before, after.
     Differ([Text; 3], Vec<[Text; 3]>),
 }
 
-/// Something that is judged by a word.
+/// An item with a one-word verdict.
 #[derive(Debug, Clone)]
 pub(crate) struct Judged {
     pub(crate) tone: Tone,
     pub(crate) word: Text,
     pub(crate) what: Text,
-    /// Empty where nothing is to be added.
+    /// The reason for the verdict; empty if there is nothing to add.
     pub(crate) why: Text,
 }
 
 /// A section of the account.
 #[derive(Debug, Clone)]
 pub(crate) struct Section {
-    /// Its name in a page's links.
+    /// The section's anchor in a page.
     pub(crate) id: &'static str,
     pub(crate) title: Text,
     pub(crate) blocks: Vec<Block>,
 }
 
-/// The account of a dump. What comes from the dump is as it stands there; writers make it harmless.
+/// The account of a dump as sections. Text from the dump is unescaped here; the renderers escape it.
 #[derive(Debug, Clone)]
 pub(crate) struct Sections {
     pub(crate) path: String,
@@ -161,7 +161,7 @@ fn warning(text: Text) -> Note {
     Note { tone: Tone::Warning, text }
 }
 
-/// What a line of the account is.
+/// The label of a line of the account.
 pub(crate) fn label(class: Class, books: Books) -> Text {
     match (class, books) {
         (Class::Cached, Books::Direct) => {
@@ -201,7 +201,7 @@ fn sized(value: u64) -> Text {
     text!("{exact} ({readable})", "{exact}（{readable}）")
 }
 
-/// What a name stands for that the dump does not have.
+/// A thread's name, or a substitute if the dump does not have it.
 fn thread_name(heap: &Heap, index: Option<usize>) -> Text {
     match index.and_then(|index| heap.threads.get(index)) {
         Some(thread) => Text::verbatim(thread.name.as_deref().unwrap_or(&thread.class)),
@@ -210,7 +210,7 @@ fn thread_name(heap: &Heap, index: Option<usize>) -> Text {
 }
 
 impl Sections {
-    /// The account with at most so many rows of lists that have no natural end.
+    /// Builds the sections, with at most `rows` rows of each unbounded list.
     pub(crate) fn of(heap: &Heap, account: &Account, rows: usize) -> Self {
         let sections = [
             memory(heap, account),
@@ -319,7 +319,7 @@ fn head(heap: &Heap) -> Vec<Note> {
     notes
 }
 
-/// Whether a line is part of the whole of which shares are.
+/// Whether a line counts towards the total that shares refer to.
 fn of_whole(class: Class, books: Books) -> bool {
     books == Books::Direct || matches!(class, Class::Cached | Class::InFlight | Class::Foreign)
 }
@@ -448,7 +448,7 @@ fn difference(name: &Text, pool: &Reconciled) -> Option<Vec<Cell>> {
     ])
 }
 
-/// The same as a sentence.
+/// The dump's sum and the JVM's count of a pool, as a sentence.
 fn reconciled(name: &Text, source: &str, pool: &Reconciled) -> Option<Note> {
     let counted = pool.counted?;
     let (difference, _, more) = pool.difference()?;
@@ -500,7 +500,7 @@ fn limit_chart(account: &Account) -> Option<Chart> {
             bytes: left,
         });
     }
-    // What would not be seen beside the pool stands in the table alone.
+    // Amounts too small to see beside the pool appear only in the table.
     let mut others = segments(Books::None);
     let beside = account.limit_bytes.unwrap_or(0).max(used);
     if others.iter().map(|segment| segment.bytes).sum::<u64>() < beside / 1_000 {
@@ -664,7 +664,7 @@ fn proofs(account: &Account) -> Option<Section> {
     })
 }
 
-/// What a list says that does not show all.
+/// The note below a truncated list.
 pub(crate) fn more(count: u64) -> Text {
     let count = bytes(count);
     text!("and {count} more (--format json lists all)", "另有 {count} 项（--format json 列出全部）")

@@ -1,5 +1,5 @@
-//! Text that fits a terminal: columns of characters, rows that break, tables. Invariant: nothing that comes from evidence
-//! commands the terminal, see [`plain`].
+//! Text that fits a terminal: columns of characters, rows that break, tables. Invariant: text from evidence cannot inject
+//! control sequences, see [`plain`].
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -10,9 +10,9 @@ use crate::language::{Language, Text};
 pub struct Layout {
     /// Columns of the terminal.
     pub width: usize,
-    /// Whether colour is understood.
+    /// Whether the terminal supports colour.
     pub colour: bool,
-    /// The language.
+    /// The language of the report.
     pub language: Language,
 }
 
@@ -39,7 +39,7 @@ impl Layout {
         self.paint("32", text)
     }
 
-    /// A text in the language, without anything that a terminal would obey.
+    /// A text in the layout's language, without control characters.
     pub(crate) fn say(self, text: &Text) -> String {
         plain(text.get(self.language))
     }
@@ -55,7 +55,7 @@ pub(crate) fn is_hidden(c: char) -> bool {
             | '\u{ffa0}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e0fff}')
 }
 
-/// Without anything that a terminal would obey.
+/// Replaces control and invisible characters, so that the text is safe for a terminal.
 pub fn plain(text: &str) -> String {
     text.chars().map(|c| if is_hidden(c) { '\u{fffd}' } else { c }).collect()
 }
@@ -88,12 +88,12 @@ pub(crate) fn fit(text: &str, width: usize) -> String {
     take(&mut text.chars(), head).into_iter().chain(['…']).chain(tail).collect()
 }
 
-/// What no row begins with.
+/// Whether a character is closing punctuation, which must not begin a row.
 fn closes(c: char) -> bool {
     "，。；：、？！）】》」』”’…％)]}".contains(c)
 }
 
-/// What no row ends with.
+/// Whether a character is opening punctuation, which must not end a row.
 fn opens(c: char) -> bool {
     "（【《「『“‘([{".contains(c)
 }
@@ -150,8 +150,9 @@ pub(crate) fn title(out: &mut String, layout: Layout, text: &str) {
     }
 }
 
-/// Rows under heads: the first column to the left, the others to the right. Where the terminal is too narrow for the first
-/// column, it has a line of its own; where it is too narrow for the others, each figure has its head beside it.
+/// Renders rows under headers: the first column to the left, the others to the right. Where the terminal is too narrow for
+/// the first column, it has a line of its own; where it is too narrow for the others, each figure has its header beside
+/// it.
 pub(crate) fn table(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
     let longest = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| text_columns(cell));
@@ -199,7 +200,7 @@ fn list(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
     for row in rows {
         let mut figures = String::new();
         for (head, cell) in heads.iter().zip(row).skip(1).filter(|(_, cell)| !cell.is_empty()) {
-            // What has no head says the same as what stands before it in another way.
+            // A column without a header repeats the previous one in another form.
             let between = if figures.is_empty() {
                 ""
             } else if head.is_empty() {
@@ -285,7 +286,7 @@ mod tests {
     #[test]
     fn what_changes_the_direction_of_text_is_seen() {
         assert_eq!(plain("a\u{202e}b\u{1b}c\u{200b}"), "a\u{fffd}b\u{fffd}c\u{fffd}");
-        // Soft hyphens, fillers and tags look like nothing, and names with them like others.
+        // Soft hyphens, fillers and tags are invisible, so names that contain them look like other names.
         assert_eq!(plain("a\u{ad}b\u{3164}c\u{e0041}d"), "a\u{fffd}b\u{fffd}c\u{fffd}d");
         assert_eq!(plain("שלום 网络"), "שלום 网络");
     }

@@ -11,10 +11,10 @@ use super::format::{bytes, signed, size, unit};
 use super::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Sections, Table, Tone, Way, more};
 use super::terminal::{Layout, fit, plain, table, text_columns, title, wrap};
 
-/// Rows of lists that have no natural end.
+/// Most rows that are shown of an unbounded list.
 const ROWS: usize = 10;
 
-/// The account of one dump as text. What comes from the dump cannot command the terminal.
+/// The account of one dump as text. Text from the dump cannot inject control sequences.
 pub fn text(heap: &Heap, account: &Account, layout: Layout) -> String {
     let model = Sections::of(heap, account, ROWS);
     let mut out = String::new();

@@ -1,4 +1,4 @@
-//! Failures for want of direct memory in the logs.
+//! Checks the logs for direct memory allocation failures.
 
 use super::Check;
 use crate::evidence::MemoryKind;
@@ -31,7 +31,7 @@ pub(super) fn failures(facts: &Facts<'_>, since_ms: Option<i64>) -> Check {
         let repeats = &failure.repeats;
         match (since_ms, repeats.latest_ms) {
             (None, _) => new += repeats.count,
-            // Of a group with failures on both sides the latest is one at least.
+            // If a group has failures both before and after the cutoff, at least its latest one counts.
             (Some(since), Some(latest)) if latest > since => {
                 let all = repeats.first_ms.is_some_and(|first| first > since);
                 new += if all { repeats.count } else { 1 };

@@ -1,4 +1,4 @@
-//! The acceptance criteria of a direct-memory incident as checks: is the cure in force, and does it hold?
+//! The acceptance criteria of a direct-memory incident as checks: is the fix in force, and does it hold?
 //!
 //! A check passes or fails only on evidence; without any it is not judged and says what it lacks. So that partial evidence
 //! never looks like a pass, some checks are required: see [`Verification::verdict`].
@@ -19,7 +19,7 @@ use crate::evidence::date_ms;
 use crate::findings::{Facts, Language, Proof, Text, text};
 use series::Scrapes;
 
-/// What a user may set.
+/// The user's options for a verification.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// Failures up to this moment of the log's own clock do not count.
@@ -36,21 +36,21 @@ pub struct Options {
     pub file_times: Vec<Option<i64>>,
 }
 
-/// What became of a check.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The criterion holds.
     Passes,
-    /// It does not.
+    /// The criterion does not hold.
     Fails,
-    /// The evidence does not say.
+    /// The evidence is insufficient to judge the criterion.
     NotJudged,
-    /// The user left it out.
+    /// The user skipped the check.
     Skipped,
 }
 
 impl Outcome {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Passes => "passes",
@@ -66,17 +66,17 @@ impl Outcome {
 pub struct Check {
     /// Stable name, for scripts.
     pub id: &'static str,
-    /// The criterion.
+    /// The criterion that is checked, in words.
     pub criterion: Text,
-    /// Whether it holds.
+    /// Whether the criterion holds.
     pub outcome: Outcome,
-    /// Whether the verdict needs it.
+    /// Whether a passing verdict needs this check to be judged.
     pub required: bool,
     /// What was found, or what is missing.
     pub says: Text,
     /// The figures, by name; those in bytes end in `_bytes`.
     pub numbers: Vec<(&'static str, u64)>,
-    /// Where they are written.
+    /// The places in the evidence that show the figures.
     pub evidence: Vec<Proof>,
 }
 
@@ -85,12 +85,12 @@ impl Check {
         Self { id, criterion, outcome, required: false, says, numbers: Vec::new(), evidence: Vec::new() }
     }
 
-    /// One that the evidence does not decide.
+    /// A check that the evidence does not decide.
     fn not_judged(id: &'static str, criterion: Text, lacks: Text) -> Self {
         Self::new(id, criterion, Outcome::NotJudged, lacks)
     }
 
-    /// One that the evidence decides.
+    /// A check that the evidence decides.
     fn judged(id: &'static str, criterion: Text, holds: bool, says: Text) -> Self {
         Self::new(id, criterion, if holds { Outcome::Passes } else { Outcome::Fails }, says)
     }
@@ -110,19 +110,19 @@ impl Check {
     }
 }
 
-/// All checks together.
+/// The overall result of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Every check that could be judged passes, the required ones among them.
     Passes,
     /// A check fails.
     Fails,
-    /// None fails, and a required one, or none at all, could be judged.
+    /// No check fails, but a required check could not be judged, or no check could.
     TooLittle,
 }
 
 impl Verdict {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Passes => "passes",
@@ -144,11 +144,11 @@ impl Verdict {
 /// The outcome of all checks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verification {
-    /// In the order of the documentation.
+    /// The checks, in the order of the documentation.
     pub checks: Vec<Check>,
-    /// Values of the direct pool over time.
+    /// Number of samples of the direct pool.
     pub values: u64,
-    /// What the order of the scrapes rests on.
+    /// How the order of the scrapes was determined.
     pub order: Order,
 }
 
@@ -168,13 +168,13 @@ pub const CHECKS: [&str; 11] = [
 ];
 
 impl Verification {
-    /// Checks with an outcome.
+    /// Counts the checks with this outcome.
     pub fn count(&self, outcome: Outcome) -> usize {
         self.checks.iter().filter(|check| check.outcome == outcome).count()
     }
 
-    /// All checks together. Required are the levels of the pool, on JDK 24 and later also the buffers that are in no pool,
-    /// and what the user requires.
+    /// The overall verdict. The required checks are the pool's levels, the uncounted buffers on JDK 24 and later, and
+    /// those that the user requires.
     pub fn verdict(&self) -> Verdict {
         let missing = |check: &Check| check.required && check.outcome == Outcome::NotJudged;
         if self.count(Outcome::Fails) > 0 {
@@ -186,7 +186,7 @@ impl Verification {
         }
     }
 
-    /// As JSON; the schema is documented in `docs/reference/doctor.md`.
+    /// The verification as JSON; the schema is documented in `docs/reference/doctor.md`.
     pub fn to_json(&self, language: Language) -> Value {
         let checks: Vec<_> = self
             .checks

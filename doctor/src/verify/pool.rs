@@ -7,11 +7,11 @@ use crate::findings::{Facts, Proof, Text, exact, text};
 /// The levels of the recommended alerts, in percent of the limit.
 const LEVELS: [(u64, &str); 3] =
     [(70, "direct-pool-below-70"), (80, "direct-pool-below-80"), (90, "direct-pool-below-90")];
-/// Fewer values say nothing of growth.
+/// The fewest samples from which growth can be judged.
 const LEAST_VALUES: usize = 3;
-/// Growth that is noise.
+/// The smallest default tolerance for growth, in bytes.
 const LEAST_TOLERANCE: u64 = 1 << 20;
-/// Buffers more that are noise.
+/// An increase of up to this many buffers is noise.
 const LEAST_BUFFERS: u64 = 16;
 
 /// A limit in bytes and where it is written.
@@ -27,7 +27,7 @@ fn buffers(value: String) -> Text {
     text!("direct buffers = {value}", "直接缓冲区 = {value} 个")
 }
 
-/// What the values leave open.
+/// Caveats about the samples.
 fn remarks(scrapes: &Scrapes) -> Text {
     let mut all = text!("", "");
     let mut add = |text: Text| {
@@ -50,7 +50,7 @@ fn remarks(scrapes: &Scrapes) -> Text {
     all
 }
 
-/// Whose values, where there are several processes.
+/// A suffix that names the process, if there are several.
 fn whose(course: &Course) -> String {
     if course.target.is_empty() { String::new() } else { format!(" ({})", course.target) }
 }
@@ -108,7 +108,7 @@ pub(super) fn levels(facts: &Facts<'_>, scrapes: &Scrapes, limit: Option<&Limit>
     LEVELS.into_iter().map(check).collect()
 }
 
-/// Why a course over time cannot be judged.
+/// The reason why a time series is too short to judge, if it is.
 fn too_short(scrapes: &Scrapes, longest: usize) -> Option<Text> {
     let remarks = remarks(scrapes);
     let (en, zh) = (&remarks.en, &remarks.zh);
@@ -127,7 +127,7 @@ fn too_short(scrapes: &Scrapes, longest: usize) -> Option<Text> {
     })
 }
 
-/// One course that was judged: its ends, and by how much it grew beyond what is allowed.
+/// A judged time series: its two compared values, and its growth beyond the tolerance.
 struct Grown<'c> {
     course: &'c Course,
     earlier: &'c At,
@@ -163,12 +163,12 @@ struct Figure<'c> {
     says: fn(String) -> Text,
     /// The names of the earlier, the later and the allowed value.
     numbers: [&'static str; 3],
-    /// What is said behind the judgement.
+    /// Remarks that follow the result.
     remarks: Text,
 }
 
 impl Figure<'_> {
-    /// The check of the course that grew furthest beyond what is allowed from its earlier value on.
+    /// Judges the time series that grew furthest beyond what `allowed` gives for its earlier value.
     fn check(self, facts: &Facts<'_>, scrapes: &Scrapes, allowed: impl Fn(u64) -> u64) -> Check {
         let Self { id, criterion, courses, unit, says, numbers, remarks } = self;
         let longest = courses.iter().map(|course| course.values.len()).max().unwrap_or(0);

@@ -4,11 +4,11 @@ use super::{Outcome, Verdict, Verification};
 use crate::findings::{Layout, labelled, labelled_in, proofs, rows};
 use crate::language::{Text, text};
 
-/// Places that are written out of one check.
+/// Most evidence lines that are listed for one check.
 const PLACES: usize = 4;
 
 impl Outcome {
-    /// Its name in a report.
+    /// The outcome's name in a report.
     pub(crate) fn label(self) -> Text {
         match self {
             Self::Passes => text!("passes", "通过"),
@@ -48,7 +48,7 @@ pub fn text(verification: &Verification, layout: Layout) -> String {
 }
 
 impl Verification {
-    /// All checks together, in a sentence.
+    /// The verdict as a sentence.
     pub(crate) fn verdict_text(&self) -> Text {
         let (passed, failed) = (self.count(Outcome::Passes), self.count(Outcome::Fails));
         let open = || self.checks.iter().filter(|check| check.outcome == Outcome::NotJudged);

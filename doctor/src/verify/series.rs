@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, HashMap};
 use crate::evidence::{Metric, Point, as_bytes, date_ms};
 use crate::findings::{Facts, Proof, Text, exact};
 
-/// Starts that are nearer are one: exporters round.
+/// Process start times closer than this are the same start, because exporters round them.
 const SAME_START_MS: i64 = 2_000;
 
-/// What the order of the scrapes rests on.
+/// How the order of the scrapes was determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
     /// There is nothing to order.
@@ -28,7 +28,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// Its name in JSON.
+    /// The identifier of this value in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
@@ -41,7 +41,7 @@ impl Order {
     }
 }
 
-/// One value.
+/// One sample of a time series.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct At {
     pub(super) value: u64,
@@ -51,7 +51,7 @@ pub(super) struct At {
     start_ms: Option<i64>,
 }
 
-/// One figure of one process over time.
+/// The time series of one metric of one process.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Course {
     /// The labels that tell processes apart; mostly empty.
@@ -76,15 +76,15 @@ impl Course {
 /// Values of the direct pool over time.
 #[derive(Debug, Default)]
 pub(super) struct Scrapes {
-    /// Bytes, by process.
+    /// The pool's bytes, by process.
     pub(super) used: Vec<Course>,
-    /// Buffers, by process.
+    /// The pool's buffer count, by process.
     pub(super) count: Vec<Course>,
-    /// What the order rests on.
+    /// How the order of the scrapes was determined.
     pub(super) order: Order,
-    /// Values that are no number of bytes.
+    /// Number of samples that are not a valid byte count.
     pub(super) unusable: u64,
-    /// Values before the last start of their process.
+    /// Number of samples from before the last startup of their process.
     pub(super) before_start: u64,
 }
 
@@ -132,7 +132,7 @@ impl Scrapes {
         scrapes
     }
 
-    /// Values of the pool's bytes.
+    /// Number of samples of the pool's bytes.
     pub(super) fn values(&self) -> u64 {
         self.used.iter().map(|course| course.values.len() as u64).sum()
     }
@@ -162,7 +162,7 @@ impl Scrapes {
                 let index = seen.entry(target).or_default();
                 let start = match starts.len() {
                     1 => starts.first(),
-                    // A start belongs to a value only where each scrape has both.
+                    // A start time can be matched to a sample only if every scrape has both.
                     count if values_of.get(target) == Some(&count) => starts.get(*index),
                     _ => None,
                 };
@@ -188,7 +188,7 @@ impl Scrapes {
         courses
             .into_iter()
             .map(|(target, mut values)| {
-                // Stable: what has the same time stays in the order of its file.
+                // The sort is stable, so samples with the same time keep their file order.
                 values.sort_by_key(|at| at.time_ms);
                 let started = values.iter().filter_map(|at| at.start_ms).max();
                 let all = values.len();
@@ -204,7 +204,7 @@ impl Scrapes {
     }
 }
 
-/// The place of a value.
+/// Cites a sample as evidence.
 pub(super) fn proof(facts: &Facts<'_>, at: &At, says: fn(String) -> Text) -> Proof {
     facts.proof(at.file, at.line, says(exact(at.value)))
 }

@@ -1,5 +1,5 @@
-//! Settings that are really in force: the cap of cached buffers with its traps of spelling and unit, what it lets the
-//! threads keep, and explicit collections.
+//! Checks the settings in force: the cap on cached buffers (including misspellings and invalid units), what it lets
+//! threads cache, and explicit collections.
 
 use super::Check;
 use super::pool::Limit;

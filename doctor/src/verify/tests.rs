@@ -304,7 +304,7 @@ fn the_worst_of_several_processes_counts() {
 }
 
 /// The published figures of an incident: Kafka 3.9.2 on JDK 17 with -Xmx16G and no limit flag; 17,134,924,451 bytes in 595
-/// buffers when 77,908,729 more were asked for. Its cure is a cap of 1 MiB.
+/// buffers when 77,908,729 more were asked for. Its fix is a cap of 1 MiB.
 #[test]
 fn the_incident_fails_and_its_cure_passes() {
     let properties = "listeners=SASL://:9092,INTERNAL://:9093\n\

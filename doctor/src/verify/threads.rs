@@ -8,7 +8,7 @@ use crate::heap::Held;
 
 /// First JDK whose temporary buffers are in no pool.
 pub(super) const UNCOUNTED_FROM_JDK: u32 = 24;
-/// What pool and uncounted buffers may come to together, in percent of the limit that was meant for them.
+/// The most that the pool and the uncounted buffers may use together, in percent of the direct memory limit.
 const LEVEL: u64 = 90;
 
 /// The dump that was made last.

@@ -181,7 +181,7 @@ impl<'b> Sections<'b> {
             return true;
         }
         self.log.end_frames(text, &mut self.problems);
-        // Nearly every line of a large file ends here.
+        // Nearly every line of a large file takes this branch.
         if is_entry(text)
             || (self.kinds.contains(&FileKind::BrokerLog) && failure::is_exception(text))
             || (self.log.runtime_ms.is_some() && super::broker_log::level(text).is_some())

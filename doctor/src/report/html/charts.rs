@@ -31,7 +31,7 @@ fn percent(part: u64, whole: u64) -> String {
     if whole == 0 { "0%".into() } else { format!("{:.4}%", part as f64 * 100.0 / whole as f64) }
 }
 
-/// The head of a chart: what it is, for those who do not see it.
+/// Opens a chart, with a title and description for screen readers.
 fn open(page: &mut Page, id: &str, height: usize, title: &Text, description: &Text) {
     page.raw("<svg class=\"chart\" role=\"img\" width=\"100%\"");
     page.attribute("height", &height.to_string());
@@ -201,7 +201,7 @@ fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) 
     page.raw("</svg></figure>");
 }
 
-/// Two bars for each of some things: what it was, what it is.
+/// Draws two bars for each item: before and after.
 fn pair_chart(page: &mut Page, pairs: &[(Text, u64, u64)], id: &str) {
     let row = 48;
     let title = text!("Bytes before (pale) and after", "之前（浅色）与之后的字节数");
@@ -285,7 +285,7 @@ fn group_charts(page: &mut Page, groups: &[(Text, Spread)], id: &str) {
             &says,
             spread.p95.saturating_sub(spread.p50),
         );
-        // A tick also where all threads have the same.
+        // The tick is drawn even if all threads have the same value.
         page.raw("<line class=\"tick\"");
         let x = percent(spread.p50, most);
         page.attribute("x1", &x);

@@ -6,8 +6,8 @@ use crate::language::{Language, Text};
 use crate::pattern::pattern;
 use crate::report::terminal::is_hidden;
 
-/// A page that is being written. Invariant: what comes from outside can become neither markup nor an attribute, is shown
-/// in the order in which it was given, and hides nothing.
+/// A page that is being written. Invariant: external text can become neither markup nor an attribute, is shown in the
+/// order in which it was given, and hides nothing.
 pub(super) struct Page {
     out: String,
     pub(super) language: Language,
@@ -32,7 +32,7 @@ impl Page {
                 '>' => self.out.push_str("&gt;"),
                 '"' => self.out.push_str("&quot;"),
                 '\'' => self.out.push_str("&#39;"),
-                // What would change the direction of the text around it, or not be seen, is named.
+                // Invisible and bidirectional control characters are written as their code points.
                 c if is_hidden(c) => {
                     let _ = write!(self.out, "⟨U+{:04X}⟩", u32::from(c));
                 }
@@ -46,7 +46,8 @@ impl Page {
         self.text(text.get(self.language));
     }
 
-    /// The same, with JVM options and settings marked as code, which is not broken at a hyphen.
+    /// Writes a text in the page's language, with JVM options and settings marked as code so that they do not break at a
+    /// hyphen.
     pub(super) fn say_with_options(&mut self, text: &Text) {
         let (text, mut end) = (text.get(self.language), 0);
         for option in

@@ -26,7 +26,7 @@ pub use compare::comparison_html;
 pub(crate) use compare::sections_html;
 pub use verify::verification_html;
 
-/// Rows of lists that have no natural end.
+/// Most rows that are shown of an unbounded list.
 const ROWS: usize = 50;
 
 /// The whole report as a page of HTML.
@@ -119,7 +119,7 @@ pub(crate) fn html_with_summary(
     end(page)
 }
 
-/// Why it failed, and what helps best, below what failed.
+/// Writes the cause and the fixes below the headline.
 fn why_and_fixes(page: &mut Page, summary: &Summary<'_>) {
     let why = summary.headline.why.clone().map(|why| (text!("why", "原因"), why));
     for (label, text) in why.iter().chain(&summary.rows) {

@@ -9,7 +9,7 @@ use crate::report::model::{Block, Cell, Chart, Judged, Kind, Note, Section, Tabl
 use super::charts::chart;
 use super::escape::Page;
 
-/// Places of evidence that are shown of one thing.
+/// Most evidence lines that are shown for one item.
 const PROOFS: usize = 50;
 
 /// Begins a page: what it is about, and what it says in a sentence. [`main`] ends what is in its header.
@@ -22,7 +22,7 @@ pub(super) fn begin(page: &mut Page, title: &Text) {
     page.raw("</h1>");
 }
 
-/// The links to the parts of a page, by the names of these, and the end of its header.
+/// Writes the links to the page's sections, and closes its header.
 pub(super) fn main(page: &mut Page, links: &[(String, Text)]) {
     page.raw("</header>\n<nav");
     page.attribute("aria-label", text!("contents", "目录").get(page.language));
@@ -50,7 +50,7 @@ pub(super) fn end(mut page: Page) -> String {
     page.finish()
 }
 
-/// The head of a section of a page.
+/// Opens a section with its heading.
 pub(super) fn open_section(page: &mut Page, id: &str, title: &Text) {
     page.raw("<section");
     page.attribute("id", id);

@@ -110,7 +110,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
     for language in [Language::English, Language::Chinese] {
         let page = page_of(&texts(), std::slice::from_ref(&heap), language);
         let texts = harmless(&page);
-        // As a thread's name, a mapped file's, the dump's and another file's.
+        // The name appears as that of a thread, a mapped file, the dump and another file.
         assert!(texts.iter().filter(|text| text.contains(SHOWN)).count() >= 4, "{texts:#?}");
     }
 }
@@ -387,12 +387,12 @@ fn the_accounts_text_fits_every_terminal_and_commands_none() {
     }
 }
 
-/// Names of threads are whatever somebody calls them.
+/// An application can give its threads any names.
 #[test]
 fn a_thousand_groups_are_listed_up_to_a_limit_that_is_said() {
     let mut heap = Heap::default();
     for at in 0..1_000_u32 {
-        // Letters, for numbers are one group.
+        // The names use letters, because names that differ only in numbers form one group.
         let name: String =
             at.to_string().chars().filter_map(|c| char::from_digit(c.to_digit(10)? + 10, 36)).collect();
         heap.threads.push(thread(&format!("{name}-\u{1b}[2J{}", "x".repeat(300))));

@@ -7,7 +7,7 @@ use crate::verify::{Check, Outcome, Verification};
 use super::escape::Page;
 use super::parts::{badges, begin, end, files, main, open_section, places, term};
 
-/// The acceptance criteria of a cure, as a page of HTML.
+/// The acceptance criteria of a fix, as a page of HTML.
 pub fn verification_html(verification: &Verification, evidence: &Evidence, language: Language) -> String {
     let mut page = Page::new(language);
     begin(&mut page, &verification.verdict_text());
