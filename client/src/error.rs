@@ -142,9 +142,9 @@ pub enum Error {
     RecordTooLarge {
         /// The partition that stopped.
         partition: TopicPartition,
-        /// The first offset of the batch that was not delivered.
+        /// The first offset that was not delivered. If a single decompressed record is too large, it is that record's offset.
         base_offset: i64,
-        /// The last offset of the batch.
+        /// The last offset of the batch. If a single decompressed record is too large, it is that record's offset.
         last_offset: i64,
         /// The `buffer.memory` that would be enough.
         needed_bytes: usize,

@@ -345,7 +345,7 @@ pub enum Notice {
         group_id: Arc<str>,
         /// The generation that ends.
         generation_id: i32,
-        /// The member that caused the rebalance, and the client's reason.
+        /// Why the rebalance began, as text for the log. If a member caused it, the text names the member and the client's reason.
         reason: String,
     },
     /// All members are in the new generation; the leader's assignment is awaited.
@@ -371,7 +371,7 @@ pub enum Notice {
         /// The generation of the empty group.
         generation_id: i32,
     },
-    /// A member was removed because it missed a deadline.
+    /// A member was removed without asking to leave: it missed a deadline, or disconnected before it received its member id.
     MemberExpired {
         /// The group id.
         group_id: Arc<str>,

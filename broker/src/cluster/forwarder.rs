@@ -19,7 +19,7 @@ use super::producer_ids::RemoteProducerIds;
 use crate::net::peer::{PeerError, PeerResponse};
 use crate::plan::Memory;
 
-/// Whom the controller authorizes, and whose quota it charges.
+/// The client on whose behalf a request is forwarded. The controller authorizes this client and charges its quota.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     principal: Principal,

@@ -194,7 +194,7 @@ fn escape(out: &mut String, label: &str) {
     }
 }
 
-/// A short text without an allocation: a number or a version.
+/// A string of up to 32 bytes, such as a number or a version, that is formatted without a heap allocation.
 #[derive(Default)]
 pub(super) struct Small {
     bytes: [u8; 32],

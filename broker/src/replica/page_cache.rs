@@ -16,8 +16,8 @@ const VALID_FOR: Duration = Duration::from_millis(20);
 pub(crate) struct PageCache(Mutex<Option<(bool, Instant)>>);
 
 impl PageCache {
-    /// Whether the page cache can no longer grow. This reads files in `/proc` and `/sys`, so call it only
-    /// after a cache miss.
+    /// Whether less than a quarter of the machine's or a cgroup's memory is unused; the page cache counts as used. This reads files
+    /// in `/proc` and `/sys`, so call it only after a cache miss.
     pub(crate) fn is_full(&self) -> bool {
         let mut last = self.0.lock();
         last.take_if(|(_, at)| at.elapsed() >= VALID_FOR);

@@ -73,8 +73,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the requests that batches wait for: it gets a producer id if there is none, or adds partitions
-    /// to the transaction.
+    /// Makes the requests that batches wait for. A transactional producer adds partitions to the transaction; any other replaces a
+    /// producer id whose epochs are used up.
     pub(super) async fn serve_batches(&self) {
         loop {
             self.signals.coordinator.notified().await;

@@ -157,9 +157,9 @@ impl TransactionShard {
         Ok(true)
     }
 
-    /// Lets a loading shard describe, verify and send markers for the ids that have no records above the high
-    /// watermark. Call it once everything below is replayed; `uncommitted` holds the other ids. The replay
-    /// may continue.
+    /// Lets a loading shard describe transactions, verify them and send their markers, except for the transactional ids in
+    /// `uncommitted`, which have records above the high watermark. Call it once all records below the high watermark are replayed.
+    /// The replay may continue.
     pub fn serve_committed(&mut self, uncommitted: UncommittedIds) {
         if self.is_loading() && self.uncommitted.replace(uncommitted).is_none() {
             self.account(0, UncommittedIds::CHARGE_BYTES);

@@ -252,7 +252,7 @@ pub struct Comparison {
     pub groups: Vec<Group>,
     /// Threads that have bytes in either capture.
     pub threads: Vec<Thread>,
-    /// Changes by holder, for memory outside the threads' caches.
+    /// Changes in native memory for each owner that holds buffers, excluding mapped files and the threads' buffer caches.
     pub owners: Vec<Holder>,
     /// Mapped files.
     pub mapped_files: Vec<Holder>,

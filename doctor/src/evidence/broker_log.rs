@@ -87,7 +87,7 @@ pub struct RefusedReceive {
 /// The facts parsed from a broker's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerLog {
-    /// Out-of-memory failures, grouped by kind, size and stack.
+    /// Out-of-memory failures, grouped by kind, requested size, thread role, date, limit and top stack frames.
     pub out_of_memory: Vec<OutOfMemory>,
     /// Receives refused, by their size as the broker read it.
     pub refused: BTreeMap<i64, RefusedReceive>,

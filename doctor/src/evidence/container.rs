@@ -20,7 +20,8 @@ pub(super) struct ContainerParser {
     logged_limit: Option<(u64, u64)>,
     /// The kernel may log one kill on two lines.
     last_victim: String,
-    /// Line on which the JVM triggered the OOM killer, until a victim is named.
+    /// The number of the kernel log line that says that the JVM invoked the OOM killer. It is cleared when a line names the killed
+    /// process.
     invoked: Option<u64>,
     /// Line of a sentence that reports a kill; it counts if no output shows one.
     told: Option<u64>,

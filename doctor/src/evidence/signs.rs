@@ -28,7 +28,7 @@ impl Signs {
         let in_security = std::mem::replace(&mut self.in_security, text == "security:");
         let is_commented_out =
             pattern!(r#"^(?://|#+\s*(?:export |- )?["']?[\w.-]+["']?\s*[=:])"#).is_match(text);
-        // Kafka's distribution has RocksDB on every class path.
+        // Skip lines that name Kafka's distribution (`kafka_2.1…`): its class path always has RocksDB, so that is no sign of use.
         if (!is_proposed || is_logged) && !is_commented_out && !text.contains("kafka_2.1") {
             for word in known_owners::traces().find_iter(text).take(8) {
                 if !details.traces.contains_key(word.as_str())

@@ -67,7 +67,7 @@ pub fn apply_config_op(
         ConfigOp::Set => Ok(Some(canonical_value(scope, name, value))),
         ConfigOp::Delete => Ok(None),
         ConfigOp::Append | ConfigOp::Subtract => {
-            // Kafka does not treat any group config as a list here.
+            // As in Kafka, APPEND and SUBTRACT are refused for every group config, even one whose type is a list.
             let is_list = |row: &&Property| row.kind == PropertyType::List && scope != Scope::Group;
             let row = lookup(scope, name).filter(is_list).ok_or_else(|| {
                 let operation = operation.name();

@@ -140,7 +140,8 @@ impl<'a> Link<'a> {
         self.summary.check_validity(now).map_err(Refusal::Because)
     }
 
-    /// Refuses a certificate with an unsupported critical extension or a malformed known one.
+    /// Refuses a certificate with an unsupported critical extension or a malformed known one, or with neither a subject nor a
+    /// critical subjectAltName.
     pub(super) fn check_extensions(&self) -> Result<(), Refusal> {
         for it in self.x509.extensions() {
             let is_processed = matches!(it.oid.as_bytes(), [0x55, 0x1d, id] if PROCESSED.contains(id));

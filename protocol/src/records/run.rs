@@ -47,7 +47,8 @@ impl Run {
     #[inline(never)]
     pub(super) fn pass(mut self, bytes: &[u8], most: u32) -> (usize, u32) {
         let most = most.min(self.most);
-        // A carry goes through a varint's continuation bit and clears it.
+        // Adding `step` can carry through a varint's continuation bit and clear it, so these bits are set again after each
+        // addition.
         let continuations = self.front & 0x8080_8080_8080_8080;
         let (mut rest, mut count) = (bytes, 0);
         while count < most

@@ -22,7 +22,7 @@ const WARN_INTERVAL_MS: i64 = 10_000;
 pub(crate) enum RollReason {
     /// `segment.bytes`, `segment.ms` or a full index.
     Settings,
-    /// Retention needs the roll to delete records. May use the spare even at the cap.
+    /// Retention needs the roll to delete records. The log may use its prepaid spare segment even if `max.segments` is reached.
     Retention,
     /// A log with retention has reached the largest possible segment. May exceed the cap and use the headroom.
     Full,

@@ -107,7 +107,8 @@ impl Target {
         identity(path).is_some_and(|here| identity(&self.seen(path)) == Some(here))
     }
 
-    /// The JVM's resident anonymous memory, which stands in for the heap's size if that is unknown.
+    /// The JVM's resident anonymous memory, which includes all of its resident heap. It stands in for the heap's size if that is
+    /// unknown.
     pub(crate) fn resident_bytes(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;

@@ -290,8 +290,8 @@ impl Attack {
         }
     }
 
-    /// Sends all records that have become due since the last request in the next one, as Kafka's producer
-    /// does.
+    /// Sends the records that have become due since the last request in the next one, as Kafka's producer does. One request covers
+    /// at most `MAX_DUE` beats.
     async fn produce(self: Arc<Self>) {
         let mut client = Client::connect(self.address, "orders-producer").await.ok();
         let mut next_due = Instant::now();

@@ -62,7 +62,8 @@ pub(super) struct BrokerProcess {
     child: Child,
     kafka: SocketAddr,
     http: SocketAddr,
-    // Dropping this removes the directory with its content. That happens after the process has been killed.
+    // Dropping this removes the directory with its content, after the process has been killed. It must be declared before `_owner`,
+    // so that the lock is held until then.
     dir: tempfile::TempDir,
     // Tells the next demo that the directory is in use.
     _owner: File,

@@ -298,7 +298,8 @@ impl Body {
         .encode(w, self.version)
     }
 
-    /// A missing topic that the request would have created is denied unless the client may create it.
+    /// Whether the client is authorized to describe `topic`. If the topic is missing and the request would auto-create it, the
+    /// client must also be authorized to create it.
     fn may_see(&self, image: &MetadataImage, topic: Resource<'_>) -> bool {
         self.access.allows(Operation::Describe, topic)
             && (!self.creates

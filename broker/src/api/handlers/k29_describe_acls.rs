@@ -49,7 +49,8 @@ fn same_pattern(a: &Acl, b: &Acl) -> bool {
     (a.resource_type, a.pattern_type, &a.resource_name) == (b.resource_type, b.pattern_type, &b.resource_name)
 }
 
-/// An item is one ACL; the first and the last of a pattern carry the pattern's own fields.
+/// Encodes one part of the DescribeAcls response. Each item is one ACL. The first ACL of a resource pattern also writes the start
+/// of that resource's entry, and the last one writes its end.
 fn encode(w: &mut dyn Sink, acls: &[Acl], part: Part, version: i16) -> Result<(), EncodeError> {
     let flexible = ApiKey::DescribeAcls.is_flexible(version);
     let end_of_struct = |w: &mut dyn Sink| {

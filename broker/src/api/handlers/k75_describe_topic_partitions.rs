@@ -56,7 +56,7 @@ fn check(asked: &DescribeTopicPartitionsRequest) -> Result<(), ErrorCode> {
     }
 }
 
-/// There is no error for the whole response: each topic carries it.
+/// The response to an invalid request. It has no top-level error code, so each topic carries INVALID_REQUEST.
 fn refused(asked: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let topics = asked.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST,

@@ -363,7 +363,7 @@ impl Drop for OwnRuntime {
     }
 }
 
-/// A property in milliseconds.
+/// Reads a property that is given in milliseconds. The result is at least 1 ms.
 pub(crate) fn millis(config: &BrokerConfig, key: Key<i32>) -> Duration {
     Duration::from_millis(config.get(key).max(1) as u64)
 }

@@ -18,7 +18,7 @@ use crate::telemetry::Telemetry;
 /// The memory for a login's future, its entries in these tables and a small response.
 pub(crate) const LOGIN_BYTES: u64 = 3072;
 const FIRST_BYTES: u64 = CONNECTION_BYTES + LOGIN_BYTES;
-/// A login above this size counts as large. No real client's login needs this much.
+/// A login that holds more memory than this may be closed at once to admit a smaller one. No real client's login needs this much.
 const LARGE_BYTES: u64 = 128 << 10;
 const GRACE: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(10);
