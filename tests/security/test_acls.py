@@ -114,7 +114,8 @@ def test_the_audit_log(test):
 
 
 def test_the_acl_command(test):
-    with secured(test) as server:
+    # Its metadata.version is too low for a CIDR host.
+    with secured(test, {"log.dirs.format.release": "4.0"}) as server:
         def listed(flags=""):
             return [(acl["resource_name"], acl["principal"], acl["operation"]) for acl in manage(test, server, f"acl --list {flags}")]
         for _ in range(2):
