@@ -228,7 +228,9 @@ pub(crate) fn compare(libs: &str, properties: &str) {
     let everyone = std::env::var("WEIR_ACL_ALLOW_EVERYONE").unwrap_or_else(|_| "false".into());
     let properties = format!("{properties}{SECURITY}allow.everyone.if.no.acl.found={everyone}\n");
     let kafka = Kafka::start(libs, "3.9", &properties);
-    let weir = Running::start(&format!("{properties}controller.quorum.voters=7@127.0.0.1:9093"));
+    let weir = Running::start(&format!(
+        "{properties}controller.quorum.voters=7@127.0.0.1:9093\nlog.dirs.format.release=3.9"
+    ));
     let addresses = Both { kafka: kafka.address(), weir: weir.address() };
     let mut admins = addresses.map(|address| log_in(*address, "admin"));
     let mut users = addresses.map(|address| log_in(*address, "alice"));
