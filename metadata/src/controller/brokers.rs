@@ -113,6 +113,7 @@ impl Controller<'_> {
             fenced: -1,
             ..Default::default()
         })];
+        let has_elr = self.image.features().level(super::features::ELR_VERSION) > 0;
         for topic in self.image.topics().iter() {
             for partition in topic.partitions() {
                 if !self.image.cluster().has_directory(broker_id, partition) {
@@ -121,6 +122,8 @@ impl Controller<'_> {
                             partition_id: partition.partition_id,
                             topic_id: topic.id(),
                             leader: NO_LEADER,
+                            // After a crash, Kafka elects no other replica than this one.
+                            last_known_elr: has_elr.then(|| vec![broker_id]),
                             ..Default::default()
                         }));
                     }
@@ -297,13 +300,13 @@ fn may_lead(partition: &Partition, broker_id: i32) -> bool {
 /// The change that makes `leader` the leader. A replica from outside the ISR becomes the whole ISR, which leaves no other replica eligible.
 pub(super) fn election(topic_id: Uuid, partition: &Partition, leader: i32) -> PartitionChangeRecord {
     let replaces_isr = !partition.isr.contains(&leader);
-    let cleared = |replicas: &[i32]| (replaces_isr && !replicas.is_empty()).then(Vec::new);
+    let cleared = |replicas: &[i32]| (!replicas.is_empty()).then(Vec::new);
     PartitionChangeRecord {
         partition_id: partition.partition_id,
         topic_id,
         leader,
         isr: replaces_isr.then(|| vec![leader]),
-        eligible_leader_replicas: cleared(&partition.eligible_leader_replicas),
+        eligible_leader_replicas: cleared(&partition.eligible_leader_replicas).filter(|_| replaces_isr),
         last_known_elr: cleared(&partition.last_known_elr),
         ..Default::default()
     }

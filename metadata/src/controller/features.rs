@@ -33,7 +33,7 @@ pub const SHARE_VERSION: &str = "share.version";
 /// The feature whose level 1 enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 /// The feature whose level 1 enables eligible leader replicas (KIP-966). It has no effect on a partition with one replica.
-const ELR_VERSION: &str = "eligible.leader.replicas.version";
+pub(super) const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// `metadata.version` 4.0-IV1, the first whose partition records can hold eligible leader replicas.
 const FIRST_LEVEL_WITH_ELR: i16 = 23;
 
