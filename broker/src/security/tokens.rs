@@ -3,16 +3,13 @@
 use std::time::Duration;
 
 use weir_metadata::image::MetadataImage;
-use weir_metadata::properties::{BrokerConfig, Origin, keys};
+use weir_metadata::properties::{BrokerConfig, Origin, keys, older_reading};
 use weir_net::Principal;
 use weir_net::sasl::Secret;
 use weir_net::sasl::delegation::TokenKey;
 
 use crate::cluster::quorum::ControllerHandle;
 use crate::runtime::now_ms;
-
-/// The bytes 0x80 to 0x9F in Windows-1252.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// The key for delegation tokens, or `None` if they are disabled.
 pub(crate) fn key(config: &BrokerConfig) -> Option<TokenKey> {
@@ -32,10 +29,8 @@ fn older_readings(config: &BrokerConfig, name: &str, secret: &str) -> Vec<Secret
     };
     let mut readings = vec![setting.value.clone()];
     if matches!(setting.origin, Origin::File(_)) && !config.written().is_provided(name) {
-        let in_1252 = |c: char| (c as usize).checked_sub(0x80).and_then(|it| WINDOWS_1252.chars().nth(it));
-        readings.push(setting.value.chars().map(|c| in_1252(c).unwrap_or(c)).collect());
-        let bytes: Option<Vec<u8>> = setting.value.chars().map(|c| u8::try_from(c).ok()).collect();
-        readings.extend(bytes.and_then(|it| String::from_utf8(it).ok()));
+        readings.push(older_reading::in_1252(&setting.value));
+        readings.extend(older_reading::in_utf_8(&setting.value));
     }
     readings.dedup();
     readings.into_iter().filter(|it| it != secret).map(Secret::from).collect()

@@ -5,10 +5,8 @@
 
 use std::path::Path;
 
+use weir_metadata::properties::older_reading::{in_1252, in_utf_8};
 use weir_metadata::properties::{Note, NoteLevel, Origin, PropertySet, keys};
-
-/// The bytes 0x80 to 0x9F in Windows-1252.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// Replaces each directory of the file that is not formatted by its older spelling, if that one is.
 pub(super) fn keep(properties: &mut PropertySet) -> Vec<Note> {
@@ -49,16 +47,6 @@ pub(super) fn keep_store(properties: &mut PropertySet, file: &[u8]) {
     if let Some(older) = older {
         properties.insert(name, older.trim(), setting.origin);
     }
-}
-
-fn in_1252(text: &str) -> String {
-    let mapped = |c: char| (c as usize).checked_sub(0x80).and_then(|it| WINDOWS_1252.chars().nth(it));
-    text.chars().map(|c| mapped(c).unwrap_or(c)).collect()
-}
-
-fn in_utf_8(text: &str) -> Option<String> {
-    let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
-    String::from_utf8(bytes?).ok()
 }
 
 #[cfg(test)]
