@@ -37,7 +37,7 @@ use crate::replica::remote::RemoteLogManager;
 use crate::replica::share::{ShareLeaders, ShareSessions};
 use crate::replica::throttle::ReplicationThrottles;
 use crate::runtime::failure::Failure;
-use crate::runtime::watchdog::Watchdog;
+use crate::runtime::scheduling::Watchdog;
 use crate::security::authorizer::Authorizer;
 use crate::security::quotas::Quotas;
 use crate::security::sasl::Sasl;

@@ -17,8 +17,8 @@ use weir_storage::{LogDir, StorageError};
 use super::page_cache::PageCache;
 use super::read_ahead::ReadAhead;
 use crate::plan::CallLimit;
+use crate::runtime::scheduling::{release_lifo_slot, yield_now};
 use crate::runtime::task::block_in_place;
-use crate::runtime::watchdog::yield_now;
 
 /// How often a waiting caller checks whether the directory is hung.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -153,15 +153,14 @@ impl DiskQueues {
         Box::pin(unless_hung(self.dir(), lock))
     }
 
-    /// Lets other workers steal the task that this worker woke last. Tokio reserves that task for this worker, but if an
-    /// append to another directory woke it, it must not hang with this directory. Spawning a newer task moves it to the
-    /// queue that other workers steal from.
+    /// Lets other workers steal the task that this worker woke last, if its previous write was to another directory. A task
+    /// that such a write woke must not hang with this directory.
     fn release_woken_task(&self) {
         thread_local! {
             static LAST_WRITTEN: Cell<*const DiskQueues> = const { Cell::new(std::ptr::null()) };
         }
         if !std::ptr::eq(LAST_WRITTEN.replace(self), self) {
-            tokio::spawn(async {});
+            release_lifo_slot();
         }
     }
 }

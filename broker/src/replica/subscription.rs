@@ -45,7 +45,7 @@ impl Changes {
     pub(crate) async fn wait(&self) {
         if self.wakeup.is_set() {
             // Appends during every plan must not keep the worker from its other tasks.
-            crate::runtime::watchdog::yield_now().await;
+            crate::runtime::scheduling::yield_now().await;
         }
         self.wakeup.wait().await;
     }

@@ -114,7 +114,7 @@ mod tests {
         assert!(aborted.await.unwrap_err().is_cancelled());
         assert_eq!(failure.part(), None);
         let panicked = failure.watch("the second", async {
-            tokio::task::yield_now().await;
+            crate::runtime::scheduling::yield_now().await;
             panic!("as the test wants");
         });
         assert_eq!(failure.wait().await, "the second");

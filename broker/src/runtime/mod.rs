@@ -3,9 +3,9 @@
 pub(crate) mod failure;
 mod leasing;
 pub(crate) mod machine;
+pub(crate) mod scheduling;
 pub(crate) mod task;
 pub(crate) mod threads;
-pub(crate) mod watchdog;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

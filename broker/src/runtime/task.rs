@@ -3,7 +3,7 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
-use super::watchdog::Watched;
+use super::scheduling::Watched;
 
 /// A task of the current runtime. Dropping the handle cancels it, and a panic ends only this task.
 #[derive(Debug)]

@@ -27,7 +27,7 @@ use crate::broker::Broker;
 use crate::net::Holding;
 use crate::replica::Topic;
 use crate::replica::append::{PartitionResponse, PendingBatch, Uncommitted};
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 use crate::telemetry::metrics::Traffic;
 
 /// A placeholder. The request loop overwrites it with the quota's delay.

@@ -14,7 +14,7 @@ use crate::api::request::Request;
 use crate::api::response::Response;
 use crate::broker::StandaloneRole;
 use crate::cluster::errors::controller_code;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// The memory for the result of one filter, including its message.
 const FILTER_BYTES: usize = 128;

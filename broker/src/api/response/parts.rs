@@ -15,7 +15,7 @@ use crate::api::error::ConnectionError;
 use crate::broker::Broker;
 use crate::net::Holding;
 use crate::runtime::lease_or_retry;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// A part of a response that is encoded part by part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

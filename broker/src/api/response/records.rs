@@ -9,6 +9,7 @@ use weir_storage::FileRange;
 use weir_tier::segment::SendTurns;
 
 use crate::replica::RecordSource;
+use crate::runtime::scheduling::watch_yields;
 use crate::runtime::task::block_in_place;
 
 /// Bytes per check of whether a range is in the page cache.
@@ -23,7 +24,7 @@ pub(super) async fn send(records: &RecordSource, receiver: &Receiver) -> io::Res
         let end = range.position + u64::from(range.length);
         for start in (range.position..end).step_by(window_bytes as usize) {
             if let RecordSource::Remote(remote, _) = records {
-                remote.turns.wait().await;
+                watch_yields(std::pin::pin!(remote.turns.wait())).await;
             }
             send_window(records, range, start, end.min(start + window_bytes), receiver).await?;
         }

@@ -17,7 +17,7 @@ use super::{Coordinator, Load, MAX_SLEEP_MS, Runtime, Slot, SlotState};
 use crate::replica::errors::storage_code;
 use crate::replica::{COMMIT_TIMEOUT, VerificationGuard};
 use crate::runtime::now_ms;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// Smaller records are covered by the fixed terms of the plan.
 const LARGE_RECORD_BYTES: usize = 128 * 1024;

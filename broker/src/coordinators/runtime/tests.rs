@@ -73,7 +73,7 @@ fn count(_: &mut u64, _: i64, token: Token) -> Step<u64> {
 
 async fn written(runtime: &Runtime<Counting>) {
     while runtime.is_writing() {
-        tokio::task::yield_now().await;
+        crate::runtime::scheduling::yield_now().await;
     }
 }
 

@@ -7,7 +7,7 @@ use weir_coordinator::transaction::{Markers, Partitions};
 
 use super::{TransactionCoordinator, Transactions};
 use crate::coordinators::runtime::Slot;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// How soon markers that could not be written are tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);

@@ -186,7 +186,7 @@ mod tests {
                         left = left.saturating_sub(700_001);
                         assert!(space.usage.bytes.load(Relaxed) <= bound_mib * MIB);
                         assert!(space.usage.files.load(Relaxed) <= 32);
-                        tokio::task::yield_now().await;
+                        crate::runtime::scheduling::yield_now().await;
                     }
                 });
             }

@@ -22,7 +22,7 @@ use super::Assignment;
 use crate::replica::append::{MAX_IN_MEMORY_BYTES, SpoolSpace};
 use crate::replica::disk::DiskQueues;
 use crate::runtime::now_ms;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// The window is small enough to stay in the CPU cache between the read and the write.
 const WINDOW_BYTES: usize = 256 << 10;

@@ -14,7 +14,7 @@ use crate::replica::RecordSource;
 use crate::replica::errors::storage_code;
 use crate::replica::read::Sources;
 use crate::replica::remote::RemoteFetch;
-use crate::runtime::watchdog::yield_now;
+use crate::runtime::scheduling::yield_now;
 
 /// The most batches that one fetch takes from a partition.
 const MAX_BATCHES: usize = 512;
