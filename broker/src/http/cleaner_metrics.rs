@@ -2,6 +2,7 @@
 
 use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
+use crate::replica::cleaner::Uncleanable;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
     let status = broker.cleaner.status();
@@ -56,7 +57,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     ] {
         page.family(name, help, Kind::Gauge).await?;
         for (index, dir) in broker.logs.dirs().iter().enumerate() {
-            let (count, bytes) = status.uncleanable.get(index).copied().unwrap_or_default();
+            let Uncleanable { partitions: count, dirty_bytes: bytes } =
+                status.uncleanable.get(index).copied().unwrap_or_default();
             let path = dir.path().display().to_string();
             page.value(&[("logDirectory", &path)], if is_bytes { bytes } else { count }).await?;
         }

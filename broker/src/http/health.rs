@@ -1,4 +1,7 @@
 //! `/health`: 200 while the server can do its work, 503 when it cannot write metadata, lost a log directory, or is fenced.
+//!
+//! The document is the result of [`CHECKS`]. Each check adds its fields and returns a status, and the worst status is the
+//! server's. A new condition needs no check of its own: it is reported to `telemetry::problems`, which one check reads.
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -9,91 +12,151 @@ use crate::broker::Broker;
 /// The number of read-only logs that are named. The rest are only counted.
 const MAX_NAMED: usize = 20;
 
-/// Writes the JSON document: `status` is `"ok"`, `"degraded"` (some work is refused) or `"failed"`.
-pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusCode, std::fmt::Error> {
-    let metadata = broker.metadata_log.read_only_reason();
-    let directories: Vec<Value> = broker
-        .logs
-        .dirs()
-        .iter()
-        .map(|dir| {
-            json!({
-                "path": dir.path().display().to_string(),
-                "online": dir.is_online(),
-                "reason": dir.offline_reason(),
-            })
-        })
-        .collect();
-    let mut named = Vec::new();
-    let mut count = 0_u64;
-    for log in broker.logs.logs().into_iter().filter(|log| log.is_read_only()) {
-        count += 1;
-        if named.len() < MAX_NAMED {
-            named.push(json!({
-                "partition": log.topic_partition().to_string(),
-                "reason": log.read_only_reason().as_deref(),
-            }));
+/// The variants are ordered from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Status {
+    Ok,
+    /// The server refuses some work.
+    Degraded,
+    Failed,
+}
+
+impl Status {
+    /// Returns this status if `condition` holds, and `Ok` otherwise.
+    fn when(self, condition: bool) -> Status {
+        if condition { self } else { Status::Ok }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Status::Ok => "ok",
+            Status::Degraded => "degraded",
+            Status::Failed => "failed",
         }
     }
-    let part = broker.failure.part();
-    let is_fenced = broker.role.is_fenced(&broker.image());
-    let member = broker.role.member().map(|role| &role.cluster);
-    let lost_controller = member.and_then(|member| member.lost_controller());
-    let failed = is_fenced
-        || part.is_some()
-        || metadata.is_some()
-        || broker.logs.dirs().iter().any(|dir| !dir.is_online());
-    let refusals = broker.telemetry.recent_refusals();
-    let defers_rolls = broker.logs.shared().segments.is_deferring_rolls();
-    let [_, _, unloaded] = broker.groups.partitions_by_state();
-    let remote = broker.remote.as_ref().map(|manager| manager.problems());
-    let failing = remote.as_ref().map_or(0, |(count, _)| *count as u64);
-    let [_, _, failed_transaction_partitions] = broker.transactions.partitions_by_state();
-    let cleaner = broker.cleaner.status();
-    let uncleanable: u64 = cleaner.uncleanable.iter().map(|(count, _)| count).sum();
-    let reasons = cleaner.reasons.iter();
-    let reasons: Vec<Value> =
-        reasons.map(|(name, reason)| json!({ "partition": name.to_string(), "reason": reason })).collect();
-    let problems = broker.telemetry.problems.current();
-    let stuck = count + unloaded + uncleanable + failing + failed_transaction_partitions;
-    let status = match (failed, stuck + problems.len() as u64) {
-        (true, _) => "failed",
-        (false, 0) if refusals.is_empty() && !defers_rolls && lost_controller.is_none() => "ok",
-        (false, _) => "degraded",
-    };
+}
+
+/// A check adds its fields to the document and returns the status that they imply.
+type Check = fn(&Broker, &mut Value) -> Status;
+
+const CHECKS: &[Check] = &[
+    essential_parts,
+    metadata_log,
+    log_directories,
+    cluster_membership,
+    reported_problems,
+    refusals,
+    coordinators,
+    read_only_logs,
+    uncleanable_logs,
+    remote_storage,
+];
+
+/// Writes the JSON document and returns its HTTP status.
+pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusCode, std::fmt::Error> {
     let mut health = json!({
-        "status": status,
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": broker.cluster_id,
         "node_id": broker.node_id,
-        "failed_part": part,
         "uptime_seconds": broker.started.elapsed().as_secs(),
-        "metadata_log": { "writable": metadata.is_none(), "reason": metadata.as_deref() },
         "warnings": Vec::from_iter(broker.authorizer.unenforced_acls(&broker.image())),
-        "problems": problems,
-        "refused_by": refusals,
-        "deferring_rolls": defers_rolls,
-        "failed_group_partitions": unloaded,
-        "failed_transaction_partitions": failed_transaction_partitions,
-        "log_dirs": directories,
-        "uncleanable_logs": { "count": uncleanable, "first": reasons },
-        "read_only_logs": { "count": count, "first": named },
     });
-    if let Some(member) = member {
-        health["cluster"] = json!({
-            "fenced": is_fenced,
-            "shutting_down": member.is_shutting_down(),
-            "broker_epoch": member.broker_epoch(),
-            "active_controller": member.status().leader_id,
-            "lost_controller": lost_controller,
-            "metadata_offset": broker.image().last_offset(),
-        });
-    }
-    if let Some((count, named)) = remote {
-        let first: Vec<_> =
-            named.iter().map(|(name, reason)| json!({ "partition": name, "reason": reason })).collect();
-        health["remote_storage"] = json!({ "failing_partitions": count, "first": first });
-    }
+    let status = CHECKS.iter().map(|check| check(broker, &mut health)).fold(Status::Ok, Status::max);
+    health["status"] = json!(status.name());
     serde_json::to_writer_pretty(document, &health).map_err(|_| std::fmt::Error)?;
-    Ok(if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK })
+    Ok(if status == Status::Failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK })
+}
+
+fn essential_parts(broker: &Broker, health: &mut Value) -> Status {
+    let failed_part = broker.failure.part();
+    health["failed_part"] = json!(failed_part);
+    Status::Failed.when(failed_part.is_some())
+}
+
+fn metadata_log(broker: &Broker, health: &mut Value) -> Status {
+    let reason = broker.metadata_log.read_only_reason();
+    health["metadata_log"] = json!({ "writable": reason.is_none(), "reason": reason.as_deref() });
+    Status::Failed.when(reason.is_some())
+}
+
+fn log_directories(broker: &Broker, health: &mut Value) -> Status {
+    let dirs = broker.logs.dirs();
+    let described = dirs.iter().map(|dir| {
+        json!({
+            "path": dir.path().display().to_string(),
+            "online": dir.is_online(),
+            "reason": dir.offline_reason(),
+        })
+    });
+    health["log_dirs"] = described.collect();
+    Status::Failed.when(dirs.iter().any(|dir| !dir.is_online()))
+}
+
+fn cluster_membership(broker: &Broker, health: &mut Value) -> Status {
+    let Some(member) = broker.role.member().map(|role| &role.cluster) else { return Status::Ok };
+    let image = broker.image();
+    let (is_fenced, lost_controller) = (member.is_fenced(&image), member.lost_controller());
+    health["cluster"] = json!({
+        "fenced": is_fenced,
+        "shutting_down": member.is_shutting_down(),
+        "broker_epoch": member.broker_epoch(),
+        "active_controller": member.status().leader_id,
+        "lost_controller": lost_controller,
+        "metadata_offset": image.last_offset(),
+    });
+    if is_fenced { Status::Failed } else { Status::Degraded.when(lost_controller.is_some()) }
+}
+
+fn reported_problems(broker: &Broker, health: &mut Value) -> Status {
+    let problems = broker.telemetry.problems.current();
+    health["problems"] = json!(problems);
+    Status::Degraded.when(!problems.is_empty())
+}
+
+/// Checks whether a limit has recently refused new state or now prevents new segments.
+fn refusals(broker: &Broker, health: &mut Value) -> Status {
+    let properties = broker.telemetry.recent_refusals();
+    let is_deferring_rolls = broker.logs.shared().segments.is_deferring_rolls();
+    health["refused_by"] = json!(properties);
+    health["deferring_rolls"] = json!(is_deferring_rolls);
+    Status::Degraded.when(!properties.is_empty() || is_deferring_rolls)
+}
+
+fn coordinators(broker: &Broker, health: &mut Value) -> Status {
+    let groups = broker.groups.partitions_by_state().failed;
+    let transactions = broker.transactions.partitions_by_state().failed;
+    health["failed_group_partitions"] = json!(groups);
+    health["failed_transaction_partitions"] = json!(transactions);
+    Status::Degraded.when(groups + transactions > 0)
+}
+
+fn read_only_logs(broker: &Broker, health: &mut Value) -> Status {
+    let mut logs = broker.logs.logs().into_iter().filter(|log| log.is_read_only());
+    let first = logs.by_ref().take(MAX_NAMED);
+    let first: Vec<_> =
+        first.map(|log| partition_entry(log.topic_partition(), log.read_only_reason().as_deref())).collect();
+    let count = first.len() + logs.count();
+    health["read_only_logs"] = json!({ "count": count, "first": first });
+    Status::Degraded.when(count > 0)
+}
+
+fn uncleanable_logs(broker: &Broker, health: &mut Value) -> Status {
+    let cleaner = broker.cleaner.status();
+    let count: u64 = cleaner.uncleanable.iter().map(|dir| dir.partitions).sum();
+    let first: Vec<_> =
+        cleaner.reasons.iter().map(|(name, reason)| partition_entry(name, Some(reason))).collect();
+    health["uncleanable_logs"] = json!({ "count": count, "first": first });
+    Status::Degraded.when(count > 0)
+}
+
+fn remote_storage(broker: &Broker, health: &mut Value) -> Status {
+    let Some(manager) = &broker.remote else { return Status::Ok };
+    let (count, named) = manager.problems();
+    let first: Vec<_> = named.iter().map(|(name, reason)| partition_entry(name, Some(reason))).collect();
+    health["remote_storage"] = json!({ "failing_partitions": count, "first": first });
+    Status::Degraded.when(count > 0)
+}
+
+fn partition_entry(partition: &impl ToString, reason: Option<&str>) -> Value {
+    json!({ "partition": partition.to_string(), "reason": reason })
 }

@@ -273,8 +273,7 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     page.gauge(&name, "Target assignments of consumer groups", consumer_rebalances).await?;
     page.family(&format!("{COORDINATOR}num_partitions"), "Partitions of the offsets topic", Kind::Gauge)
         .await?;
-    let partitions = broker.groups.partitions_by_state();
-    for (state, count) in ["active", "loading", "failed"].into_iter().zip(partitions) {
+    for (state, count) in broker.groups.partitions_by_state().labelled() {
         page.value(&[("state", state)], count).await?;
     }
     let names = [

@@ -41,9 +41,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     page.gauge("weir_transaction_state_bytes", "Bytes of transaction state", bytes).await?;
     page.family("weir_transaction_coordinator_partitions", "Partitions of __transaction_state", Kind::Gauge)
         .await?;
-    for (state, count) in
-        ["active", "loading", "failed"].into_iter().zip(broker.transactions.partitions_by_state())
-    {
+    for (state, count) in broker.transactions.partitions_by_state().labelled() {
         page.value(&[("state", state)], count).await?;
     }
     Ok(())

@@ -36,10 +36,17 @@ pub(crate) struct CleanerStatus {
     pub(crate) mapped_bytes: u64,
     pub(crate) removed_bytes: u64,
     pub(crate) io_bytes: u64,
-    /// Uncleanable partitions and their dirty bytes, in the order of the log directories.
-    pub(crate) uncleanable: Vec<(u64, u64)>,
+    /// This has one entry for each log directory, in their order.
+    pub(crate) uncleanable: Vec<Uncleanable>,
     /// Some of those partitions, with their errors.
     pub(crate) reasons: Vec<(TopicPartition, String)>,
+}
+
+/// The partitions of one log directory that the cleaner failed to clean.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Uncleanable {
+    pub(crate) partitions: u64,
+    pub(crate) dirty_bytes: u64,
 }
 
 /// The log cleaner of a broker.
@@ -111,7 +118,7 @@ impl Cleaner {
         let (now_ms, dirs) = (now_ms(), context.logs.dirs());
         let retry_ms =
             context.config.load().get(keys::LOG_CLEANER_BACKOFF_MS).max(50).saturating_mul(RETRY_BACKOFFS);
-        let (mut due, mut uncleanable) = (Vec::new(), vec![(0, 0); dirs.len()]);
+        let (mut due, mut uncleanable) = (Vec::new(), vec![Uncleanable::default(); dirs.len()]);
         let (mut max_ratio, mut max_delay_ms) = (0_f64, 0);
         for log in context.logs.responsive_logs() {
             let Some(config) = context.config_of(&log) else {
@@ -128,8 +135,8 @@ impl Cleaner {
             if failed_ms.is_some()
                 && let Some(index) = dirs.iter().position(|dir| Arc::ptr_eq(dir, log.log_dir()))
             {
-                uncleanable[index].0 += 1;
-                uncleanable[index].1 += backlog.dirty_bytes;
+                uncleanable[index].partitions += 1;
+                uncleanable[index].dirty_bytes += backlog.dirty_bytes;
             }
             if failed_ms.map_or(backlog.is_due, |failed_ms| !(0..retry_ms).contains(&(now_ms - failed_ms))) {
                 due.push((backlog.dirty_ratio(), log));

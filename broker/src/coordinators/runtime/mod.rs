@@ -197,6 +197,21 @@ pub(crate) struct Services {
     pub(crate) free_memory: Arc<OnceLock<FreeMemory>>,
 }
 
+/// The numbers of a coordinator's partitions that are active, that are loading, and that failed to load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PartitionCounts {
+    pub(crate) active: u64,
+    pub(crate) loading: u64,
+    pub(crate) failed: u64,
+}
+
+impl PartitionCounts {
+    /// Returns each count with the value of its `state` label in metrics.
+    pub(crate) fn labelled(self) -> [(&'static str, u64); 3] {
+        [("active", self.active), ("loading", self.loading), ("failed", self.failed)]
+    }
+}
+
 /// All shards of one coordinator on this broker.
 pub(crate) struct Runtime<C: Coordinator> {
     this: Weak<Self>,
@@ -336,14 +351,13 @@ impl<C: Coordinator> Runtime<C> {
         self.all().iter().map(|slot| slot.lock().waiting.len()).sum()
     }
 
-    /// The numbers of partitions that are active, that are loading, and that failed to load.
-    pub(crate) fn partitions_by_state(&self) -> [u64; 3] {
-        let mut counts = [0; 3];
+    pub(crate) fn partitions_by_state(&self) -> PartitionCounts {
+        let mut counts = PartitionCounts::default();
         for slot in self.all() {
             match slot.lock().load {
-                Load::Done => counts[0] += 1,
-                Load::Wanted | Load::Running | Load::Paused(_) => counts[1] += 1,
-                Load::Failed(_) => counts[2] += 1,
+                Load::Done => counts.active += 1,
+                Load::Wanted | Load::Running | Load::Paused(_) => counts.loading += 1,
+                Load::Failed(_) => counts.failed += 1,
                 Load::GivenUp => {}
             }
         }

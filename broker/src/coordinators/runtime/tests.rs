@@ -71,6 +71,8 @@ fn count(_: &mut u64, _: i64, token: Token) -> Step<u64> {
     Step { appends: vec![Append { id: AppendId(token.0), records }], ..nothing() }
 }
 
+const ONE_ACTIVE: PartitionCounts = PartitionCounts { active: 1, loading: 0, failed: 0 };
+
 async fn written(runtime: &Runtime<Counting>) {
     while runtime.is_writing() {
         crate::runtime::scheduling::yield_now().await;
@@ -79,7 +81,7 @@ async fn written(runtime: &Runtime<Counting>) {
 
 async fn active(runtime: &Runtime<Counting>) -> Arc<Slot<Counting>> {
     runtime.start_loading();
-    while runtime.partitions_by_state() != [1, 0, 0] {
+    while runtime.partitions_by_state() != ONE_ACTIVE {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     runtime.slot(0).unwrap()
@@ -153,7 +155,7 @@ async fn responses_wait_for_the_high_watermark_and_a_shard_ends_with_its_leader_
     written(&runtime).await;
     runtime.commit(&slot, &mut slot.lock(), runtime.now_ms() + COMMIT_TIMEOUT.as_millis() as i64);
     assert_eq!(waiting.response().await, Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    assert_eq!((runtime.partitions_by_state(), runtime.look(&slot, |shard| *shard)), ([1, 0, 0], 2));
+    assert_eq!((runtime.partitions_by_state(), runtime.look(&slot, |shard| *shard)), (ONE_ACTIVE, 2));
     let waiting = runtime.request(&slot, BatchKind::Plain, count).expect_err("it is not committed");
     written(&runtime).await;
     replicate();

@@ -80,7 +80,7 @@ impl Transactions {
     pub(super) async fn abort_orphans(&self) {
         let survey = &self.coordinator.survey;
         if survey.lock().lease.is_none()
-            || self.partitions_by_state()[0] != self.partition_count().unwrap_or(0) as u64
+            || self.partitions_by_state().active != self.partition_count().unwrap_or(0) as u64
         {
             return;
         }

@@ -13,6 +13,7 @@ use weir_coordinator::{CommittedOffset, GroupFilter, Shard};
 use super::list::{Object, ROWS_BYTES, Top};
 use super::names::Names;
 use crate::broker::Broker;
+use crate::coordinators::runtime::PartitionCounts;
 use crate::http::document::Document;
 use crate::replica::Topic;
 use crate::runtime::now_ms;
@@ -89,7 +90,7 @@ pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> 
             }
         });
     });
-    let [_, loading, failed] = broker.groups.partitions_by_state();
+    let PartitionCounts { loading, failed, .. } = broker.groups.partitions_by_state();
     let fields = json!({
         "now_ms": now_ms(),
         "names_shown": names.are_shown,
