@@ -52,7 +52,7 @@ pub(crate) fn serve(
     registered: Registered,
     transport: Transport,
 ) -> impl Future<Output = ()> + Send {
-    let (windows, pool) = (broker.budgets.windows.clone(), broker.window_pool.clone());
+    let (windows, pool) = (broker.memory.budgets.windows.clone(), broker.memory.window_pool.clone());
     let receiver = Receiver::new(transport, Arc::clone(&registered.state), windows, pool);
     let is_tls = broker.listener_protocol(registered.state.listener).uses_tls();
     // The login is counted before the next connection is admitted. TLS limits its own handshakes.
@@ -61,8 +61,8 @@ pub(crate) fn serve(
     async move {
         let Connection { pipeline, receiver, broker, registered } = &mut connection;
         if is_tls {
-            let tls = broker.tls.as_ref().expect("a TLS listener's stores are loaded at startup");
-            if !Box::pin(tls.handshake(receiver, &broker.registry, &broker.telemetry)).await {
+            let tls = broker.security.tls.as_ref().expect("a TLS listener's stores are loaded at startup");
+            if !Box::pin(tls.handshake(receiver, &broker.network.registry, &broker.telemetry)).await {
                 return;
             }
             login = begin_login(broker, &registered.state);
@@ -77,7 +77,11 @@ pub(crate) fn serve(
 }
 
 fn begin_login(broker: &Broker, state: &ConnectionState) -> Option<Box<Login>> {
-    broker.sasl.listener(state.listener).map(|_| Box::new(broker.sasl.logins.begin(state.id)))
+    broker
+        .security
+        .sasl
+        .listener(state.listener)
+        .map(|_| Box::new(broker.security.sasl.logins.begin(state.id)))
 }
 
 /// Logs why a connection ends.
@@ -154,7 +158,7 @@ async fn run(
         }
         first = false;
         let size = i32::from_be_bytes(prefix);
-        let limit = broker.socket_request_max_bytes;
+        let limit = broker.network.socket_request_max_bytes;
         if size < FIXED_HEADER_BYTES as i32 || size > limit {
             if size > limit {
                 sizes::note_oversized(broker, &receiver.state, size as usize, &receiver.available()[4..]);
@@ -173,7 +177,7 @@ async fn run(
         if let Some(old) = &session
             && old.is_renewed_by(api.key, broker, receiver)?
         {
-            let login = Box::new(broker.sasl.logins.resume(receiver.state.id));
+            let login = Box::new(broker.security.sasl.logins.resume(receiver.state.id));
             session = login::authenticate(broker, receiver, login, Some((*old, size))).await?;
             continue;
         }
@@ -251,7 +255,9 @@ async fn serve_produce(
     let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
     let lease = match stream_bytes + if broker.role.is_member() { DELAYED_BYTES } else { 0 } {
         0 => None,
-        bytes => Some(broker.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?),
+        bytes => {
+            Some(broker.memory.budgets.streams.lease(bytes, Holder::new("produce", receiver.state.id)).await?)
+        }
     };
     let (response, delayed) =
         throttle.timed(Box::pin(stream(broker, receiver, refusals, context, size, lease))).await?;
@@ -309,9 +315,9 @@ async fn serve_request(
     let (began, version) = (Instant::now(), context.version);
     let is_replication = context.is_from_fetcher(broker);
     let share = match size {
-        _ if is_replication => &broker.budgets.replication,
-        ..=SMALL_BYTES => &broker.budgets.small,
-        _ => &broker.budgets.control,
+        _ if is_replication => &broker.memory.budgets.replication,
+        ..=SMALL_BYTES => &broker.memory.budgets.small,
+        _ => &broker.memory.budgets.control,
     };
     let lease = lease_or_retry(
         share,
@@ -384,7 +390,7 @@ fn send_response<'a>(
         if response.try_send(receiver)? {
             return Ok(None);
         }
-        let lease = response.lease_to_wait(&broker.budgets.replies, receiver.state.id)?;
+        let lease = response.lease_to_wait(&broker.memory.budgets.replies, receiver.state.id)?;
         Ok(Some(Box::pin(response.send(receiver, lease))))
     };
     let mut rest: Result<_, Option<ConnectionError>> = response.map_or(Ok(None), begin).map_err(Some);

@@ -44,7 +44,7 @@ impl RequestContext {
         broker.role.is_member()
             && matches!(self.api, ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch)
             && self.client_id.strip_prefix("broker-").is_some_and(|rest| rest.contains("-fetcher-"))
-            && (broker.authorizer.access(&self.connection, self.api))
+            && (broker.security.authorizer.access(&self.connection, self.api))
                 .allows(Operation::ClusterAction, Resource::Cluster)
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn log_response(request: &Request, response: &[u8]) {
     // The response already holds a lease, so do not wait for this one.
     let bytes = limits.iter().sum::<usize>().saturating_sub(SMALL_WORK_BYTES) as u64;
     let holder = Holder::new(request.api.name(), request.connection.id);
-    let lease = (bytes > 0).then(|| request.broker.budgets.work.try_lease(bytes, holder)).transpose();
+    let lease = (bytes > 0).then(|| request.broker.memory.budgets.work.try_lease(bytes, holder)).transpose();
     let (mut asked, mut response) =
         (Reader::new(request.body(), limits[0]), Reader::new(response, limits[1]));
     if lease.is_err() || decode_and_log(request, &mut asked, &mut response).is_err() {

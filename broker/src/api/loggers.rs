@@ -45,7 +45,7 @@ pub(super) fn alter(
         if repeated.contains(&resource.resource_name) {
             return invalid_request("Each resource must appear at most once.");
         }
-        let changes = validate(resource, request.broker.node_id)?;
+        let changes = validate(resource, request.broker.node.id)?;
         if !asked.validate_only {
             log_levels::change(&changes).or_else(invalid_request)?;
             for config in &resource.configs {

@@ -49,7 +49,7 @@ impl Session {
         if now_ms < self.expires_ms {
             return Ok(false);
         }
-        broker.sasl.listener(receiver.state.listener).inspect(|listener| listener.expired.inc());
+        broker.security.sasl.listener(receiver.state.listener).inspect(|listener| listener.expired.inc());
         Err(ConnectionError::SessionExpired)
     }
 }
@@ -62,13 +62,15 @@ pub(super) async fn authenticate(
     mut login: Box<Login>,
     renewal: Option<(Session, usize)>,
 ) -> Result<Option<Session>, ConnectionError> {
-    let Some(listener) = broker.sasl.listener(receiver.state.listener) else {
+    let Some(listener) = broker.security.sasl.listener(receiver.state.listener) else {
         return Err(ConnectionError::Refused);
     };
     // Take the lease before allocating the authentication future that it covers.
-    let covered =
-        Box::pin(timeout(listener.timeout, login.cover(LOGIN_BYTES, &broker.registry, &broker.telemetry)))
-            .await;
+    let covered = Box::pin(timeout(
+        listener.timeout,
+        login.cover(LOGIN_BYTES, &broker.network.registry, &broker.telemetry),
+    ))
+    .await;
     let gate = Gate {
         broker,
         listener,
@@ -137,7 +139,13 @@ impl<'a> Gate<'a> {
         loop {
             let (header, message) = self.message(is_raw).await?;
             let step = exchange
-                .step(verifier, &message, || broker.image(), broker.token_key.as_ref(), &broker.budgets.work)
+                .step(
+                    verifier,
+                    &message,
+                    || broker.image(),
+                    broker.security.token_key.as_ref(),
+                    &broker.memory.budgets.work,
+                )
                 .await;
             let admitted = match step {
                 Ok(Step::Challenge(challenge)) => {
@@ -258,6 +266,7 @@ impl<'a> Gate<'a> {
         match self.renewal {
             None => self
                 .broker
+                .network
                 .registry
                 .authenticate(state, principal)
                 .map_err(|error| refuse(error.to_string()))?,
@@ -356,7 +365,8 @@ impl<'a> Gate<'a> {
             let part = (size - frame.len()).min(frame.len().max(SMALL_BYTES));
             self.receiver.ensure(part.min(SMALL_BYTES)).await?;
             let bytes = self.fixed_bytes + (frame.len() + part) as u64 * BYTES_PER_FRAME_BYTE;
-            if let Err(reason) = self.login.cover(bytes, &self.broker.registry, &self.broker.telemetry).await
+            if let Err(reason) =
+                self.login.cover(bytes, &self.broker.network.registry, &self.broker.telemetry).await
             {
                 return Err(self.refuse(&Refusal::new(reason)));
             }

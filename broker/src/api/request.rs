@@ -141,7 +141,7 @@ impl Request {
     /// more than once must use the same value each time.
     pub(crate) fn access(&self) -> Access {
         self.authorized();
-        self.broker.authorizer.access(&self.connection, self.api)
+        self.broker.security.authorizer.access(&self.connection, self.api)
     }
 
     /// Declares that a response which names no resource needs no check.
@@ -151,7 +151,7 @@ impl Request {
 
     /// The client's `controller_mutation_rate`, which refuses mutations from version `strict_from` of this API on (KIP-599).
     pub(crate) fn mutations(&self, strict_from: i16) -> Arc<Mutations> {
-        let quotas = &self.broker.quotas;
+        let quotas = &self.broker.security.quotas;
         quotas.mutations(quotas.client(&self.connection, &self.client_id), self.version >= strict_from)
     }
 
@@ -209,7 +209,7 @@ impl Request {
     pub(crate) fn may_wait(&mut self) -> bool {
         let bytes = self.lease.bytes().saturating_sub(self.spare as u64);
         let holder = Holder::new(self.api.name(), self.connection.id);
-        let Ok(lease) = self.broker.budgets.waiting.try_lease(bytes, holder) else { return false };
+        let Ok(lease) = self.broker.memory.budgets.waiting.try_lease(bytes, holder) else { return false };
         self.lease = lease;
         self.spare = 0;
         true
@@ -232,7 +232,7 @@ impl Request {
     /// is free; the request must then not wait.
     pub(crate) fn may_wait_for_peers(&mut self) -> bool {
         // Long polls can fill `waiting`, and that must not block all commits.
-        let (waiting, markers) = (&self.broker.budgets.waiting, &self.broker.budgets.markers);
+        let (waiting, markers) = (&self.broker.memory.budgets.waiting, &self.broker.memory.budgets.markers);
         if !self.broker.role.is_member()
             || [waiting.name(), markers.name()].contains(&self.lease.budget().name())
         {
@@ -291,7 +291,7 @@ impl Request {
         slot: &Slot,
         command: Command,
     ) -> Result<GroupReply, ErrorCode> {
-        let groups = Arc::clone(&self.broker.groups);
+        let groups = Arc::clone(&self.broker.coordinators.groups);
         let waits_for_members = matches!(command, Command::JoinGroup(_) | Command::SyncGroup(_));
         let pending = match groups.submit(slot, command) {
             Ok(response) => return Ok(response),
@@ -331,7 +331,7 @@ impl Request {
     /// response memory, so requests that each hold their own lease cannot deadlock.
     pub(crate) async fn lease_work(&self, bytes: u64) -> Result<Lease, ConnectionError> {
         let holder = Holder::new(self.api.name(), self.connection.id);
-        let budgets = &self.broker.budgets;
+        let budgets = &self.broker.memory.budgets;
         let budget = if self.is_replication { &budgets.replication } else { &budgets.work };
         Ok(lease_with_timeout(budget, bytes, holder).await?)
     }

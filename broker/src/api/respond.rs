@@ -26,7 +26,7 @@ impl Request {
     /// Leases `bytes` of memory for a response.
     pub(crate) async fn lease_response(&self, bytes: u64) -> Result<Lease, ConnectionError> {
         let holder = Holder::new("reply", self.connection.id);
-        Ok(lease_with_timeout(&self.broker.budgets.replies, bytes, holder).await?)
+        Ok(lease_with_timeout(&self.broker.memory.budgets.replies, bytes, holder).await?)
     }
 
     /// Encodes a response under a lease.
@@ -34,7 +34,7 @@ impl Request {
         &self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
     ) -> Result<Response, ConnectionError> {
-        let budgets = &self.broker.budgets;
+        let budgets = &self.broker.memory.budgets;
         let (budget, holding) = match self.is_replication {
             true => (&budgets.replication, Holding::Replication),
             false => (&budgets.replies, Holding::Replies),
@@ -54,7 +54,13 @@ impl Request {
             None
         } else {
             let needed = size as u64 + SEND_BYTES;
-            match self.broker.budgets.replies.try_lease(needed, Holder::new("reply", header.connection)) {
+            match self
+                .broker
+                .memory
+                .budgets
+                .replies
+                .try_lease(needed, Holder::new("reply", header.connection))
+            {
                 Ok(lease) => Some(lease),
                 Err(_) => return Ok(Tried::Needs(needed)),
             }
@@ -105,7 +111,7 @@ impl Request {
         items: usize,
         encode: impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError>,
     ) -> Result<Response, ConnectionError> {
-        let most = self.broker.budgets.replies.limit();
+        let most = self.broker.memory.budgets.replies.limit();
         let mut counter = Bounded::new(Vec::new(), 0);
         put_items(items, &encode, &mut counter, most).await?;
         let mut needed = counter.wanted;
@@ -127,7 +133,7 @@ impl Request {
             size => {
                 let holder = Holder::new("reply", self.connection.id);
                 Some(
-                    lease_with_timeout(&self.broker.budgets.replies, size as u64 + SEND_BYTES, holder)
+                    lease_with_timeout(&self.broker.memory.budgets.replies, size as u64 + SEND_BYTES, holder)
                         .await?,
                 )
             }
@@ -147,8 +153,8 @@ impl Request {
         encode: impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError> + Send + Sync + 'static,
     ) -> Result<Response, ConnectionError> {
         let broker = Arc::clone(&self.broker);
-        let made_of = broker.image_changes.load(Ordering::Relaxed);
-        let (work, replies) = (broker.budgets.work.clone(), broker.budgets.replies.clone());
+        let made_of = broker.metadata.image_changes.load(Ordering::Relaxed);
+        let (work, replies) = (broker.memory.budgets.work.clone(), broker.memory.budgets.replies.clone());
         let work_bytes = if work_bytes > SMALL_WORK_BYTES { work_bytes as u64 } else { 0 };
         let encode = Box::new(encode);
         let header = self.header();

@@ -39,6 +39,7 @@ impl PartitionResult {
     pub(super) fn current_leader(&self, broker: &Broker) -> Option<(i32, i32)> {
         [self.fetch_code, self.acknowledge_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER).then(|| {
             broker
+                .metadata
                 .image
                 .load()
                 .topics()
@@ -67,12 +68,13 @@ impl SessionRequest {
         let (broker, member_id) = (&request.broker, member_id.as_deref().unwrap_or_default());
         let _access = check_share_member(request, group_id.as_deref().unwrap_or_default(), member_id)?;
         let group_id = group_id.as_deref().ok_or(ErrorCode::INVALID_REQUEST)?;
-        let (sessions, settings) = (&broker.share_sessions, broker.groups.configs().delivery(group_id));
+        let (sessions, settings) =
+            (&broker.replicas.share_sessions, broker.coordinators.groups.configs().delivery(group_id));
         let mut known = sessions.find(group_id, member_id);
         if let Some(ended) =
             known.take_if(|it| it.connection_id != request.connection.id && is_disconnected(broker, it))
         {
-            sessions.close(&ended, &broker.share_leaders, &settings);
+            sessions.close(&ended, &broker.replicas.share_leaders, &settings);
         }
         let session = match known {
             _ if epoch == INITIAL_EPOCH => {
@@ -83,7 +85,7 @@ impl SessionRequest {
                     for ended in
                         sessions.select(|it| **it.group_id() == *group_id && is_disconnected(broker, it))
                     {
-                        sessions.close(&ended, &broker.share_leaders, &settings);
+                        sessions.close(&ended, &broker.replicas.share_leaders, &settings);
                     }
                     open()
                 })
@@ -107,7 +109,7 @@ impl SessionRequest {
             if !SharePartition::are_valid(batches.clone(), may_renew) {
                 return Err(ErrorCode::INVALID_REQUEST);
             }
-            let leader = broker.share_leaders.get(&ShareKey::new(self.session.group_id(), id));
+            let leader = broker.replicas.share_leaders.get(&ShareKey::new(self.session.group_id(), id));
             match led_partition(broker, &request.access(), id) {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) if leader.as_ref().is_some_and(|it| it.is_led()) => {}
                 led => drop(led?),
@@ -134,7 +136,11 @@ impl SessionRequest {
     /// Closes the session if the request asks for that, and waits until the acknowledgements are durable.
     pub(super) async fn confirm(&mut self, request: &Request, may_wait: bool) {
         if self.epoch == FINAL_EPOCH {
-            request.broker.share_sessions.close(&self.session, &request.broker.share_leaders, &self.settings);
+            request.broker.replicas.share_sessions.close(
+                &self.session,
+                &request.broker.replicas.share_leaders,
+                &self.settings,
+            );
         }
         let began = Instant::now();
         let deadline = if may_wait { began + WRITE_TIMEOUT } else { began };
@@ -152,7 +158,7 @@ impl SessionRequest {
     pub(super) fn leader_endpoints(&self, request: &Request) -> Vec<ShareFetchNodeEndpoint> {
         let (broker, mut endpoints) = (&request.broker, Vec::<ShareFetchNodeEndpoint>::new());
         for (node_id, _) in self.results.iter().filter_map(|it| it.current_leader(broker)) {
-            let image = broker.image.load();
+            let image = broker.metadata.image.load();
             if endpoints.iter().all(|known| known.node_id != node_id)
                 && let Some((host, port)) = broker.address_of(&image, node_id, request.connection.listener)
             {
@@ -176,7 +182,7 @@ pub(super) fn led_partition(
     access: &Access,
     (topic_id, index): PartitionId,
 ) -> Result<(Arc<Partition>, i32), ErrorCode> {
-    let topic = broker.topics.by_id(topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    let topic = broker.replicas.topics.by_id(topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
     access.check(Operation::Read, Resource::Topic(&topic.name))?;
     let partition = topic.served(index)?;
     partition.leading_epoch(-1).map(|epoch| (partition, epoch))

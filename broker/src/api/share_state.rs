@@ -31,7 +31,7 @@ pub(super) async fn run(
         Err(code) => return (vec![(code, ShareState::default()); commands.len()], None),
     };
     let call = |index: usize| {
-        let (states, key) = (&broker.share_states, ShareKey::new(&group_id, commands[index].0));
+        let (states, key) = (&broker.coordinators.share_states, ShareKey::new(&group_id, commands[index].0));
         async move {
             let command = &commands[index].1;
             if has_negative_epoch(command) {

@@ -67,7 +67,7 @@ pub(super) fn note_oversized(
     let batch = match first_batch(prefix) {
         Some((TopicRef::Name(name), bytes)) => Some((name, bytes)),
         Some((TopicRef::Id(id), bytes)) => {
-            by_id = broker.topics.by_id(id);
+            by_id = broker.replicas.topics.by_id(id);
             Some((by_id.as_ref().map_or("", |topic| &topic.name), bytes))
         }
         None => None,

@@ -33,7 +33,8 @@ impl Throttle {
     pub(super) fn begin(&mut self, broker: &Broker, context: &RequestContext) {
         let is_exempt =
             || matches!(context.api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
-        self.client = broker.quotas.client(&context.connection, &context.client_id).filter(|_| !is_exempt());
+        self.client =
+            broker.security.quotas.client(&context.connection, &context.client_id).filter(|_| !is_exempt());
     }
 
     /// Runs `work`, and counts the time in which it occupies a thread; waits do not count.
@@ -64,10 +65,10 @@ impl Throttle {
             return response;
         }
         let own_ms = match api {
-            ApiKey::Produce => broker.quotas.produced(client, size),
+            ApiKey::Produce => broker.security.quotas.produced(client, size),
             _ => response.as_ref().map_or(0, |response| response.throttle_ms),
         };
-        let delay_ms = own_ms.max(broker.quotas.worked(client, busy));
+        let delay_ms = own_ms.max(broker.security.quotas.worked(client, busy));
         self.delay_ms = self.delay_ms.max(delay_ms);
         if let Some(response) = response.as_mut().filter(|_| delay_ms > 0) {
             response.report_throttle(api, version, delay_ms);

@@ -28,7 +28,7 @@ pub(super) fn check_allowed(request: &Request) -> Result<(), ErrorCode> {
 }
 
 pub(super) fn key(broker: &Broker) -> Result<&TokenKey, ErrorCode> {
-    broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+    broker.security.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
 /// Type and name of a principal.

@@ -38,7 +38,7 @@ impl TransactionalId {
         let mut lease = None;
         if kept > SHORT_ID_BYTES {
             let holder = Holder::new("transactional id", frame.receiver().state.id);
-            lease = Some(lease_with_timeout(&broker.budgets.streams, kept as u64, holder).await?);
+            lease = Some(lease_with_timeout(&broker.memory.budgets.streams, kept as u64, holder).await?);
         }
         let (mut bytes, mut filled) = (vec![0; kept], 0);
         while filled < kept {
@@ -58,23 +58,25 @@ pub(super) async fn verify(
     version: i16,
 ) -> Result<VerificationGuard, PartitionResponse> {
     let bumps_epoch = version >= FIRST_PRODUCE_WITH_EPOCH_BUMP;
-    broker.transactions.admit(id, producer, partition, bumps_epoch).await.map_err(|code| match code {
-        ErrorCode::TRANSACTION_ABORTABLE if version < FIRST_PRODUCE_WITH_ABORTABLE => {
-            PartitionResponse::error(
-                ErrorCode::INVALID_TXN_STATE,
-                "Partition was not added to the transaction",
-            )
+    broker.coordinators.transactions.admit(id, producer, partition, bumps_epoch).await.map_err(|code| {
+        match code {
+            ErrorCode::TRANSACTION_ABORTABLE if version < FIRST_PRODUCE_WITH_ABORTABLE => {
+                PartitionResponse::error(
+                    ErrorCode::INVALID_TXN_STATE,
+                    "Partition was not added to the transaction",
+                )
+            }
+            ErrorCode::CONCURRENT_TRANSACTIONS if bumps_epoch => PartitionResponse::code(code),
+            // Every producer retries this code.
+            ErrorCode::CONCURRENT_TRANSACTIONS
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::NOT_COORDINATOR => PartitionResponse::error(
+                ErrorCode::NOT_ENOUGH_REPLICAS,
+                format!("cannot verify that the partition is in the transaction: {code:?}"),
+            ),
+            code => PartitionResponse::code(code),
         }
-        ErrorCode::CONCURRENT_TRANSACTIONS if bumps_epoch => PartitionResponse::code(code),
-        // Every producer retries this code.
-        ErrorCode::CONCURRENT_TRANSACTIONS
-        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-        | ErrorCode::COORDINATOR_NOT_AVAILABLE
-        | ErrorCode::NOT_COORDINATOR => PartitionResponse::error(
-            ErrorCode::NOT_ENOUGH_REPLICAS,
-            format!("cannot verify that the partition is in the transaction: {code:?}"),
-        ),
-        code => PartitionResponse::code(code),
     })
 }
 
@@ -86,11 +88,11 @@ pub(super) async fn run(
 ) -> Result<Producer, ErrorCode> {
     let mut unused_producer_id = None;
     loop {
-        match broker.transactions.run(id, command.clone(), unused_producer_id).await {
+        match broker.coordinators.transactions.run(id, command.clone(), unused_producer_id).await {
             TransactionReply::Done(producer) => return Ok(producer),
             TransactionReply::Refused(code) => return Err(code),
             TransactionReply::NeedsProducerId => {
-                unused_producer_id = Some(broker.role.new_producer_id(broker.node_id).await?)
+                unused_producer_id = Some(broker.role.new_producer_id(broker.node.id).await?)
             }
         }
     }

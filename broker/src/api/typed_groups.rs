@@ -21,7 +21,7 @@ pub(super) fn check_share_group(
     operation: Operation,
 ) -> Result<Access, Refusal> {
     let access = request.access();
-    Refusal::if_disabled(request.broker.groups.configs().share_disabled())?;
+    Refusal::if_disabled(request.broker.coordinators.groups.configs().share_disabled())?;
     access.check(operation, Resource::Group(group_id))?;
     Ok(access)
 }
@@ -60,7 +60,7 @@ pub(super) async fn describe(
     find: for<'a> fn(&'a Shard, &str) -> Result<TypedGroupView<'a>, ConsumerError>,
     encode: impl Fn(&mut dyn Sink, &str, Result<TypedGroupView<'_>, Refusal>) -> Result<(), EncodeError>,
 ) -> Responded {
-    let (groups, access) = (&request.broker.groups, request.access());
+    let (groups, access) = (&request.broker.coordinators.groups, request.access());
     let home = |id: &str| {
         Refusal::if_disabled(disabled)?;
         let is_allowed = access.allows(Operation::Describe, Resource::Group(id));

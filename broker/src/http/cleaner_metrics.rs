@@ -5,9 +5,9 @@ use crate::broker::Broker;
 use crate::replica::cleaner::Uncleanable;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
-    let status = broker.cleaner.status();
+    let status = broker.replicas.cleaner.status();
     let pass = status.last_pass;
-    let idle = status.last_run.unwrap_or(broker.started).elapsed();
+    let idle = status.last_run.unwrap_or(broker.node.started).elapsed();
     for (name, help, value) in [
         (
             "kafka_log_logcleaner_cleaner_recopy_percent",
@@ -56,7 +56,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
         ("kafka_log_logcleanermanager_uncleanable_bytes", "Dirty bytes in uncleanable partitions", true),
     ] {
         page.family(name, help, Kind::Gauge).await?;
-        for (index, dir) in broker.logs.dirs().iter().enumerate() {
+        for (index, dir) in broker.replicas.logs.dirs().iter().enumerate() {
             let Uncleanable { partitions: count, dirty_bytes: bytes } =
                 status.uncleanable.get(index).copied().unwrap_or_default();
             let path = dir.path().display().to_string();

@@ -11,13 +11,15 @@ const PREFIX: &str = "kafka_server_socketservermetrics_";
 type OfRates = fn(&ListenerRates, Instant) -> f64;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
-    let registry = &broker.registry;
+    let registry = &broker.network.registry;
     page.family(&format!("{PREFIX}connection_count"), "Open connections", Kind::Gauge).await?;
-    for (listener, count) in broker.listeners.iter().zip(registry.count_by_listener(broker.listeners.len())) {
+    for (listener, count) in
+        broker.network.listeners.iter().zip(registry.count_by_listener(broker.network.listeners.len()))
+    {
         page.value(&[("listener", &listener.name)], count).await?;
     }
     page.family(&format!("{PREFIX}connections"), "Open connections by client software", Kind::Gauge).await?;
-    for (software, count) in registry.count_by_software(broker.listeners.len()) {
+    for (software, count) in registry.count_by_software(broker.network.listeners.len()) {
         let labels = [
             ("client_software_name", software.name()),
             ("client_software_version", software.version()),
@@ -44,7 +46,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     ];
     for (name, help, figure) in families {
         page.family(name, help, Kind::Gauge).await?;
-        for (index, listener) in broker.listeners.iter().enumerate() {
+        for (index, listener) in broker.network.listeners.iter().enumerate() {
             let value = figure(&registry.rates(index), Instant::now());
             page.value(&[("listener", &listener.name)], value).await?;
         }

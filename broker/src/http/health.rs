@@ -56,10 +56,10 @@ const CHECKS: &[Check] = &[
 pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusCode, std::fmt::Error> {
     let mut health = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "cluster_id": broker.cluster_id,
-        "node_id": broker.node_id,
-        "uptime_seconds": broker.started.elapsed().as_secs(),
-        "warnings": Vec::from_iter(broker.authorizer.unenforced_acls(&broker.image())),
+        "cluster_id": broker.node.cluster_id,
+        "node_id": broker.node.id,
+        "uptime_seconds": broker.node.started.elapsed().as_secs(),
+        "warnings": Vec::from_iter(broker.security.authorizer.unenforced_acls(&broker.image())),
     });
     let status = CHECKS.iter().map(|check| check(broker, &mut health)).fold(Status::Ok, Status::max);
     health["status"] = json!(status.name());
@@ -68,19 +68,19 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> Result<StatusC
 }
 
 fn essential_parts(broker: &Broker, health: &mut Value) -> Status {
-    let failed_part = broker.failure.part();
+    let failed_part = broker.lifecycle.failure.part();
     health["failed_part"] = json!(failed_part);
     Status::Failed.when(failed_part.is_some())
 }
 
 fn metadata_log(broker: &Broker, health: &mut Value) -> Status {
-    let reason = broker.metadata_log.read_only_reason();
+    let reason = broker.metadata.log.read_only_reason();
     health["metadata_log"] = json!({ "writable": reason.is_none(), "reason": reason.as_deref() });
     Status::Failed.when(reason.is_some())
 }
 
 fn log_directories(broker: &Broker, health: &mut Value) -> Status {
-    let dirs = broker.logs.dirs();
+    let dirs = broker.replicas.logs.dirs();
     let described = dirs.iter().map(|dir| {
         json!({
             "path": dir.path().display().to_string(),
@@ -116,22 +116,22 @@ fn reported_problems(broker: &Broker, health: &mut Value) -> Status {
 /// Checks whether a limit has recently refused new state or now prevents new segments.
 fn refusals(broker: &Broker, health: &mut Value) -> Status {
     let properties = broker.telemetry.recent_refusals();
-    let is_deferring_rolls = broker.logs.shared().segments.is_deferring_rolls();
+    let is_deferring_rolls = broker.replicas.logs.shared().segments.is_deferring_rolls();
     health["refused_by"] = json!(properties);
     health["deferring_rolls"] = json!(is_deferring_rolls);
     Status::Degraded.when(!properties.is_empty() || is_deferring_rolls)
 }
 
 fn coordinators(broker: &Broker, health: &mut Value) -> Status {
-    let groups = broker.groups.partitions_by_state().failed;
-    let transactions = broker.transactions.partitions_by_state().failed;
+    let groups = broker.coordinators.groups.partitions_by_state().failed;
+    let transactions = broker.coordinators.transactions.partitions_by_state().failed;
     health["failed_group_partitions"] = json!(groups);
     health["failed_transaction_partitions"] = json!(transactions);
     Status::Degraded.when(groups + transactions > 0)
 }
 
 fn read_only_logs(broker: &Broker, health: &mut Value) -> Status {
-    let mut logs = broker.logs.logs().into_iter().filter(|log| log.is_read_only());
+    let mut logs = broker.replicas.logs.logs().into_iter().filter(|log| log.is_read_only());
     let first = logs.by_ref().take(MAX_NAMED);
     let first: Vec<_> =
         first.map(|log| partition_entry(log.topic_partition(), log.read_only_reason().as_deref())).collect();
@@ -141,7 +141,7 @@ fn read_only_logs(broker: &Broker, health: &mut Value) -> Status {
 }
 
 fn uncleanable_logs(broker: &Broker, health: &mut Value) -> Status {
-    let cleaner = broker.cleaner.status();
+    let cleaner = broker.replicas.cleaner.status();
     let count: u64 = cleaner.uncleanable.iter().map(|dir| dir.partitions).sum();
     let first: Vec<_> =
         cleaner.reasons.iter().map(|(name, reason)| partition_entry(name, Some(reason))).collect();
@@ -150,7 +150,7 @@ fn uncleanable_logs(broker: &Broker, health: &mut Value) -> Status {
 }
 
 fn remote_storage(broker: &Broker, health: &mut Value) -> Status {
-    let Some(manager) = &broker.remote else { return Status::Ok };
+    let Some(manager) = &broker.replicas.remote else { return Status::Ok };
     let (count, named) = manager.problems();
     let first: Vec<_> = named.iter().map(|(name, reason)| partition_entry(name, Some(reason))).collect();
     health["remote_storage"] = json!({ "failing_partitions": count, "first": first });

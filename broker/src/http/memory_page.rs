@@ -38,9 +38,9 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
     let process = process_memory().unwrap_or_default();
     let metrics = &broker.telemetry.metrics;
     let peak = metrics.note_anonymous(process.anonymous);
-    let (stalled, idled) = broker.registry.cut_off_counts();
+    let (stalled, idled) = broker.network.registry.cut_off_counts();
     let budgets: Vec<Value> =
-        broker.budgets.root.report(OLDEST).iter().map(|report| budget(broker, report)).collect();
+        broker.memory.budgets.root.report(OLDEST).iter().map(|report| budget(broker, report)).collect();
     let terms: Vec<Value> = broker
         .layout()
         .plan
@@ -52,7 +52,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
         broker.limits_reached().map(|(name, count)| (name.to_string(), count.into())).collect();
     let memory = json!({
         "limit": broker.layout().plan.limit,
-        "uptime": broker.started.elapsed().as_secs_f64(),
+        "uptime": broker.node.started.elapsed().as_secs_f64(),
         "process": {
             "anonymous": process.anonymous,
             "anonymous_peak": peak,
@@ -68,11 +68,11 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
         "chunk_pool": { "idle": broker.idle_chunk_bytes() },
         "plan": { "sum": broker.layout().plan.sum(), "terms": terms },
         "pool": pool(broker),
-        "socket_buffers": { "limit": broker.socket_buffers.limit(), "granted": broker.socket_buffers.granted() },
+        "socket_buffers": { "limit": broker.network.socket_buffers.limit(), "granted": broker.network.socket_buffers.granted() },
         "budgets": budgets,
         "connections": {
-            "open": broker.registry.count(),
-            "limit": broker.registry.limit(),
+            "open": broker.network.registry.count(),
+            "limit": broker.network.registry.limit(),
             "accepted": metrics.connections_accepted.get(),
             "refused": metrics.connections_refused.get(),
             "stalled": stalled,
@@ -90,7 +90,7 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
 }
 
 fn pool(broker: &Broker) -> Value {
-    let reports = broker.budgets.uses.iter().flat_map(|budget| budget.report(0));
+    let reports = broker.memory.budgets.uses.iter().flat_map(|budget| budget.report(0));
     let layout = broker.layout();
     let uses = layout.uses().zip(reports).map(|(plan, report)| {
         json!({
@@ -102,7 +102,7 @@ fn pool(broker: &Broker) -> Value {
             "peak": report.peak,
         })
     });
-    let pool = broker.budgets.pool.report();
+    let pool = broker.memory.budgets.pool.report();
     json!({
         "bytes": pool.bytes,
         "used": pool.used,
@@ -121,7 +121,8 @@ fn budget(broker: &Broker, report: &BudgetReport) -> Value {
         .iter()
         .map(|held| {
             let connection = held.holder.id;
-            let peer = broker.registry.peer(connection).filter(|_| shows_peers).map(|peer| peer.to_string());
+            let peer =
+                broker.network.registry.peer(connection).filter(|_| shows_peers).map(|peer| peer.to_string());
             json!({
                 "what": held.holder.what,
                 "connection": connection,

@@ -155,7 +155,7 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
 
 async fn network(page: &mut Page, broker: &Broker) -> Written {
     let metrics = &broker.telemetry.metrics;
-    let receive = &broker.budgets.receive;
+    let receive = &broker.memory.budgets.receive;
     let used = receive.used();
     let help = "Bytes of requests that are being received or appended";
     page.gauge("kafka_network_socketserver_memorypoolused", help, used).await?;
@@ -164,7 +164,7 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     let dry = receive.report(0).first().map_or(0, |report| report.dry.as_millis() as u64);
     let help = "Milliseconds during which a request was waiting for request memory";
     page.gauge("kafka_server_socket_server_metrics_memorypooldepletedtimetotal", help, dry).await?;
-    let (_, idled) = broker.registry.cut_off_counts();
+    let (_, idled) = broker.network.registry.cut_off_counts();
     let help = "Connections closed because they were idle";
     page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", help, idled).await?;
     // One pool of threads does the work of Kafka's network and request threads.
@@ -176,13 +176,13 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_oneminuterate";
     let idle = metrics.idle_minute_millionths.load(Ordering::Relaxed) as f64 / 1e6;
     page.gauge(name, "Idle share of the runtime's threads, averaged over a minute", idle).await?;
-    let waiting: usize = broker.budgets.root.report(0).iter().map(|report| report.waiters).sum();
+    let waiting: usize = broker.memory.budgets.root.report(0).iter().map(|report| report.waiters).sum();
     let help = "Requests waiting for memory";
     page.gauge("kafka_network_requestchannel_requestqueuesize", help, waiting).await?;
-    let counts = broker.registry.count_by_listener(broker.listeners.len());
+    let counts = broker.network.registry.count_by_listener(broker.network.listeners.len());
     let name = "kafka_server_socket_server_metrics_connection_count";
     page.family(name, "Open connections", Kind::Gauge).await?;
-    for (listener, count) in broker.listeners.iter().zip(counts) {
+    for (listener, count) in broker.network.listeners.iter().zip(counts) {
         page.value(&[("listener", &listener.name)], count).await?;
     }
     let name = "kafka_server_socket_server_metrics_connection_creation";
@@ -195,13 +195,14 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
         page.value(&[("delayedOperation", "Produce")], metrics.replication.waiting_produces.count()).await?;
         page.value(&[("delayedOperation", "DeleteRecords")], metrics.replication.waiting_deletes.count())
             .await?;
-        page.value(&[("delayedOperation", "Rebalance")], broker.groups.waiting_count()).await?;
+        page.value(&[("delayedOperation", "Rebalance")], broker.coordinators.groups.waiting_count()).await?;
     }
     let name = "kafka_server_delayedfetchmetrics_expires";
     page.family(name, "Delayed fetches that expired", Kind::Counter).await?;
     page.value(&[("fetcherType", "consumer")], metrics.expired_fetches.get()).await?;
     page.value(&[("fetcherType", "follower")], metrics.replication.expired_follower_fetches.get()).await?;
-    let (clients, followers) = (&broker.fetch_sessions, broker.role.member().map(|it| &it.leaders.sessions));
+    let (clients, followers) =
+        (&broker.replicas.fetch_sessions, broker.role.member().map(|it| &it.leaders.sessions));
     let (of_clients, of_followers) = (clients.figures(), followers.map_or((0, 0, 0), |it| it.figures()));
     let (sessions, partitions, evictions) =
         (of_clients.0 + of_followers.0, of_clients.1 + of_followers.1, of_clients.2 + of_followers.2);
@@ -216,7 +217,7 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
 async fn groups(page: &mut Page, broker: &Broker) -> Written {
     const MANAGER: &str = "kafka_coordinator_group_groupmetadatamanager_";
     const COORDINATOR: &str = "kafka_server_group_coordinator_metrics_";
-    let usage = broker.groups.usage();
+    let usage = broker.coordinators.groups.usage();
     page.gauge(&format!("{MANAGER}numgroups"), "Groups", usage.groups()).await?;
     page.gauge(&format!("{MANAGER}numoffsets"), "Committed offsets", usage.offsets()).await?;
     let states = [
@@ -231,7 +232,7 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     let mut consumer_counts = [0_usize; ConsumerGroupState::ALL.len()];
     let mut consumer_rebalances = 0;
     let mut typed_counts = [("share", 0_usize), ("streams", 0)];
-    broker.groups.for_each_shard(|shard| {
+    broker.coordinators.groups.for_each_shard(|shard| {
         shard.consumer_groups().for_each(|group| consumer_counts[group.state() as usize] += 1);
         consumer_rebalances += shard.consumer_rebalances();
         for (protocol, count) in &mut typed_counts {
@@ -262,8 +263,9 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     for (protocol, count) in typed_counts {
         page.value(&[("protocol", protocol)], count).await?;
     }
-    page.gauge("weir_share_sessions", "Open share sessions", broker.share_sessions.count()).await?;
-    page.gauge("weir_share_partitions", "Share partitions in use", broker.share_leaders.count()).await?;
+    page.gauge("weir_share_sessions", "Open share sessions", broker.replicas.share_sessions.count()).await?;
+    page.gauge("weir_share_partitions", "Share partitions in use", broker.replicas.share_leaders.count())
+        .await?;
     page.family(&format!("{COORDINATOR}consumer_group_count"), "Consumer groups by state", Kind::Gauge)
         .await?;
     for state in ConsumerGroupState::ALL {
@@ -273,7 +275,7 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
     page.gauge(&name, "Target assignments of consumer groups", consumer_rebalances).await?;
     page.family(&format!("{COORDINATOR}num_partitions"), "Partitions of the offsets topic", Kind::Gauge)
         .await?;
-    for (state, count) in broker.groups.partitions_by_state().labelled() {
+    for (state, count) in broker.coordinators.groups.partitions_by_state().labelled() {
         page.value(&[("state", state)], count).await?;
     }
     let names = [
@@ -289,16 +291,16 @@ async fn groups(page: &mut Page, broker: &Broker) -> Written {
 }
 
 async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
-    let offline = broker.logs.dirs().iter().filter(|dir| !dir.is_online()).count();
+    let offline = broker.replicas.logs.dirs().iter().filter(|dir| !dir.is_online()).count();
     page.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that are offline", offline)
         .await?;
     let name = "kafka_log_logmanager_logdirectoryoffline";
     page.family(name, "1 if the log directory is offline", Kind::Gauge).await?;
-    for dir in broker.logs.dirs() {
+    for dir in broker.replicas.logs.dirs() {
         let path = dir.path().display().to_string();
         page.value(&[("logDirectory", &path)], u8::from(!dir.is_online())).await?;
     }
-    let cordoned = broker.logs.dirs().iter().filter(|dir| dir.is_cordoned()).count();
+    let cordoned = broker.replicas.logs.dirs().iter().filter(|dir| dir.is_cordoned()).count();
     page.gauge(
         "kafka_log_logmanager_cordonedlogdirectorycount",
         "Log directories that are cordoned",
@@ -307,11 +309,11 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     .await?;
     let name = "kafka_log_logmanager_logdirectorycordoned";
     page.family(name, "1 if the log directory is cordoned", Kind::Gauge).await?;
-    for dir in broker.logs.dirs() {
+    for dir in broker.replicas.logs.dirs() {
         let path = dir.path().display().to_string();
         page.value(&[("logDirectory", &path)], u8::from(dir.is_cordoned())).await?;
     }
-    let (flushes, _) = broker.logs.counters().flush_times.read();
+    let (flushes, _) = broker.replicas.logs.counters().flush_times.read();
     let name = "kafka_log_logflushstats_logflushrateandtimems";
     page.family(name, "Milliseconds spent flushing logs since startup", Kind::Gauge).await?;
     for (label, quantile) in QUANTILES {
@@ -332,7 +334,7 @@ async fn logs(page: &mut Page, broker: &Arc<Broker>) -> Written {
     for family in families {
         by_partition(page, broker, family).await?;
     }
-    let left_out = broker.topics.partition_count().saturating_sub(Shown::of(broker).most);
+    let left_out = broker.replicas.topics.partition_count().saturating_sub(Shown::of(broker).most);
     let help = "Partitions omitted from per-partition metrics because of max.metric.partitions";
     page.gauge("weir_metrics_partitions_left_out", help, left_out).await
 }

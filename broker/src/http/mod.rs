@@ -210,7 +210,7 @@ fn probe(verdict: probes::Verdict) -> Response<Content> {
 
 /// Begins to write the metrics, and sends them as they come.
 async fn metrics(broker: &Arc<Broker>, is_ready: bool) -> Response<Content> {
-    let lease = broker.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
+    let lease = broker.memory.budgets.http.lease(PAGE_BYTES, Holder::new("metrics", 0));
     let Ok(Ok(lease)) = tokio::time::timeout(MEMORY_TIMEOUT, lease).await else { return too_many() };
     let (sender, pieces) = mpsc::channel(1);
     // The task ends when the page is complete, or when the client disconnects and sending fails.
@@ -234,7 +234,7 @@ async fn rendered(
     content_type: &'static str,
     render: impl FnOnce(&mut Document) -> Result<StatusCode, std::fmt::Error>,
 ) -> Response<Content> {
-    let lease = tokio::time::timeout(MEMORY_TIMEOUT, Document::lease(&broker.budgets.http)).await;
+    let lease = tokio::time::timeout(MEMORY_TIMEOUT, Document::lease(&broker.memory.budgets.http)).await;
     let Ok(Ok(lease)) = lease else { return too_many() };
     let mut document = Document::new(lease);
     match render(&mut document) {

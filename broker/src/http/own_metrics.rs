@@ -30,15 +30,19 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
 
 async fn authorization(page: &mut Page, broker: &Broker) -> Written {
     page.gauge("weir_acls", "Stored ACLs", broker.image().security().acls().len()).await?;
-    let of_controller = broker.controller_process.as_ref().map_or(0, |it| it.health().denials);
+    let of_controller = broker.lifecycle.controller_process.as_ref().map_or(0, |it| it.health().denials);
     let denials = broker.telemetry.metrics.denials.get() + of_controller;
     page.counter("weir_authorization_denials", "Operations that the authorizer denied", denials).await
 }
 
 async fn quotas(page: &mut Page, broker: &Broker) -> Written {
-    let by_kind = || QuotaKind::ALL.map(QuotaKind::key).into_iter().zip(&broker.quotas.throttled);
-    page.gauge("weir_quota_meters", "Meters of clients that have a quota", broker.quotas.meter_count())
-        .await?;
+    let by_kind = || QuotaKind::ALL.map(QuotaKind::key).into_iter().zip(&broker.security.quotas.throttled);
+    page.gauge(
+        "weir_quota_meters",
+        "Meters of clients that have a quota",
+        broker.security.quotas.meter_count(),
+    )
+    .await?;
     page.family(
         "weir_quota_throttled",
         "Requests throttled or connections rejected by a quota",
@@ -57,7 +61,7 @@ async fn quotas(page: &mut Page, broker: &Broker) -> Written {
 }
 
 async fn spool(page: &mut Page, broker: &Broker) -> Written {
-    let usage = &broker.appender.spool_space.usage;
+    let usage = &broker.replicas.appender.spool_space.usage;
     page.gauge("weir_spool_limit_bytes", "max.spool.bytes", usage.limit_bytes).await?;
     for (name, help, value) in [
         ("weir_spool_used_bytes", "Received bytes in spool files", &usage.bytes),
@@ -90,7 +94,7 @@ async fn children(page: &mut Page, broker: &Broker) -> Written {
 type OfReport = fn(&BudgetReport) -> u64;
 
 async fn budgets(page: &mut Page, broker: &Broker) -> Written {
-    let reports = broker.budgets.root.report(0);
+    let reports = broker.memory.budgets.root.report(0);
     let gauges: [(&str, &str, OfReport); 4] = [
         ("weir_budget_limit_bytes", "Limit of a budget in bytes", |r| r.limit),
         ("weir_budget_used_bytes", "Bytes in use in a budget", |r| r.used),
@@ -116,7 +120,7 @@ async fn budgets(page: &mut Page, broker: &Broker) -> Written {
 }
 
 async fn pool(page: &mut Page, broker: &Broker) -> Written {
-    let (pool, sockets) = (broker.budgets.pool.report(), &broker.socket_buffers);
+    let (pool, sockets) = (broker.memory.budgets.pool.report(), &broker.network.socket_buffers);
     for (name, help, value) in [
         ("weir_pool_bytes", "Size of the shared memory pool", pool.bytes),
         ("weir_pool_used_bytes", "Bytes borrowed from the pool", pool.used),
@@ -126,7 +130,7 @@ async fn pool(page: &mut Page, broker: &Broker) -> Written {
         (
             "weir_pool_reclaimable_bytes",
             "Bytes borrowed for caches and evictable state",
-            broker.budgets.reclaimable_bytes(),
+            broker.memory.budgets.reclaimable_bytes(),
         ),
         ("weir_socket_buffers_limit_bytes", "socket.buffers.max.bytes", sockets.limit()),
         ("weir_socket_buffers_granted_bytes", "Socket buffer bytes above the minimum", sockets.granted()),
@@ -135,15 +139,15 @@ async fn pool(page: &mut Page, broker: &Broker) -> Written {
     }
     page.family("weir_memory_use_bytes", "Bytes held by a use, from its reserve and the pool", Kind::Gauge)
         .await?;
-    for (plan, budget) in broker.layout().uses().zip(&broker.budgets.uses) {
+    for (plan, budget) in broker.layout().uses().zip(&broker.memory.budgets.uses) {
         page.value(&[("use", plan.name)], budget.used()).await?;
     }
     let help = "Used share of a limit at which new state is refused, without what can be reclaimed";
     page.family("weir_memory_pressure_ratio", help, Kind::Gauge).await?;
-    for (name, ratio) in broker.budgets.pressure(&broker.layout()) {
+    for (name, ratio) in broker.memory.budgets.pressure(&broker.layout()) {
         page.value(&[("use", name)], ratio).await?;
     }
-    let producers = &broker.logs.shared().producer_ids;
+    let producers = &broker.replicas.logs.shared().producer_ids;
     page.counter("weir_producer_evictions", "Producer entries evicted to free memory", producers.evictions())
         .await?;
     if let Some(idle_ms) = producers.last_evicted_idle_ms() {
@@ -194,7 +198,7 @@ async fn memory(page: &mut Page, broker: &Broker) -> Written {
 
 async fn connections_and_limits(page: &mut Page, broker: &Broker) -> Written {
     let metrics = &broker.telemetry.metrics;
-    let (stalled, _) = broker.registry.cut_off_counts();
+    let (stalled, _) = broker.network.registry.cut_off_counts();
     let counters = [
         ("weir_connections_refused", "Connections rejected", metrics.connections_refused.get()),
         (
@@ -219,7 +223,7 @@ async fn connections_and_limits(page: &mut Page, broker: &Broker) -> Written {
     for (name, help, value) in counters {
         page.counter(name, help, value).await?;
     }
-    page.gauge("weir_connections_limit", "max.connections", broker.registry.limit()).await?;
+    page.gauge("weir_connections_limit", "max.connections", broker.network.registry.limit()).await?;
     let help = "Times that a limit was reached, by the property that sets it";
     page.family("weir_limit_reached", help, Kind::Counter).await?;
     for (property, count) in broker.limits_reached() {
@@ -230,14 +234,15 @@ async fn connections_and_limits(page: &mut Page, broker: &Broker) -> Written {
     for (property, limit) in broker.layout().limits() {
         page.value(&[("property", property)], limit).await?;
     }
-    let groups = broker.groups.usage();
+    let groups = broker.coordinators.groups.usage();
     page.gauge("weir_group_members", "Members of all groups", groups.members()).await?;
     let help = "Pending members, which have a member id but have not joined yet";
     page.gauge("weir_group_pending_members", help, groups.pending_members()).await?;
     page.gauge("weir_group_state_bytes", "Bytes of group state", groups.bytes()).await?;
-    page.gauge("weir_uptime_seconds", "Time since startup", broker.started.elapsed().as_secs_f64()).await?;
+    page.gauge("weir_uptime_seconds", "Time since startup", broker.node.started.elapsed().as_secs_f64())
+        .await?;
     page.family("weir_build_info", "Always 1, labelled by version and cluster", Kind::Gauge).await?;
-    page.value(&[("version", env!("CARGO_PKG_VERSION")), ("cluster_id", &broker.cluster_id)], 1).await
+    page.value(&[("version", env!("CARGO_PKG_VERSION")), ("cluster_id", &broker.node.cluster_id)], 1).await
 }
 
 async fn requests(page: &mut Page, broker: &Broker) -> Written {
@@ -261,7 +266,7 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
 }
 
 async fn storage(page: &mut Page, broker: &Broker) -> Written {
-    let logs = &broker.logs;
+    let logs = &broker.replicas.logs;
     let counters = logs.counters();
     let totals = [
         ("index_rebuilds", "Corrupt indexes that were rebuilt", &counters.index_rebuilds),
@@ -287,7 +292,7 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
         page.counter(&format!("weir_storage_{name}"), help, value.load(Ordering::Relaxed)).await?;
     }
     let mut read_only = logs.logs().iter().filter(|log| log.is_read_only()).count();
-    read_only += usize::from(broker.metadata_log.is_read_only());
+    read_only += usize::from(broker.metadata.log.is_read_only());
     let shared = logs.shared();
     let gauges = [
         ("read_only_logs", "Logs that are currently read-only", read_only),
@@ -315,7 +320,7 @@ async fn storage(page: &mut Page, broker: &Broker) -> Written {
         ("weir_storage_waiting_calls", "Disk calls that wait for their turn in a log directory", true),
     ] {
         page.family(name, help, Kind::Gauge).await?;
-        for disk in broker.disks.all() {
+        for disk in broker.replicas.disks.all() {
             let path = disk.dir().path().display().to_string();
             let value = if is_queue { disk.waiting() } else { disk.dir().is_hung().into() };
             page.value(&[("logDirectory", &path)], value).await?;

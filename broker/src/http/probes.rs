@@ -28,7 +28,7 @@ pub(super) fn readiness(site: &Site) -> Verdict {
         Err("fenced: the controller has fenced this broker\n")
     } else if state.stage == Stage::Starting {
         Err("starting: the listeners do not accept clients yet\n")
-    } else if !broker.logs.partition_dirs().any(|dir| dir.is_online()) {
+    } else if !broker.replicas.logs.partition_dirs().any(|dir| dir.is_online()) {
         Err("offline: all log directories are offline\n")
     } else {
         Ok("ready\n")

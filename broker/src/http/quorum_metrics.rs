@@ -27,7 +27,8 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
 /// A combined node has its controller's metrics. Other members have only `activecontrollercount`: sums over a cluster must
 /// not count the controllers' figures again.
 async fn observer(page: &mut Page, broker: &Broker, member: &Member) -> Written {
-    let controller = broker.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
+    let controller =
+        broker.lifecycle.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
     child_controller(page, &controller).await?;
     let (applied, is_fenced) = {
         let image = broker.image();
@@ -123,14 +124,18 @@ async fn child_raft(page: &mut Page, metrics: &Metrics, state: &str) -> Written 
 
 async fn own_controller(page: &mut Page, broker: &Broker, role: &StandaloneRole) -> Written {
     let image = broker.image();
-    let last_offset = (broker.metadata_log.log_end_offset().get() - 1).max(0);
+    let last_offset = (broker.metadata.log.log_end_offset().get() - 1).max(0);
     for (name, help, value) in [
         ("activecontrollercount", "1 if this node is the active controller", 1),
         ("activebrokercount", "Brokers that are not fenced", 1),
         ("fencedbrokercount", "Brokers that are fenced", 0),
         ("globaltopiccount", "Topics in the cluster", image.topics().len() as u64),
         ("globalpartitioncount", "Partitions in the cluster", image.topics().partition_count() as u64),
-        ("offlinepartitionscount", "Partitions whose log is not open", broker.topics.offline_count() as u64),
+        (
+            "offlinepartitionscount",
+            "Partitions whose log is not open",
+            broker.replicas.topics.offline_count() as u64,
+        ),
         ("preferredreplicaimbalancecount", "Partitions not led by their preferred replica", 0),
         ("metadataerrorcount", "Errors while following the metadata", 0),
         ("lastappliedrecordoffset", "Offset of the last record of the metadata log", last_offset as u64),
@@ -173,7 +178,7 @@ async fn own_controller(page: &mut Page, broker: &Broker, role: &StandaloneRole)
             metrics.average_commit_ms(),
         ),
     ];
-    let id = broker.node_id.into();
+    let id = broker.node.id.into();
     raft(page, broker, "leader", [id, id, role.metadata_epoch.max(0).into(), last_offset + 1], &measured)
         .await
 }
@@ -194,7 +199,7 @@ async fn raft(
             (
                 "log_end_offset",
                 "Log end offset of the metadata log",
-                broker.metadata_log.log_end_offset().get(),
+                broker.metadata.log.log_end_offset().get(),
             ),
         ] {
             page.gauge(&format!("{prefix}{name}"), help, value).await?;

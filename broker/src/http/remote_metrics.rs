@@ -16,7 +16,7 @@ const MANAGER: &str = "kafka_log_remote_remotelogmanager_";
 type OfStatus = fn(&RemoteStatus) -> u64;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
-    let Some(manager) = &broker.remote else { return Ok(()) };
+    let Some(manager) = &broker.replicas.remote else { return Ok(()) };
     let (counters, cache) = (&manager.reads.counters, manager.reads.segments.cache().stats());
     for (name, help, counter) in [
         ("remotefetchrequests", "Reads of remote segments for fetches", &counters.fetch_requests),

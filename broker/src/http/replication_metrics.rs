@@ -54,14 +54,14 @@ struct Counts {
 impl Counts {
     fn of(broker: &Broker) -> Self {
         if !broker.role.is_member() {
-            let replicas = broker.topics.partition_count() as u64;
-            let offline = broker.topics.offline_count() as u64;
+            let replicas = broker.replicas.topics.partition_count() as u64;
+            let offline = broker.replicas.topics.offline_count() as u64;
             return Counts { replicas, leaders: replicas, offline, ..Counts::default() };
         }
         let mut counts = Counts::default();
         for topic in broker.image().topics().iter() {
-            let local = broker.topics.by_id(topic.id());
-            for state in topic.partitions().iter().filter(|it| it.replicas.contains(&broker.node_id)) {
+            let local = broker.replicas.topics.by_id(topic.id());
+            for state in topic.partitions().iter().filter(|it| it.replicas.contains(&broker.node.id)) {
                 counts.replicas += 1;
                 let Some(partition) = local.as_ref().and_then(|it| it.partition(state.partition_id)) else {
                     counts.offline += 1;
@@ -82,7 +82,7 @@ impl Counts {
 async fn replica_manager(page: &mut Page, broker: &Broker) -> Written {
     let counts = Counts::of(broker);
     let all = &broker.telemetry.metrics;
-    let producer_ids = broker.logs.shared().producer_ids.used() as u64;
+    let producer_ids = broker.replicas.logs.shared().producer_ids.used() as u64;
     for (name, help, value) in [
         ("partitioncount", "Partitions on this broker", counts.replicas),
         ("leadercount", "Partitions that this broker leads", counts.leaders),
@@ -166,11 +166,13 @@ async fn transfers(page: &mut Page, broker: &Broker) -> Written {
         // Strimzi's spelling and Confluent's, on one series so that sums stay right.
         page.value(&[("clientId", "Replica"), ("clientid", "Replica")], value).await?;
     }
-    for (side, throttle) in [("leader", &broker.throttles.leader), ("follower", &broker.throttles.follower)] {
+    for (side, throttle) in
+        [("leader", &broker.replicas.throttles.leader), ("follower", &broker.replicas.throttles.follower)]
+    {
         let name = format!("kafka_server_{side}replication_byte_rate");
         page.gauge(&name, "Bytes per second of throttled replicas", throttle.rate()).await?;
     }
-    let queued = broker.to_assign.lock().len();
+    let queued = broker.metadata.pending_assignments.lock().len();
     let help = "Replicas whose log directory the controller does not know yet";
     page.gauge("kafka_server_assignmentsmanager_queuedreplicatodirassignments", help, queued).await
 }

@@ -20,8 +20,8 @@ const COUNTERS: [(&str, &str, Count); 6] = [
 ];
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
-    let listeners: Vec<_> = (0..broker.listeners.len())
-        .filter_map(|index| Some((broker.listener_name(index), broker.sasl.listener(index)?)))
+    let listeners: Vec<_> = (0..broker.network.listeners.len())
+        .filter_map(|index| Some((broker.listener_name(index), broker.security.sasl.listener(index)?)))
         .collect();
     if listeners.is_empty() {
         return Ok(());
@@ -37,7 +37,7 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     page.gauge(
         "weir_sasl_logins_in_progress",
         "Connections that have not authenticated yet",
-        broker.sasl.logins.count(),
+        broker.security.sasl.logins.count(),
     )
     .await
 }

@@ -33,7 +33,9 @@ impl Shown {
                 .topics()
                 .iter_from(start)
                 .filter(|topic| from.is_none_or(|from| from.is_empty() || topic.name() > from))
-                .find_map(|topic| broker.topics.by_name(topic.name()).filter(|it| it.internal == internal));
+                .find_map(|topic| {
+                    broker.replicas.topics.by_name(topic.name()).filter(|it| it.internal == internal)
+                });
             if found.is_some() || internal {
                 return found;
             }

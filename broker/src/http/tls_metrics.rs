@@ -8,7 +8,7 @@ use super::text::{Gone, Kind, Page};
 use crate::broker::Broker;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
-    let Some(tls) = &broker.tls else { return Ok(()) };
+    let Some(tls) = &broker.security.tls else { return Ok(()) };
     page.gauge("weir_tls_pending_handshakes", "TLS handshakes in progress", tls.acceptor.pending()).await?;
     page.family("weir_tls_handshakes", "Finished TLS handshakes", Kind::Counter).await?;
     for it in tls.listeners() {
@@ -16,9 +16,10 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
             page.value(&[("listener", &it.listener.name), ("result", result)], count.load(Relaxed)).await?;
         }
     }
-    let controller = broker.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
+    let controller =
+        broker.lifecycle.controller_process.as_ref().map(Supervisor::metrics).unwrap_or_default();
     let listener =
-        broker.static_config.listeners().controller.iter().find(|it| it.security_protocol.uses_tls());
+        broker.node.static_config.listeners().controller.iter().find(|it| it.security_protocol.uses_tls());
     let of_controller = |name: &str| Some((listener?.name.as_str(), controller.get(name)?));
     let help = "When the listener's certificate expires, in seconds since 1970";
     page.family("weir_tls_certificate_expiry_timestamp_seconds", help, Kind::Gauge).await?;

@@ -9,7 +9,7 @@ use crate::runtime::now_ms;
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
     let (mut ids, mut totals, mut oldest_ms) = ([0_u64; TransactionState::ALL.len()], [0_u64; 5], 0);
     let now_ms = now_ms();
-    broker.transactions.for_each_shard(|shard| {
+    broker.coordinators.transactions.for_each_shard(|shard| {
         for (_, metadata) in shard.committed() {
             ids[metadata.state as usize] += 1;
             if !metadata.partitions.is_empty() {
@@ -37,11 +37,11 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone>
     }
     let help = "Age of the oldest transaction that is open or lacks markers";
     page.gauge("weir_transaction_oldest_seconds", help, oldest_ms as f64 / 1000.0).await?;
-    let bytes = broker.transactions.usage().bytes();
+    let bytes = broker.coordinators.transactions.usage().bytes();
     page.gauge("weir_transaction_state_bytes", "Bytes of transaction state", bytes).await?;
     page.family("weir_transaction_coordinator_partitions", "Partitions of __transaction_state", Kind::Gauge)
         .await?;
-    for (state, count) in broker.transactions.partitions_by_state().labelled() {
+    for (state, count) in broker.coordinators.transactions.partitions_by_state().labelled() {
         page.value(&[("state", state)], count).await?;
     }
     Ok(())

@@ -27,10 +27,10 @@ const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
 /// Accepts until the task is ended.
 pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index: usize) {
-    let (mut allowance, rates) = (Allowance::new(), broker.registry.rates(index));
+    let (mut allowance, rates) = (Allowance::new(), broker.network.registry.rates(index));
     // As in Kafka, clients of other listeners cannot keep brokers from connecting.
     let is_protected = broker.role.is_member()
-        && broker.listeners.len() > 1
+        && broker.network.listeners.len() > 1
         && broker.listener_name(index) == broker.config.load().listeners().inter_broker;
     let mut next_idle_search = Instant::now();
     loop {
@@ -38,7 +38,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
             Ok((stream, peer)) => {
                 // An IPv4 client on a dual-stack socket gets its IPv4 address.
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                if !broker.quotas.admits_connection(peer.ip()) {
+                if !broker.security.quotas.admits_connection(peer.ip()) {
                     broker.telemetry.metrics.refused_connection();
                     let what = format_args!(
                         "rejected a connection from {peer}: its address exceeds its \
@@ -54,22 +54,27 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     note_rate(&broker, peer, rate.into());
                     tokio::time::sleep(pause).await;
                 }
-                while !is_protected && let Some(pause) = broker.registry.pause(Instant::now()) {
+                while !is_protected && let Some(pause) = broker.network.registry.pause(Instant::now()) {
                     // Later connections wait in the kernel's backlog.
                     note_rate(&broker, peer, broker.config.load().get(RATE).into());
                     tokio::time::sleep(pause).await;
                 }
-                let is_login = broker.sasl.listener(index).is_some();
-                broker.sasl.logins.admit(is_login, &broker.registry, &broker.telemetry).await;
+                let is_login = broker.security.sasl.listener(index).is_some();
+                broker
+                    .security
+                    .sasl
+                    .logins
+                    .admit(is_login, &broker.network.registry, &broker.telemetry)
+                    .await;
                 rates.blocked_us.inc_by(arrived.elapsed().as_micros() as u64);
-                let mut registered = broker.registry.register(peer, index);
+                let mut registered = broker.network.registry.register(peer, index);
                 if let Err(
                     refused @ (Refused::InAll(_, Bound::Descriptors | Bound::Memory) | Refused::Memory),
                 ) = &registered
                     && arrived >= next_idle_search
                 {
                     if displace_idle(&broker, refused).await {
-                        registered = broker.registry.register(peer, index);
+                        registered = broker.network.registry.register(peer, index);
                     } else {
                         next_idle_search = arrived + IDLE_SEARCH_EVERY;
                     }
@@ -80,7 +85,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 {
                     // A lowered limit can be exceeded by many. Memory may be short for reasons other than connections.
                     let was_memory = matches!(refused, Refused::Memory);
-                    registered = broker.registry.register(peer, index);
+                    registered = broker.network.registry.register(peer, index);
                     if was_memory {
                         break;
                     }
@@ -117,7 +122,7 @@ fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
 /// Closes the longest idle connection of another listener, and waits briefly for its slot to become free. Returns whether
 /// there was one.
 async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bool {
-    let Some((id, client)) = broker.registry.close_idlest_except(index) else { return false };
+    let Some((id, client)) = broker.network.registry.close_idlest_except(index) else { return false };
     broker.telemetry.state_refused(
         refused.property(),
         &format_args!("closed {client} to admit a connection of the inter-broker listener: {refused}"),
@@ -135,7 +140,7 @@ async fn displace_idle(broker: &Broker, refused: &Refused) -> bool {
     };
     let least = Duration::from_millis(max_idle_ms / IDLE_DIVISOR);
     let is_idle = |it: &ConnectionState| it.idle() >= least && it.is_awaiting() && !it.is_ready_to_read();
-    let Some((id, client)) = broker.registry.close_idlest(is_idle) else {
+    let Some((id, client)) = broker.network.registry.close_idlest(is_idle) else {
         return false;
     };
     broker.telemetry.limit_reached(
@@ -148,7 +153,7 @@ async fn displace_idle(broker: &Broker, refused: &Refused) -> bool {
 
 async fn await_close(broker: &Broker, id: u64) {
     let deadline = Instant::now() + DISPLACE_TIMEOUT;
-    while broker.registry.peer(id).is_some() && Instant::now() < deadline {
+    while broker.network.registry.peer(id).is_some() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -169,7 +174,7 @@ fn accept(
                 _ => {
                     broker.telemetry.state_refused(refused.property(), &what);
                     // Evict stalled TLS connections, so that the client's next attempt finds a free slot.
-                    if let Some(tls) = &broker.tls {
+                    if let Some(tls) = &broker.security.tls {
                         tls.acceptor.evict_stalled();
                     }
                 }
@@ -179,8 +184,8 @@ fn accept(
     };
     configure(&stream);
     broker.telemetry.metrics.accepted_connection();
-    let transport = Transport::plaintext(stream).with_buffers(&broker.socket_buffers);
+    let transport = Transport::plaintext(stream).with_buffers(&broker.network.socket_buffers);
     let id = registered.state.id;
     let task = Task::spawn(connection::serve(Arc::clone(broker), registered, transport));
-    broker.registry.runs(id, task);
+    broker.network.registry.runs(id, task);
 }

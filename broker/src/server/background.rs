@@ -43,7 +43,7 @@ const CHECKPOINT_AFTER_FLUSH: Duration = Duration::from_secs(5);
 
 /// Starts all periodic tasks. Each runs until it is aborted.
 pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
-    let failure = &broker.failure;
+    let failure = &broker.lifecycle.failure;
     let mut tasks = vec![
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
@@ -53,11 +53,11 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
         failure.watch("log maintenance", look_after_logs(Arc::clone(broker))),
         failure.watch("the log flusher", flush_logs(Arc::clone(broker))),
-        failure.watch("group loading", Arc::clone(&broker.groups).load_all()),
+        failure.watch("group loading", Arc::clone(&broker.coordinators.groups).load_all()),
         failure.watch("the group coordinator timer", tick_groups(Arc::clone(broker))),
-        failure.watch("transaction loading", Arc::clone(&broker.transactions).load_all()),
+        failure.watch("transaction loading", Arc::clone(&broker.coordinators.transactions).load_all()),
         failure.watch("the transaction coordinator", run_transactions(Arc::clone(broker))),
-        failure.watch("share state loading", Arc::clone(&broker.share_states).load_all()),
+        failure.watch("share state loading", Arc::clone(&broker.coordinators.share_states).load_all()),
         failure.watch("the share group timers", crate::share::run(Arc::clone(broker))),
         failure.watch("coordinator reclamation", pressure::reclaim_coordinator_state(Arc::clone(broker))),
         failure.watch("the coordinator monitor", coordinator_health::watch_shards(Arc::clone(broker))),
@@ -66,10 +66,10 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         tasks.extend(start_for_member(broker, member));
     }
     if let Role::Standalone(role) = &broker.role
-        && broker.token_key.is_some()
+        && broker.security.token_key.is_some()
     {
         let interval_ms =
-            broker.static_config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS).unsigned_abs();
+            broker.node.static_config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS).unsigned_abs();
         let removal = crate::security::tokens::remove_expired(
             role.controller.clone(),
             Duration::from_millis(interval_ms),
@@ -80,7 +80,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
 }
 
 fn start_for_member(broker: &Arc<Broker>, member: &Arc<MemberRole>) -> [JoinHandle<()>; 4] {
-    let (failure, cluster) = (&broker.failure, Arc::clone(&member.cluster));
+    let (failure, cluster) = (&broker.lifecycle.failure, Arc::clone(&member.cluster));
     [
         failure.watch("the replica fetchers", fetchers::run(Arc::clone(broker), Arc::clone(member))),
         failure.watch("the log directory monitor", directory_failure::run(Arc::clone(broker), cluster)),
@@ -101,19 +101,22 @@ async fn reap(broker: Arc<Broker>) {
             value => millis(value),
         };
         let stall = millis(config.get(keys::RECEIVE_STALL_TIMEOUT_MS));
-        let mut contended = Holding::contended(&broker.budgets);
+        let mut contended = Holding::contended(&broker.memory.budgets);
         let anonymous_bytes = process_memory().unwrap_or_default().anonymous;
         report_children(&broker);
-        broker.telemetry.sample(broker.started.elapsed(), anonymous_bytes, !contended.is_empty());
-        contended.extend(broker.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")));
+        broker.telemetry.sample(broker.node.started.elapsed(), anonymous_bytes, !contended.is_empty());
         contended.extend(
-            broker.budgets.replication.is_contended().then_some((Holding::Replication, "replication")),
+            broker.replicas.appender.spool_space.has_waiters().then_some((Holding::Spool, "the spool")),
         );
-        let cache_is_full = broker.remote.as_ref().is_some_and(|it| it.reads.segments.cache().is_contended());
+        contended.extend(
+            broker.memory.budgets.replication.is_contended().then_some((Holding::Replication, "replication")),
+        );
+        let cache_is_full =
+            broker.replicas.remote.as_ref().is_some_and(|it| it.reads.segments.cache().is_contended());
         contended.extend(cache_is_full.then_some((Holding::RemoteCache, "the remote cache")));
-        broker.registry.reap(&broker.telemetry, &contended, max_idle, stall);
-        if let Some(tls) = &broker.tls {
-            tls.close_stalled(&broker.registry, &broker.telemetry, stall);
+        broker.network.registry.reap(&broker.telemetry, &contended, max_idle, stall);
+        if let Some(tls) = &broker.security.tls {
+            tls.close_stalled(&broker.network.registry, &broker.telemetry, stall);
         }
     }
 }
@@ -141,11 +144,11 @@ async fn trim(broker: Arc<Broker>) {
     let (mut since, mut before, mut minute_average) = (Instant::now(), busy(), 1.0);
     loop {
         timer.tick().await;
-        broker.pool.trim();
-        broker.appender.scratches.trim();
-        broker.window_pool.trim();
-        broker.quotas.expire();
-        broker.fetch_sessions.unsubscribe_idle(Instant::now());
+        broker.memory.chunk_pool.trim();
+        broker.replicas.appender.scratches.trim();
+        broker.memory.window_pool.trim();
+        broker.security.quotas.expire();
+        broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());
         let (passed, now) = (since.elapsed(), busy());
         let threads = broker.layout().thread_plan.cores;
         let most = passed.as_micros().max(1) as u64 * threads.max(1) as u64;
@@ -177,11 +180,11 @@ async fn turn_windows(broker: Arc<Broker>) {
         metrics.apis.turn_window();
         metrics.controller.turn(now);
         metrics.replication.turn(now);
-        broker.registry.turn(now);
+        broker.network.registry.turn(now);
         if let Role::Member(member) = &broker.role {
             member.cluster.fetched_records.turn(now);
         }
-        if let Some(remote) = &broker.remote {
+        if let Some(remote) = &broker.replicas.remote {
             remote.reads.counters.fetch_times.turn();
             remote.reads.counters.copy_bytes.turn(now);
         }
@@ -190,18 +193,24 @@ async fn turn_windows(broker: Arc<Broker>) {
 
 async fn update_isrs(broker: Arc<Broker>, role: Arc<MemberRole>) {
     let MemberRole { cluster: member, leaders, .. } = &*role;
-    let Broker { node_id, topics, image, telemetry, budgets, .. } = &*broker;
-    IsrUpdates { node_id: *node_id, member, leaders, topics, image, telemetry, budget: &budgets.controller }
-        .run()
-        .await;
+    let updates = IsrUpdates {
+        node_id: broker.node.id,
+        member,
+        leaders,
+        topics: &broker.replicas.topics,
+        image: &broker.metadata.image,
+        telemetry: &broker.telemetry,
+        budget: &broker.memory.budgets.controller,
+    };
+    updates.run().await;
 }
 
 async fn run_transactions(broker: Arc<Broker>) {
-    tokio::join!(broker.transactions.tick(), broker.transactions.deliver_all());
+    tokio::join!(broker.coordinators.transactions.tick(), broker.coordinators.transactions.deliver_all());
 }
 
 async fn tick_groups(broker: Arc<Broker>) {
-    broker.groups.tick().await;
+    broker.coordinators.groups.tick().await;
 }
 
 /// When each job of the logs' thread is due.
@@ -221,7 +230,8 @@ impl Schedule {
         let delay = broker.config.load().get(keys::LOG_INITIAL_TASK_DELAY_MS).max(0) as u64;
         let retention = now + Duration::from_millis(delay);
         // An operator may have set the delay to keep records from expiring.
-        let is_delay_set = broker.static_config.written().get(keys::LOG_INITIAL_TASK_DELAY_MS.name).is_some();
+        let is_delay_set =
+            broker.node.static_config.written().get(keys::LOG_INITIAL_TASK_DELAY_MS.name).is_some();
         Schedule {
             checkpoint: now,
             flushes_seen: 0,
@@ -239,7 +249,7 @@ async fn flush_logs(broker: Arc<Broker>) {
     loop {
         timer.tick().await;
         let now = now_ms();
-        if broker.logs.any_log(|log| log.is_flush_due(now) && !log.log_dir().is_hung()) {
+        if broker.replicas.logs.any_log(|log| log.is_flush_due(now) && !log.log_dir().is_hung()) {
             on_flusher_thread(&broker, |logs| _ = logs.flush_due(now_ms())).await;
         }
     }
@@ -259,9 +269,9 @@ fn flush_recovered_logs(logs: &LogManager) {
 async fn on_flusher_thread(broker: &Arc<Broker>, flush: fn(&LogManager)) {
     let own = Arc::clone(broker);
     let round = tokio::task::spawn_blocking(move || {
-        let is_stopping = own.rounds.read();
+        let is_stopping = own.lifecycle.is_stopping.read();
         if !*is_stopping {
-            flush(&own.logs);
+            flush(&own.replicas.logs);
         }
     });
     if let Some(Err(error)) = unless_one_hangs(broker, round).await {
@@ -284,8 +294,8 @@ async fn look_after_logs(broker: Arc<Broker>) {
             Some(Ok(back)) => {
                 schedule = back;
                 if let Role::Standalone(standalone) = &broker.role
-                    && broker.disks.hung_count() == 0
-                    && !broker.to_assign.lock().is_empty()
+                    && broker.replicas.disks.hung_count() == 0
+                    && !broker.metadata.pending_assignments.lock().is_empty()
                 {
                     // An empty command is enough, because the controller records pending directory assignments after
                     // each command.
@@ -305,13 +315,13 @@ async fn look_after_logs(broker: Arc<Broker>) {
 
 fn one_round(broker: &Broker, schedule: &mut Schedule) {
     // Aborting the task does not end this thread. Shutdown waits for it, or it would work on closed logs.
-    let is_stopping = broker.rounds.read();
+    let is_stopping = broker.lifecycle.is_stopping.read();
     if *is_stopping {
         return;
     }
     let config = broker.config.load();
     let now_ms = now_ms();
-    let logs = &broker.logs;
+    let logs = &broker.replicas.logs;
     logs.run_deletes(Instant::now());
     logs.tick(now_ms);
     logs.maintain_reserves();

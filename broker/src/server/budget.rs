@@ -59,10 +59,10 @@ impl Broker {
     /// Applies the budget of `config`, which has the newest dynamic values. Returns `config` with the limits that follow.
     pub(super) fn follow_budget(&self, config: BrokerConfig) -> BrokerConfig {
         let (wanted, running) = (config.memory_budget_bytes(), self.layout().plan.limit);
-        let configured = self.static_config.memory_budget_bytes();
+        let configured = self.node.static_config.memory_budget_bytes();
         let outcome = self.raise_budget(wanted).and_then(|()| {
             let raised = (wanted > configured).then_some(wanted);
-            let _reserve = self.metadata_log.log_dir().use_reserve();
+            let _reserve = self.metadata.log.log_dir().use_reserve();
             write(&config, raised).map_err(|error| {
                 format!(
                     "cannot write {}, so the next startup may lack the budget: {error}",
@@ -99,15 +99,15 @@ impl Broker {
                 limit.of, limit.bytes
             ));
         }
-        let mut layout = raised_plan(&self.static_config, wanted).map_err(|error| error.to_string())?;
-        layout.counts.connections = layout.counts.connections.min(self.connection_descriptors);
-        layout.enlarge(&self.budgets);
+        let mut layout = raised_plan(&self.node.static_config, wanted).map_err(|error| error.to_string())?;
+        layout.counts.connections = layout.counts.connections.min(self.network.connection_descriptors);
+        layout.enlarge(&self.memory.budgets);
         tracing::info!(
             property = keys::MEMORY_BUDGET_BYTES.name,
             container_bytes = layout.container_bytes(),
             "raised the memory budget from {before} to {wanted}"
         );
-        self.layout.store(Arc::new(layout));
+        self.memory.layout.store(Arc::new(layout));
         Ok(())
     }
 }

@@ -25,16 +25,17 @@ pub(super) async fn run(broker: Arc<Broker>) {
         if idle_since.elapsed() < backoff || !is_enabled(&broker.config.load()) {
             continue;
         }
-        let Ok(stack) = broker.budgets.cleaner.try_lease(THREAD_BYTES, Holder::new("thread", 0)) else {
+        let Ok(stack) = broker.memory.budgets.cleaner.try_lease(THREAD_BYTES, Holder::new("thread", 0))
+        else {
             continue;
         };
         let (own, (done, finished)) = (Arc::clone(&broker), tokio::sync::oneshot::channel());
         let spawned = std::thread::Builder::new().name("weir-cleaner".to_string()).spawn(move || {
             let _stack = stack;
-            let memory = &own.budgets.cleaner;
-            own.cleaner.run(&CleanerContext {
-                logs: &own.logs,
-                topics: &own.topics,
+            let memory = &own.memory.budgets.cleaner;
+            own.replicas.cleaner.run(&CleanerContext {
+                logs: &own.replicas.logs,
+                topics: &own.replicas.topics,
                 config: &own.config,
                 memory,
             });
@@ -43,7 +44,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
         match spawned {
             Ok(_) => {
                 if finished.await.is_err() {
-                    return broker.failure.note("the log cleaner");
+                    return broker.lifecycle.failure.note("the log cleaner");
                 }
             }
             Err(error) => tracing::warn!("cannot start the log cleaner's thread; will retry: {error}"),

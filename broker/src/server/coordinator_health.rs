@@ -19,9 +19,9 @@ pub(super) async fn watch_shards(broker: Arc<Broker>) {
     let mut timer = delaying_interval(CHECK_EVERY);
     loop {
         timer.tick().await;
-        report(&broker, "group_coordinator", broker.groups.stuck());
-        report(&broker, "transaction_coordinator", broker.transactions.stuck());
-        report(&broker, "share_coordinator", broker.share_states.stuck());
+        report(&broker, "group_coordinator", broker.coordinators.groups.stuck());
+        report(&broker, "transaction_coordinator", broker.coordinators.transactions.stuck());
+        report(&broker, "share_coordinator", broker.coordinators.share_states.stuck());
     }
 }
 
@@ -30,9 +30,9 @@ pub(super) async fn watch_failover(broker: Arc<Broker>) {
     let (mut timer, mut forecast) = (delaying_interval(CHECK_EVERY), Forecast::default());
     loop {
         timer.tick().await;
-        forecast.follow(&broker.topics, &broker.budgets.failover);
+        forecast.follow(&broker.replicas.topics, &broker.memory.budgets.failover);
         if forecast.is_behind() {
-            let budget = broker.budgets.receive.clone();
+            let budget = broker.memory.budgets.receive.clone();
             let reading = tokio::task::spawn_blocking(move || {
                 forecast.read(&budget, Instant::now() + READ_FOR);
                 forecast
@@ -51,13 +51,14 @@ fn failover_shortage(broker: &Broker, forecast: &Forecast) -> Option<String> {
     let max_timeout_ms = broker.config.load().get(keys::TRANSACTION_MAX_TIMEOUT_MS);
     let (leader, inherited) = forecast.largest_inheritance(
         &broker.image(),
-        broker.node_id,
+        broker.node.id,
         now_ms() - i64::from(max_timeout_ms),
     )?;
-    let own = (broker.groups.usage().bytes() + broker.transactions.usage().bytes()) as u64;
-    let state = own.saturating_sub(broker.transactions.evictable_bytes()) + inherited;
+    let own = (broker.coordinators.groups.usage().bytes() + broker.coordinators.transactions.usage().bytes())
+        as u64;
+    let state = own.saturating_sub(broker.coordinators.transactions.evictable_bytes()) + inherited;
     // The margin lets members join, and covers the error of the estimate.
-    let (needed, capacity) = (state + state / 8, broker.budgets.coordinator_capacity_bytes());
+    let (needed, capacity) = (state + state / 8, broker.memory.budgets.coordinator_capacity_bytes());
     (inherited > 0 && needed > capacity).then(|| {
         format!(
             "if broker {leader} stops, this broker could not hold the groups and transactions that it would inherit: \

@@ -1,4 +1,4 @@
-//! Builds the group and transaction coordinators and connects them.
+//! Builds the group, transaction and share coordinators and connects them.
 
 use std::sync::Arc;
 
@@ -6,29 +6,35 @@ use arc_swap::ArcSwap;
 use weir_coordinator::transaction::TransactionConfig;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, keys};
-use weir_storage::LogManager;
 
 use super::config::{group_config, group_limits};
+use crate::broker::{BrokerMemory, Coordinators, Replicas};
 use crate::coordinators::charge::StateCharge;
 use crate::coordinators::groups::{Consumers, GroupCoordinator, Groups};
 use crate::coordinators::runtime::Services;
+use crate::coordinators::share::ShareStates;
 use crate::coordinators::transactions::{LocalMarkers, Remote, TransactionCoordinator, Transactions};
 use crate::net::peer::Peers;
-use crate::plan::{Layout, Memory};
-use crate::replica::Topics;
 use crate::runtime::failure::Failure;
 use crate::telemetry::Telemetry;
 
-/// The state of both is charged to the `groups` budget.
-pub(super) fn build(
-    config: &BrokerConfig,
-    (layout, budgets): (&Layout, &Memory),
-    peers: Option<&Peers>,
-    logs: &LogManager,
-    topics: &Arc<Topics>,
-    image: &Arc<ArcSwap<MetadataImage>>,
-    (telemetry, failure): (&Arc<Telemetry>, &Arc<Failure>),
-) -> (Arc<Groups>, Arc<Transactions>, LocalMarkers) {
+/// The parts of the broker that the coordinators use.
+pub(super) struct Dependencies<'a> {
+    pub(super) config: &'a BrokerConfig,
+    pub(super) memory: &'a BrokerMemory,
+    /// The connections to other brokers, which only a cluster member has.
+    pub(super) peers: Option<&'a Peers>,
+    pub(super) replicas: &'a Replicas,
+    pub(super) image: &'a Arc<ArcSwap<MetadataImage>>,
+    pub(super) telemetry: &'a Arc<Telemetry>,
+    pub(super) failure: &'a Arc<Failure>,
+}
+
+/// Builds the coordinators. The state of all of them is charged to the `groups` budget.
+pub(super) fn build(dependencies: Dependencies<'_>) -> Coordinators {
+    let Dependencies { config, memory, peers, replicas, image, telemetry, failure } = dependencies;
+    let Replicas { logs, topics, .. } = replicas;
+    let budgets = &memory.budgets;
     let [group_charge, transaction_charge] =
         StateCharge::pair(&budgets.groups, &budgets.failover, &logs.shared().producer_ids);
     let services = Services {
@@ -41,7 +47,7 @@ pub(super) fn build(
         free_memory: Arc::default(),
     };
     let groups = GroupCoordinator::new(
-        group_config(config, layout),
+        group_config(config, &memory.layout.load()),
         group_limits(config, budgets.groups.limit()),
         Consumers::new(config, Arc::clone(image)),
         group_charge,
@@ -66,7 +72,8 @@ pub(super) fn build(
     services
         .free_memory
         .get_or_init(|| Box::new(move || evicting.upgrade().is_some_and(|it| it.evict_for_load())));
-    (groups, transactions, markers)
+    let share_states = ShareStates::beside(&groups, config, peers, &budgets.share_calls);
+    Coordinators { groups, transactions, markers, share_states }
 }
 
 fn transaction_config(properties: &BrokerConfig) -> TransactionConfig {

@@ -40,16 +40,22 @@ impl Health {
 
 /// Reports where replicas are and watches the directories until it is aborted.
 pub(super) async fn run(broker: Arc<Broker>, member: Arc<Member>) {
-    let assignments =
-        directory_assignments::run(&member, broker.node_id, &broker.to_assign, &broker.budgets.controller);
+    let assignments = directory_assignments::run(
+        &member,
+        broker.node.id,
+        &broker.metadata.pending_assignments,
+        &broker.memory.budgets.controller,
+    );
     tokio::join!(assignments, watch(&broker, &member));
 }
 
 async fn watch(broker: &Arc<Broker>, member: &Arc<Member>) {
-    let mut healths = vec![Health::default(); broker.logs.dirs().len()];
+    let mut healths = vec![Health::default(); broker.replicas.logs.dirs().len()];
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        for (dir, health) in broker.logs.dirs().iter().zip(&mut healths).filter(|(_, it)| !it.is_retired) {
+        for (dir, health) in
+            broker.replicas.logs.dirs().iter().zip(&mut healths).filter(|(_, it)| !it.is_retired)
+        {
             let cannot_open =
                 std::mem::replace(&mut health.failed_opens, dir.failed_opens()) != health.failed_opens;
             if dir.is_online()
@@ -91,15 +97,18 @@ fn has_read_only_log(broker: &Broker, dir: &Arc<LogDir>) -> bool {
     let has_successor = |log: &weir_storage::Log| {
         let name = log.topic_partition();
         let state = image.topics().by_name(name.topic()).and_then(|it| it.partition(name.partition()));
-        state.is_some_and(|state| state.leader == broker.node_id && state.isr.len() > 1)
+        state.is_some_and(|state| state.leader == broker.node.id && state.isr.len() > 1)
     };
     // Nothing could free the space of a failed directory. A full one is therefore given up only to move a leadership.
-    is_affected(&broker.metadata_log)
-        || broker.logs.any_log(|log| is_affected(log) && (!dir.is_nearly_full() || has_successor(log)))
+    is_affected(&broker.metadata.log)
+        || broker
+            .replicas
+            .logs
+            .any_log(|log| is_affected(log) && (!dir.is_nearly_full() || has_successor(log)))
 }
 
 fn retire(broker: &Broker, member: &Member, dir: &Arc<LogDir>) {
-    if Arc::ptr_eq(dir, metadata_dir(&broker.logs, &broker.config.load())) {
+    if Arc::ptr_eq(dir, metadata_dir(&broker.replicas.logs, &broker.config.load())) {
         member.check_metadata_dir(dir);
     }
     let replicas = broker.stop_replicas_in(dir);

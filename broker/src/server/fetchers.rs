@@ -12,15 +12,15 @@ use crate::replica::{Partition, Topic};
 
 /// Runs the fetchers of a cluster member until it is aborted.
 pub(super) async fn run(broker: Arc<Broker>, member: Arc<MemberRole>) {
-    let (config, budgets) = (broker.config.load_full(), &broker.budgets);
+    let (config, budgets) = (broker.config.load_full(), &broker.memory.budgets);
     let spool_bytes = config.get(keys::MAX_SPOOL_BYTES) as u64;
     let context = Context {
         membership: Arc::new(Current { broker: Arc::clone(&broker), member: Arc::clone(&member) }),
         settings: Settings::new(&config),
         intake: Intake::new(&budgets.replication, (&budgets.pool, &budgets.cache), spool_bytes),
         peers: member.cluster.peers.for_fetchers(),
-        throttle: Arc::clone(&broker.throttles.follower),
-        remote: broker.remote.clone(),
+        throttle: Arc::clone(&broker.replicas.throttles.follower),
+        remote: broker.replicas.remote.clone(),
         telemetry: Arc::clone(&broker.telemetry),
     };
     drop(config);
@@ -63,7 +63,7 @@ impl Membership for Current {
     }
 
     fn hung_dirs(&self) -> usize {
-        self.broker.disks.hung_count()
+        self.broker.replicas.disks.hung_count()
     }
 
     fn broker_epoch(&self) -> i64 {
@@ -71,7 +71,7 @@ impl Membership for Current {
     }
 
     fn metadata_version(&self) -> i16 {
-        self.broker.image.load().features().metadata_version()
+        self.broker.metadata.image.load().features().metadata_version()
     }
 
     fn fetchers_per_leader(&self) -> usize {

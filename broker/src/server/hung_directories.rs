@@ -67,7 +67,7 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
     loop {
         tokio::time::sleep(TICK).await;
         let mut hung = Vec::new();
-        for (dir, probe) in broker.logs.dirs().iter().zip(&mut probes) {
+        for (dir, probe) in broker.replicas.logs.dirs().iter().zip(&mut probes) {
             let (silence, path) = (probe.tick(), dir.path().display());
             let (is_hung, seconds) = (silence >= HUNG_AFTER.min(timeout / 2), silence.as_secs());
             match (dir.is_hung(), is_hung) {
@@ -94,8 +94,10 @@ pub(super) async fn watch(broker: Arc<Broker>, mut probes: Vec<Probe>) {
 /// Waits for `round`, which works on all directories, until one of them becomes hung. The round may be stuck there, and
 /// the next one skips that directory.
 pub(super) async fn unless_one_hangs<T>(broker: &Broker, round: impl Future<Output = T>) -> Option<T> {
-    let (mut round, before) = (std::pin::pin!(round), broker.disks.hung_count());
-    while broker.disks.hung_count() <= before || broker.disks.hung_count() == broker.disks.all().len() {
+    let (mut round, before) = (std::pin::pin!(round), broker.replicas.disks.hung_count());
+    while broker.replicas.disks.hung_count() <= before
+        || broker.replicas.disks.hung_count() == broker.replicas.disks.all().len()
+    {
         if let Ok(done) = tokio::time::timeout(TICK, &mut round).await {
             return Some(done);
         }

@@ -218,6 +218,6 @@ pub(super) async fn unfence(broker: &Broker, member: &Member) -> Result<(), Serv
 /// Ends the server when the membership fails.
 pub(super) async fn watch(broker: Arc<Broker>, member: Arc<Member>) {
     if member.wait_for(|_| false).await.is_err() {
-        broker.failure.note(PART);
+        broker.lifecycle.failure.note(PART);
     }
 }

@@ -27,6 +27,7 @@ mod moves;
 mod offline;
 mod offline_replicas;
 mod own_quorum;
+mod parts;
 mod pressure;
 mod publisher;
 mod recovery;
@@ -85,13 +86,13 @@ impl Server {
 
     /// The budgets for requests and groups as they are now, parents first.
     pub fn budgets(&self) -> Vec<weir_budget::BudgetReport> {
-        self.broker.budgets.root.report(0)
+        self.broker.memory.budgets.root.report(0)
     }
 
     /// Waits until an essential component of the server has failed because of a bug, and returns the component's name. The
     /// caller should then stop the server.
     pub async fn failed(&self) -> &'static str {
-        self.broker.failure.wait().await
+        self.broker.lifecycle.failure.wait().await
     }
 
     /// Stops the server cleanly: no more requests, all logs closed, the marker written.
@@ -113,38 +114,38 @@ impl Server {
         }
         // Stop the coordinators first, so that waiting members look for another coordinator and nothing is written for
         // them.
-        broker.transactions.stop();
-        broker.groups.stop();
-        broker.share_states.stop();
-        broker.registry.close_all();
+        broker.coordinators.transactions.stop();
+        broker.coordinators.groups.stop();
+        broker.coordinators.share_states.stop();
+        broker.network.registry.close_all();
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         let is_busy = || {
-            broker.registry.count() > 0
-                || broker.groups.is_writing()
-                || broker.transactions.is_writing()
-                || broker.share_states.is_writing()
-                || broker.share_leaders.close_all()
+            broker.network.registry.count() > 0
+                || broker.coordinators.groups.is_writing()
+                || broker.coordinators.transactions.is_writing()
+                || broker.coordinators.share_states.is_writing()
+                || broker.replicas.share_leaders.close_all()
         };
         while is_busy() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        if let Some(remote) = &broker.remote {
+        if let Some(remote) = &broker.replicas.remote {
             remote.reads.stop();
         }
-        self.source.stop(broker.node_id).await;
-        broker.cleaner.stop();
-        *broker.rounds.write() = true;
+        self.source.stop(broker.node.id).await;
+        broker.replicas.cleaner.stop();
+        *broker.lifecycle.is_stopping.write() = true;
         // The disk may have filled up since the last round.
-        broker.logs.maintain_reserves();
+        broker.replicas.logs.maintain_reserves();
         let metadata_closed = {
-            let _reserve = broker.metadata_log.log_dir().use_reserve();
-            broker.metadata_log.close(now_ms(), true)
+            let _reserve = broker.metadata.log.log_dir().use_reserve();
+            broker.metadata.log.close(now_ms(), true)
         };
         if let Err(error) = &metadata_closed {
             // The metadata directory is not marked clean, but the logs of the other directories are still closed.
-            broker.metadata_log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
+            broker.metadata.log.log_dir().mark_offline(format!("cannot close the metadata log: {error}"));
         }
-        let logs_closed = broker.logs.close(broker.role.broker_epoch(), now_ms());
+        let logs_closed = broker.replicas.logs.close(broker.role.broker_epoch(), now_ms());
         // Stop the children last: the controlled shutdown may need this node's controller, which also holds a directory's
         // lock.
         broker.children().for_each(Supervisor::stop);

@@ -20,9 +20,10 @@ const THROTTLE_STEP: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(broker: Arc<Broker>) {
     let quota = Arc::new(Quota::default());
-    while broker.logs.partition_dirs().count() > 1 {
+    while broker.replicas.logs.partition_dirs().count() > 1 {
         tokio::time::sleep(POLL_EVERY).await;
-        let lease = |_| broker.budgets.partitions.try_lease(THREAD_BYTES, Holder::new("log mover", 0)).ok();
+        let lease =
+            |_| broker.memory.budgets.partitions.try_lease(THREAD_BYTES, Holder::new("log mover", 0)).ok();
         let Some(stack) = next(&broker).and_then(lease) else { continue };
         let (own, quota, runtime) =
             (Arc::clone(&broker), Arc::clone(&quota), tokio::runtime::Handle::current());
@@ -43,13 +44,13 @@ pub(super) async fn run(broker: Arc<Broker>) {
 }
 
 fn is_stopping(broker: &Broker) -> bool {
-    *broker.rounds.read()
+    *broker.lifecycle.is_stopping.read()
 }
 
 /// The next move that can start. A move waits until the metadata names the replica's present directory, because startup
 /// uses that to choose between two copies.
 fn next(broker: &Broker) -> Option<Arc<PlannedMove>> {
-    broker.logs.next_move(|it| {
+    broker.replicas.logs.next_move(|it| {
         !it.log().log_dir().is_online() || broker.recorded_directory(it.log()) == it.log().log_dir().id()
     })
 }
@@ -70,8 +71,8 @@ fn move_one(broker: &Broker, planned: &Arc<PlannedMove>, quota: &Quota) {
         Err(MoveError::Cancelled) => tracing::info!(%partition, %to, "the move of a replica was cancelled"),
         Err(error) => tracing::error!(%partition, %from, %to, "cannot move a replica: {error}"),
     }
-    broker.logs.cancel_move(planned);
-    while let Some(log) = broker.logs.get(partition)
+    broker.replicas.logs.cancel_move(planned);
+    while let Some(log) = broker.replicas.logs.get(partition)
         && broker.recorded_directory(&log) != log.log_dir().id()
     {
         if is_stopping(broker) || !log.log_dir().is_online() {
@@ -99,15 +100,15 @@ fn copy<'a>(
         }
         std::thread::sleep(THROTTLE_STEP);
     };
-    let lease = broker.budgets.partitions.empty_lease(Holder::new("log mover", 0));
-    let mut moving = broker.logs.begin_move(Arc::clone(planned), lease)?;
+    let lease = broker.memory.budgets.partitions.empty_lease(Holder::new("log mover", 0));
+    let mut moving = broker.replicas.logs.begin_move(Arc::clone(planned), lease)?;
     moving.catch_up(now_ms, pace)?;
     Ok(moving)
 }
 
 fn switch(broker: &Broker, planned: &PlannedMove, copied: MovingLog<'_>) -> Result<(), MoveError> {
     // Shutdown waits for this lock.
-    let is_stopping = broker.rounds.read();
+    let is_stopping = broker.lifecycle.is_stopping.read();
     if *is_stopping || planned.is_over() {
         return Err(MoveError::Cancelled);
     }

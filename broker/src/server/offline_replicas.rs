@@ -60,24 +60,24 @@ impl Broker {
         is_retry: bool,
     ) -> Result<(), Offline> {
         // Startup has charged the logs that it opened.
-        if let Some(log) = self.logs.get(name) {
+        if let Some(log) = self.replicas.logs.get(name) {
             return if log.log_dir().is_online() { Ok(()) } else { Err(Offline::DirectoryFailed) };
         }
-        let has_waited = is_retry || state.directory_of(self.node_id) == Some(directory_id::LOST);
+        let has_waited = is_retry || state.directory_of(self.node.id) == Some(directory_id::LOST);
         let limits = replica_limits(&self.config.load(), image);
         let mut memory = member.replica_charge.lock();
-        memory.count_replicated(image, self.node_id);
-        memory.admit(name, self.logs.log_count(), has_waited, limits).map_err(Offline::Refused)
+        memory.count_replicated(image, self.node.id);
+        memory.admit(name, self.replicas.logs.log_count(), has_waited, limits).map_err(Offline::Refused)
     }
 
     /// Reports to the controller where a cluster member's replica is, or that it has no log, unless the metadata says so.
     pub(super) fn report_directory(&self, image: &MetadataImage, topic: &Topic, state: &PartitionState) {
-        let (node_id, index) = (self.node_id, state.partition_id);
+        let (node_id, index) = (self.node.id, state.partition_id);
         if !self.role.is_member() || !state.replicas.contains(&node_id) {
             return;
         }
         let recorded = state.directory_of(node_id);
-        let directory = match self.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
+        let directory = match self.replicas.logs.get(&TopicPartition::new(Arc::clone(&topic.name), index)) {
             // A directory that has failed is reported by the heartbeats.
             Some(log) => {
                 // The controller holds an election with each assignment, but bases it on the directory that the replica had
@@ -89,23 +89,26 @@ impl Broker {
                 log.log_dir().id().filter(|id| recorded != Some(*id) || awaits_election)
             }
             // A replica whose directory is offline keeps that directory id, which says where its records are.
-            None => {
-                recorded.is_none_or(|id| self.logs.dir_with_id(id).is_some()).then_some(directory_id::LOST)
-            }
+            None => recorded
+                .is_none_or(|id| self.replicas.logs.dir_with_id(id).is_some())
+                .then_some(directory_id::LOST),
         };
-        self.to_assign.lock().extend(directory.map(|directory| (topic.id, index, directory)));
+        self.metadata
+            .pending_assignments
+            .lock()
+            .extend(directory.map(|directory| (topic.id, index, directory)));
     }
 
     /// Retries opening the logs that could not be opened so far, because the cause may be gone. Logs that are on disk come
     /// first.
     pub(crate) fn open_missing(&self) {
-        if !self.lacks_logs.load(Ordering::Acquire) {
+        if !self.metadata.has_offline_replicas.load(Ordering::Acquire) {
             return;
         }
         // The publisher may be waiting for a hung directory, and retention must not wait with it.
-        let Some(_turn) = self.following.try_lock_for(Duration::from_secs(1)) else { return };
-        self.lacks_logs.store(false, Ordering::Release);
-        let (image, topics) = (self.image(), self.topics.all());
+        let Some(_turn) = self.metadata.apply_lock.try_lock_for(Duration::from_secs(1)) else { return };
+        self.metadata.has_offline_replicas.store(false, Ordering::Release);
+        let (image, topics) = (self.image(), self.replicas.topics.all());
         let (mut opened, mut offline, mut first) = (0_usize, 0_usize, None);
         let member = self.role.member();
         let is_deferred = |name: &_| member.is_some_and(|it| it.replica_charge.lock().is_deferred(name));

@@ -22,38 +22,40 @@ const REPORT_GROUPS_EVERY: Duration = Duration::from_secs(60);
 
 /// Evicts idle fetch sessions and producers while less than a quarter of the pool's state limit is free.
 pub(super) fn reclaim_idle_state(broker: &Broker) {
-    let pool = broker.budgets.pool.report();
+    let pool = broker.memory.budgets.pool.report();
     if pool.fragmented > 0 {
-        broker.budgets.pool.purge();
+        broker.memory.budgets.pool.purge();
     }
     let excess = (pool.state_used + pool.fragmented).saturating_sub(pool.state_limit / 4 * 3);
     let mut released = 0;
     if excess > 0 {
-        broker.fetch_sessions.evict_idle(Instant::now());
-        released = pool.state_used.saturating_sub(broker.budgets.pool.report().state_used);
-        released += broker.logs.shared().producer_ids.reclaim(excess, PRODUCER_IDLE_MS, now_ms());
+        broker.replicas.fetch_sessions.evict_idle(Instant::now());
+        released = pool.state_used.saturating_sub(broker.memory.budgets.pool.report().state_used);
+        released += broker.replicas.logs.shared().producer_ids.reclaim(excess, PRODUCER_IDLE_MS, now_ms());
     }
-    broker.budgets.eviction_is_exhausted.store(released < excess, Ordering::Relaxed);
+    broker.memory.budgets.eviction_is_exhausted.store(released < excess, Ordering::Relaxed);
 }
 
 /// Evicts idle transactional ids as groups and other state grow. While new groups are close to being refused, also
 /// frees unused member ids and groups that hold nothing. Runs until it is aborted.
 pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
-    let (budgets, mut due, mut report_due) = (&broker.budgets, Instant::now(), Instant::now());
+    let (budgets, mut due, mut report_due) = (&broker.memory.budgets, Instant::now(), Instant::now());
     loop {
         tokio::time::sleep(EVICT_IDS_EVERY).await;
-        broker.transactions.evict_idle();
-        budgets.evictable_id_bytes.store(broker.transactions.evictable_bytes(), Ordering::Relaxed);
-        let is_short =
-            budgets.groups.available() < budgets.groups.limit() / 8 || broker.groups.are_near_caps();
+        broker.coordinators.transactions.evict_idle();
+        budgets
+            .evictable_id_bytes
+            .store(broker.coordinators.transactions.evictable_bytes(), Ordering::Relaxed);
+        let is_short = budgets.groups.available() < budgets.groups.limit() / 8
+            || broker.coordinators.groups.are_near_caps();
         let began = Instant::now();
         if is_short && began >= due {
-            block_in_place(|| broker.groups.reclaim());
+            block_in_place(|| broker.coordinators.groups.reclaim());
             let (least, factor) = RECLAIM_GROUPS_EVERY;
             due = began + least.max(factor * began.elapsed());
         }
-        if began >= report_due && broker.groups.take_refusal() {
-            block_in_place(|| broker.groups.report_abandoned());
+        if began >= report_due && broker.coordinators.groups.take_refusal() {
+            block_in_place(|| broker.coordinators.groups.report_abandoned());
             report_due = began + REPORT_GROUPS_EVERY;
         }
     }
@@ -61,8 +63,8 @@ pub(super) async fn reclaim_coordinator_state(broker: Arc<Broker>) {
 
 /// Rebalances the socket buffers. If the queues still exceed their total, closes the stalled connections that hold most.
 pub(super) fn limit_socket_buffers(broker: &Broker) {
-    let connections = broker.registry.states();
-    let must_measure = broker.socket_buffers.is_overcommitted(connections.len());
+    let connections = broker.network.registry.states();
+    let must_measure = broker.network.socket_buffers.is_overcommitted(connections.len());
     let (mut total, mut stalled) = (0, Vec::new());
     for connection in connections {
         let Some(transport) = connection.transport() else { continue };
@@ -75,7 +77,7 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
         }
     }
     stalled.sort_unstable_by_key(|(queued, _)| Reverse(*queued));
-    let limit = broker.socket_buffers.limit();
+    let limit = broker.network.socket_buffers.limit();
     for (queued, connection) in stalled {
         if total <= limit {
             break;
@@ -87,7 +89,7 @@ pub(super) fn limit_socket_buffers(broker: &Broker) {
         broker.telemetry.limit_reached(keys::SOCKET_BUFFERS_MAX_BYTES.name, &what);
         // Without the reset, the kernel frees the queue when its own timeout ends.
         let _ = connection.transport().map(|transport| transport.reset_on_close());
-        broker.registry.close(id);
+        broker.network.registry.close(id);
         total -= queued;
     }
 }

@@ -58,14 +58,14 @@ impl Publisher for ServerPublisher {
 
     fn follow_up(&mut self, image: &MetadataImage) -> Vec<VersionedRecord> {
         let broker = &self.broker;
-        let mut assignments = std::mem::take(&mut *broker.to_assign.lock());
+        let mut assignments = std::mem::take(&mut *broker.metadata.pending_assignments.lock());
         let later = assignments.split_off(assignments.len().min(ASSIGNED_AT_ONCE));
         // A partition that was deleted meanwhile needs no directory.
         assignments.retain(|(topic, index, _)| image.topics().partition(*topic, *index).is_some());
-        broker.to_assign.lock().extend(later);
+        broker.metadata.pending_assignments.lock().extend(later);
         let config = broker.config.load();
         let decided = Controller::new(image, &config).assign_directories(
-            broker.node_id,
+            broker.node.id,
             self.role.broker_epoch,
             &assignments,
         );
@@ -79,7 +79,7 @@ impl Publisher for ServerPublisher {
     }
 
     fn failed(&self) {
-        self.broker.failure.note("the controller");
+        self.broker.lifecycle.failure.note("the controller");
     }
 
     fn limit_reached(&self, limit: &LimitReached) {
@@ -94,7 +94,7 @@ impl Publisher for ServerPublisher {
 impl Broker {
     /// Follows the metadata from `old` to `new`; returns the difference.
     pub(crate) fn follow(&self, old: &MetadataImage, new: &MetadataImage) -> MetadataDelta {
-        let _turn = self.following.lock();
+        let _turn = self.metadata.apply_lock.lock();
         let delta = MetadataDelta::between(old, new);
         let has_upgrade = delta.features_changed
             || !delta.brokers_changed.is_empty()
@@ -105,7 +105,7 @@ impl Broker {
             && self.config.load().has_dynamic_references();
         if delta.is_empty() && !has_new_release && !reads_references {
             // An idle controller writes a no-op record twice a second; responses in progress stay valid.
-            self.image.store(Arc::new(new.clone()));
+            self.metadata.image.store(Arc::new(new.clone()));
             return delta;
         }
         let member = self.role.member();
@@ -113,13 +113,13 @@ impl Broker {
             member.cluster.follow_brokers(new);
         }
         if delta.security_changed {
-            self.authorizer.follow(new);
-            self.quotas.follow(new);
+            self.security.authorizer.follow(new);
+            self.security.quotas.follow(new);
         }
-        if has_new_release || reads_references || delta.broker_configs_changed(self.node_id) {
+        if has_new_release || reads_references || delta.broker_configs_changed(self.node.id) {
             self.follow_broker_configs(new);
         }
-        self.throttles.follow(&delta, new, &self.config.load());
+        self.replicas.throttles.follow(&delta, new, &self.config.load());
         let removed =
             member.map(|it| (it.cluster.take_removed_topics(new), it.cluster.has_skipped_records_after(old)));
         for deleted in &delta.topics_deleted {
@@ -127,11 +127,11 @@ impl Broker {
                 removed.as_ref().is_some_and(|(ids, skipped)| *skipped && !ids.contains(&deleted.id));
             self.drop_topic(deleted.id, is_only_absent);
             if *deleted.name == *OFFSETS_TOPIC {
-                self.groups.unload_all();
+                self.coordinators.groups.unload_all();
             } else if *deleted.name == *TRANSACTION_STATE_TOPIC {
-                self.transactions.unload_all();
+                self.coordinators.transactions.unload_all();
             } else if *deleted.name == *SHARE_STATE_TOPIC {
-                self.share_states.unload_all();
+                self.coordinators.share_states.unload_all();
             }
         }
         let config = self.config.load_full();
@@ -144,13 +144,13 @@ impl Broker {
             let internal = is_internal(&name);
             let topic = Topic::new(name, created.id, internal, settings);
             topic.traffic.count_in(&self.telemetry.metrics.traffic);
-            self.topics.put(Arc::new(topic));
+            self.replicas.topics.put(Arc::new(topic));
         }
         for partition in delta.partitions_created.iter().chain(&delta.partitions_changed) {
             self.follow_partition(new, partition.topic_id, partition.partition_id);
         }
         if let Some(member) = member {
-            member.replica_charge.lock().settle(self.logs.log_count());
+            member.replica_charge.lock().settle(self.replicas.logs.log_count());
         }
         for changed in delta.configs_changed.iter().filter(|name| name.resource_type == resource_type::TOPIC)
         {
@@ -159,14 +159,16 @@ impl Broker {
             }
             self.follow_topic_configs(new, &changed.name);
         }
-        if let Some(remote) = &self.remote {
+        if let Some(remote) = &self.replicas.remote {
             remote.follow(new);
         }
-        self.image.store(Arc::new(new.clone()));
-        self.image_changes.fetch_add(1, Ordering::Relaxed);
+        self.metadata.image.store(Arc::new(new.clone()));
+        self.metadata.image_changes.fetch_add(1, Ordering::Relaxed);
         self.start_loading();
         if !delta.topics_deleted.is_empty() {
-            self.groups.topics_deleted(delta.topics_deleted.iter().map(|topic| topic.name.to_string()));
+            self.coordinators
+                .groups
+                .topics_deleted(delta.topics_deleted.iter().map(|topic| topic.name.to_string()));
         }
         delta
     }
@@ -174,37 +176,39 @@ impl Broker {
     fn follow_broker_configs(&self, image: &MetadataImage) {
         let configs = image.configs();
         let (config, notes) =
-            self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node_id));
+            self.config.load().with_dynamic(&configs.broker_default(), &configs.broker(self.node.id));
         for note in notes {
             // The text may repeat a value that a client wrote.
             tracing::warn!(property = note.property, "{}", note.text.replace(char::is_control, " "));
         }
         release::warn_of_broker(&config);
         let config = self.follow_budget(config);
-        self.registry.set_limits(connection_limits(&config, &self.layout()));
-        self.logs.set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
-        if let Some(remote) = &self.remote {
+        self.network.registry.set_limits(connection_limits(&config, &self.layout()));
+        self.replicas
+            .logs
+            .set_producer_id_expiration_ms(i64::from(config.get(keys::PRODUCER_ID_EXPIRATION_MS)));
+        if let Some(remote) = &self.replicas.remote {
             remote.set_quotas(&config);
         }
-        cordon::apply(&self.logs, &config, image);
-        self.groups.configs().follow(&config);
+        cordon::apply(&self.replicas.logs, &config, image);
+        self.coordinators.groups.configs().follow(&config);
         self.config.store(Arc::new(config));
-        if let Some(tls) = &self.tls {
+        if let Some(tls) = &self.security.tls {
             tls.reload(&self.config);
         }
         self.role.reload_credentials(&self.config.load());
-        for topic in self.topics.all() {
+        for topic in self.replicas.topics.all() {
             self.follow_topic_configs(image, &topic.name);
         }
     }
 
     fn follow_topic_configs(&self, image: &MetadataImage, name: &str) {
-        let Some(topic) = self.topics.by_name(name) else { return };
+        let Some(topic) = self.replicas.topics.by_name(name) else { return };
         let config = TopicConfig::resolve(&self.config.load(), &image.configs().topic(name));
         let settings = TopicSettings::new(config);
         let tiering = tiering::of_topic(&self.config.load(), image, name);
         for partition in topic.partitions() {
-            if let Some(remote) = &self.remote {
+            if let Some(remote) = &self.replicas.remote {
                 remote.set_tiering(&partition, tiering);
             }
             partition.set_config(Arc::clone(&settings.log_config));
@@ -212,20 +216,20 @@ impl Broker {
         }
         topic.settings.store(Arc::new(settings));
         if name == OFFSETS_TOPIC {
-            self.groups.follow_topic_config();
+            self.coordinators.groups.follow_topic_config();
         }
     }
 
     pub(super) fn start_loading(&self) {
-        self.groups.start_loading();
-        self.transactions.start_loading();
-        self.share_states.start_loading();
+        self.coordinators.groups.start_loading();
+        self.coordinators.transactions.start_loading();
+        self.coordinators.share_states.start_loading();
     }
 
     /// With `keeps_records` the directories are renamed to `-stray`: the topic is absent from a snapshot, and no record of
     /// its deletion was seen.
     fn drop_topic(&self, id: Uuid, keeps_records: bool) {
-        let Some(topic) = self.topics.remove(id) else { return };
+        let Some(topic) = self.replicas.topics.remove(id) else { return };
         for partition in topic.partitions() {
             self.drop_partition(&topic, partition.index(), Some(partition), keeps_records);
         }
@@ -247,15 +251,19 @@ impl Broker {
         }
         // The next startup finds that the metadata no longer has the partition.
         if partition.is_none()
-            && self.logs.get(&name).is_some_and(|log| log.log_dir().is_hung() && !log.log_dir().is_online())
+            && self
+                .replicas
+                .logs
+                .get(&name)
+                .is_some_and(|log| log.log_dir().is_hung() && !log.log_dir().is_online())
         {
-            return self.logs.forget(&name);
+            return self.replicas.logs.forget(&name);
         }
         let dropped = match keeps_records {
-            true => self.logs.set_aside(&name).map(|path| {
+            true => self.replicas.logs.set_aside(&name).map(|path| {
                 tracing::warn!(path = %path.display(), "the topic is not in the controllers' snapshot; renamed its log directory as stray");
             }),
-            false => self.logs.delete(&name, Instant::now()),
+            false => self.replicas.logs.delete(&name, Instant::now()),
         };
         // A partition whose log was never created has nothing to delete.
         let Some(partition) = partition else { return };
@@ -267,13 +275,13 @@ impl Broker {
 
     /// Opens, updates or deletes the local replica of a partition that is new or has changed.
     fn follow_partition(&self, image: &MetadataImage, topic_id: Uuid, index: i32) {
-        let Some(topic) = self.topics.by_id(topic_id) else { return };
+        let Some(topic) = self.replicas.topics.by_id(topic_id) else { return };
         let Some(state) = image.topics().partition(topic_id, index) else { return };
         let served = topic.served(index);
         if let Ok(partition) = &served {
             self.on_partition_change(&topic, partition, Some(state));
         }
-        if self.role.is_member() && !state.replicas.contains(&self.node_id) {
+        if self.role.is_member() && !state.replicas.contains(&self.node.id) {
             if topic.put_elsewhere(index) {
                 self.drop_partition(&topic, index, served.ok(), false);
             }
@@ -297,17 +305,17 @@ impl Broker {
     /// removed. A replica that is reassigned away first gets the state that no longer names this broker.
     fn on_partition_change(&self, topic: &Topic, partition: &Arc<Partition>, state: Option<&PartitionState>) {
         if let Some(state) = state {
-            partition.apply_state(self.node_id, state, topic.settings.load().config.min_insync_replicas);
+            partition.apply_state(self.node.id, state, topic.settings.load().config.min_insync_replicas);
         }
         if let Role::Member(member) = &self.role {
-            member.follow_leader(self.node_id, topic, partition, state);
+            member.follow_leader(self.node.id, topic, partition, state);
         }
         if state.is_none() {
             partition.resign();
         }
-        self.groups.follow(partition);
-        self.transactions.follow(partition);
-        self.share_states.follow(partition);
+        self.coordinators.groups.follow(partition);
+        self.coordinators.transactions.follow(partition);
+        self.coordinators.share_states.follow(partition);
         if state.is_none() {
             partition.wake();
         }
@@ -315,14 +323,15 @@ impl Broker {
 
     /// Ends both roles of the replicas in a failed directory, and returns their number. Their files stay as they are.
     pub(super) fn stop_replicas_in(&self, dir: &Arc<LogDir>) -> usize {
-        let _turn = self.following.lock();
+        let _turn = self.metadata.apply_lock.lock();
         let mut count = 0;
-        for topic in self.topics.all() {
+        for topic in self.replicas.topics.all() {
             for partition in topic.partitions() {
-                if self.logs.get(partition.name()).is_some_and(|log| Arc::ptr_eq(log.log_dir(), dir)) {
+                if self.replicas.logs.get(partition.name()).is_some_and(|log| Arc::ptr_eq(log.log_dir(), dir))
+                {
                     topic.put(partition.index() as usize, None);
                     self.on_partition_change(&topic, &partition, None);
-                    self.lacks_logs.store(true, Ordering::Release);
+                    self.metadata.has_offline_replicas.store(true, Ordering::Release);
                     count += 1;
                 }
             }
@@ -335,10 +344,10 @@ impl Broker {
     /// that it reported as offline, unless the only copy may be in an offline directory.
     fn home_of_replica(&self, state: &PartitionState) -> Option<Uuid> {
         let is_lost = |id| {
-            (id == directory_id::LOST && !may_be_elected(state, self.node_id))
-                || self.logs.partition_dirs().all(|dir| dir.is_online() && dir.id() != Some(id))
+            (id == directory_id::LOST && !may_be_elected(state, self.node.id))
+                || self.replicas.logs.partition_dirs().all(|dir| dir.is_online() && dir.id() != Some(id))
         };
-        state.directory_of(self.node_id).filter(|id| !is_lost(*id))
+        state.directory_of(self.node.id).filter(|id| !is_lost(*id))
     }
 
     /// Opens the log of a partition. If that fails, the partition exists without a log, and its clients get a retriable error.
@@ -355,18 +364,19 @@ impl Broker {
     /// Takes the replica with `log` out of service while `replace` changes its log, and continues in the same leader epoch.
     /// Meanwhile its clients get NOT_LEADER_OR_FOLLOWER. `None` if the replica is not in service.
     pub(super) fn reopen_partition<R>(&self, log: &Log, replace: impl FnOnce() -> R) -> Option<R> {
-        let _turn = self.following.lock();
-        let (image, topic, name) = (self.image(), self.topics.by_id(log.topic_id()?)?, log.topic_partition());
+        let _turn = self.metadata.apply_lock.lock();
+        let (image, topic, name) =
+            (self.image(), self.replicas.topics.by_id(log.topic_id()?)?, log.topic_partition());
         let state = image.topics().partition(topic.id, name.partition())?;
         let partition = topic.partition(name.partition())?;
-        self.share_leaders.begin_move(&partition);
+        self.replicas.share_leaders.begin_move(&partition);
         let leader = partition.hand_over();
         self.on_partition_change(&topic, &partition, None);
         let outcome = replace();
         if let Err(error) = self.open_successor(&image, &topic, state, false, leader) {
             tracing::error!("cannot open the log of {name}, will retry: {error}");
         }
-        self.share_leaders.end_move(&partition, topic.partition(name.partition()).as_ref());
+        self.replicas.share_leaders.end_move(&partition, topic.partition(name.partition()).as_ref());
         self.report_directory(&image, &topic, state);
         self.start_loading();
         Some(outcome)
@@ -386,10 +396,10 @@ impl Broker {
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
         let fail = |_: &Offline| {
             topic.put(position, None);
-            self.lacks_logs.store(true, Ordering::Release);
+            self.metadata.has_offline_replicas.store(true, Ordering::Release);
         };
         let home = match &self.role {
-            Role::Standalone(_) => state.directory_of(self.node_id),
+            Role::Standalone(_) => state.directory_of(self.node.id),
             Role::Member(member) => {
                 self.admit_replica(member, image, &name, state, is_retry).inspect_err(fail)?;
                 self.home_of_replica(state)
@@ -397,18 +407,20 @@ impl Broker {
         };
         let config = Arc::clone(&topic.settings.load().log_config);
         let tiering = tiering::of_topic(&self.config.load(), image, &topic.name);
-        let log = (self.logs.get_or_create(&name, Some(topic.id), home, config, now_ms()))
-            .and_then(|log| self.remote.as_ref().map_or(Ok(()), |it| it.open(&log, tiering)).map(|()| log))
+        let log = (self.replicas.logs.get_or_create(&name, Some(topic.id), home, config, now_ms()))
+            .and_then(|log| {
+                self.replicas.remote.as_ref().map_or(Ok(()), |it| it.open(&log, tiering)).map(|()| log)
+            })
             .map_err(Offline::Storage)
             .inspect_err(fail)?;
-        let (disk, traffic) = (self.disks.of(log.log_dir()), Arc::clone(&topic.traffic));
+        let (disk, traffic) = (self.replicas.disks.of(log.log_dir()), Arc::clone(&topic.traffic));
         let partition = Arc::new(match &self.role {
             Role::Standalone(_) => {
                 if let Some(directory) = log.log_dir().id().filter(|id| home != Some(*id)) {
-                    self.to_assign.lock().push((topic.id, index, directory));
+                    self.metadata.pending_assignments.lock().push((topic.id, index, directory));
                 }
                 let leadership =
-                    Leadership { is_leader: state.leader == self.node_id, epoch: state.leader_epoch };
+                    Leadership { is_leader: state.leader == self.node.id, epoch: state.leader_epoch };
                 Partition::new(log, disk, traffic, leadership)
             }
             Role::Member(member) => {
@@ -416,7 +428,7 @@ impl Broker {
                 Partition::replica(log, disk, traffic)
             }
         });
-        if let Some(remote) = &self.remote {
+        if let Some(remote) = &self.replicas.remote {
             remote.set_tiering(&partition, tiering);
         }
         if let Some(leader) = leader {

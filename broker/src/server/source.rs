@@ -151,7 +151,7 @@ impl PendingSource {
             Self::Standalone { role, log, queue, charge } => {
                 // The survey treats every transaction without a local coordinator as abandoned, which is true only on a
                 // standalone server.
-                broker.transactions.survey(&broker.topics);
+                broker.coordinators.transactions.survey(&broker.replicas.topics);
                 let policy = SnapshotPolicy::of(&broker.config.load());
                 let publisher = ServerPublisher { broker: Arc::clone(broker), role: Arc::clone(&role) };
                 std::thread::Builder::new()

@@ -8,49 +8,37 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::net::TcpListener;
-use weir_budget::{CHUNK_BYTES, ChunkPool};
 use weir_jvm::Supervisor;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::{BrokerConfig, Listener, keys};
-use weir_net::{SocketBuffers, WINDOW_BYTES};
+use weir_net::SocketBuffers;
 use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig};
 
 use super::acceptor::accept_all;
-use super::config::{self, connection_limits, log_manager_config, written_connections};
+use super::config::{self, log_manager_config, written_connections};
 use super::descriptors::{Descriptors, raise_descriptor_limit};
 use super::directories::{self, Identity};
 use super::error::ServerError;
 use super::listeners::{HeldListener, bind_listeners, start_http};
-use super::source::{MetadataSource, Registered};
+use super::parts::PartBuilder;
+use super::source::{MetadataSource, PendingSource, Registered};
 use super::{
     Server, background, budget, combined, coordinators, cordon, hung_directories, membership, own_quorum,
     recovery, references, release, tiering, tls,
 };
 use crate::api::table;
-use crate::broker::{AdvertisedListener, Broker, Role};
-use crate::coordinators::share::ShareStates;
+use crate::broker::{Broker, BrokerMemory, Lifecycle, MetadataState, Role};
 use crate::http::HttpServer;
-use crate::net::registry::Registry;
 use crate::plan::{Layout, Memory};
-use crate::replica::Topics;
-use crate::replica::append::Appender;
-use crate::replica::disk::Disks;
-use crate::replica::fetch_sessions::FetchSessions;
-use crate::replica::lookup::TimestampLookups;
-use crate::replica::remote::{self, RemoteLogManager};
-use crate::replica::share::ShareSessions;
-use crate::replica::throttle::ReplicationThrottles;
+use crate::replica::remote;
 use crate::runtime::failure::Failure;
 use crate::runtime::machine;
 use crate::runtime::scheduling::Watchdog;
-use crate::security::authorizer::Authorizer;
-use crate::security::quotas::Quotas;
 use crate::security::sasl::Sasl;
 use crate::security::tls::Tls;
 use crate::telemetry::Telemetry;
@@ -81,7 +69,7 @@ impl Server {
         let locked = planned.lock_and_bind().await?;
         let checked = locked.read_metadata(&mut interrupted).await?;
         let recovered = checked.register_and_recover(&mut interrupted).await?;
-        let running = recovered.run()?;
+        let running = recovered.assemble()?.apply_metadata()?.start_tasks()?;
         running.accept_clients(&mut interrupted).await
     }
 }
@@ -132,6 +120,28 @@ struct Recovered {
     remote: Option<remote::Opened>,
     tls: Option<Arc<Tls>>,
     locked: Locked,
+}
+
+/// The broker exists, but the image has not been applied to it.
+struct Assembled {
+    image: MetadataImage,
+    idle: Idle,
+}
+
+/// The broker has applied the image and has its partitions.
+struct Applied {
+    has_scram_users: bool,
+    idle: Idle,
+}
+
+/// A broker that runs no task yet, with the resources that its tasks will take over.
+struct Idle {
+    broker: Arc<Broker>,
+    probes: Vec<hung_directories::Probe>,
+    source: PendingSource,
+    addresses: Vec<SocketAddr>,
+    held: Vec<HeldListener>,
+    http: HttpServer,
 }
 
 /// The broker follows the metadata and runs its background tasks, but accepts no client yet.
@@ -264,9 +274,9 @@ impl Checked {
 }
 
 impl Recovered {
-    /// Builds the broker, applies the image to it, and starts the metadata source and the background tasks.
-    fn run(self) -> Result<Running, ServerError> {
-        // Variables are dropped in reverse order, so the source goes first here too.
+    /// Builds the broker from its parts. It has an empty image and runs no task yet.
+    fn assemble(self) -> Result<Assembled, ServerError> {
+        // Variables are dropped in reverse order, so the metadata source stops before the locks are released.
         let Locked {
             socket_buffers,
             http,
@@ -282,7 +292,6 @@ impl Recovered {
         let Self { tls, remote, cluster_id, registered, .. } = self;
         let Planned { config, static_config, descriptors, budgets, layout, began, .. } = planned;
         let Registered { source, role, image, metadata_log, .. } = registered;
-        let registry = Registry::new(connection_limits(&config, &layout), &budgets.connections);
         let watchdog = Watchdog::start(tokio::runtime::Handle::current())
             .map_err(|error| ServerError::System { what: "cannot start the watchdog thread", error })?;
         let probes = hung_directories::start_probes(logs.dirs()).map_err(|error| ServerError::System {
@@ -290,104 +299,54 @@ impl Recovered {
             error,
         })?;
         let telemetry = Arc::new(Telemetry::new(table::advertised(role.is_member())));
-        let topics = Arc::new(Topics::default());
-        let published = Arc::new(ArcSwap::from_pointee(MetadataImage::empty()));
-        let pool = ChunkPool::cached(CHUNK_BYTES, &budgets.pool, &budgets.cache);
-        let window_pool = ChunkPool::cached(WINDOW_BYTES, &budgets.pool, &budgets.cache);
-        let peers = role.member().map(|member| member.cluster.peers.clone());
-        let (groups, transactions, markers) = coordinators::build(
-            &config,
-            (&layout, &budgets),
-            peers.as_ref(),
-            &logs,
-            &topics,
-            &published,
-            (&telemetry, &failure),
-        );
-        let broker = Arc::new(Broker {
-            controller_process: controller,
-            to_assign: parking_lot::Mutex::default(),
-            registry,
-            disks: Disks::new(logs.dirs(), layout.thread_plan.inline, layout.thread_plan.blocking),
-            socket_buffers,
-            authorizer: Authorizer::new(&config, &image, &telemetry),
-            quotas: Quotas::new(&config, &budgets.sessions, &telemetry),
-            throttles: ReplicationThrottles::new(&config, &budgets.metadata),
-            _watchdog: watchdog,
-            fetch_sessions: FetchSessions::new(
-                config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS).max(0) as usize,
-                layout.counts.session_partitions as usize,
-                &budgets.sessions,
-            ),
-            share_states: ShareStates::beside(&groups, &config, peers.as_ref(), &budgets.share_calls),
-            share_sessions: ShareSessions::new(
-                config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS).max(0) as usize,
-                &budgets.shares,
-                &telemetry,
-            ),
-            share_leaders: Default::default(),
-            token_key: crate::security::tokens::key(&config),
-            groups,
-            transactions,
-            markers,
-            appender: Appender::new(
-                &config,
-                &budgets,
-                pool.clone(),
-                Arc::clone(&telemetry),
-                Arc::clone(logs.shared()),
-                descriptors.spools,
-            ),
-            cleaner: Default::default(),
-            sasl,
-            lookups: TimestampLookups::new(&budgets.receive),
-            remote: remote.and_then(|opened| {
-                RemoteLogManager::new(
-                    &config,
-                    opened,
-                    &budgets,
-                    Arc::clone(&topics),
-                    Arc::clone(&telemetry),
-                    peers,
-                )
-            }),
-            socket_request_max_bytes: config.get(keys::SOCKET_REQUEST_MAX_BYTES),
-            fetch_max_bytes: config.get(keys::FETCH_MAX_BYTES),
-            cluster_id,
-            node_id: config.node_id(),
-            rack: config.get(keys::BROKER_RACK),
-            listeners: listeners
-                .iter()
-                .map(|l| AdvertisedListener {
-                    name: l.name.clone(),
-                    host: l.host.clone(),
-                    port: l.port,
-                    protocol: l.security_protocol,
-                })
-                .collect(),
-            config: ArcSwap::from_pointee(config),
-            static_config,
-            layout: ArcSwap::from_pointee(layout),
-            connection_descriptors: descriptors.for_connections,
-            budgets,
-            pool,
-            window_pool,
-            tls,
-            topics,
-            logs,
-            metadata_log,
-            telemetry,
-            image: published,
-            apis: table::advertised(role.is_member()).collect(),
-            role,
-            image_changes: AtomicU64::new(0),
-            following: parking_lot::Mutex::default(),
-            lacks_logs: AtomicBool::new(false),
-            random: AtomicU64::new(uuid::Uuid::new_v4().as_u64_pair().0),
-            started: began,
-            rounds: parking_lot::RwLock::default(),
-            failure,
+        let memory = BrokerMemory::new(layout, budgets);
+        let metadata = MetadataState::new(metadata_log);
+        let builder = PartBuilder {
+            config: &config,
+            memory: &memory,
+            role: &role,
+            descriptors: &descriptors,
+            telemetry: &telemetry,
+        };
+        let network = builder.network(&listeners, socket_buffers);
+        let security = builder.security(tls, sasl, &image);
+        let replicas = builder.replicas(logs, remote);
+        let coordinators = coordinators::build(coordinators::Dependencies {
+            config: &config,
+            memory: &memory,
+            peers: builder.peers(),
+            replicas: &replicas,
+            image: &metadata.image,
+            telemetry: &telemetry,
+            failure: &failure,
         });
+        let broker = Arc::new(Broker {
+            node: builder.node(cluster_id, static_config, began),
+            config: ArcSwap::from_pointee(config),
+            memory,
+            network,
+            security,
+            role,
+            coordinators,
+            replicas,
+            metadata,
+            telemetry,
+            lifecycle: Lifecycle {
+                is_stopping: false.into(),
+                failure,
+                _watchdog: watchdog,
+                controller_process: controller,
+            },
+        });
+        Ok(Assembled { image, idle: Idle { broker, probes, source, addresses, held, http } })
+    }
+}
+
+impl Assembled {
+    /// Applies the image to the broker, which opens its partitions and adopts the dynamic configs.
+    fn apply_metadata(self) -> Result<Applied, ServerError> {
+        let Self { idle, image } = self;
+        let broker = &idle.broker;
         broker.follow(&MetadataImage::empty(), &image);
         // The references were read again, perhaps long after the first check. Retention has not started yet.
         references::check(&broker.config.load()).map_err(ServerError::Metadata)?;
@@ -395,18 +354,22 @@ impl Recovered {
             // The dynamic value that the broker started with was deleted or lowered meanwhile.
             broker.follow_budget(BrokerConfig::clone(&broker.config.load()));
         }
-        let has_users = !image.security().credentials().is_empty();
-        drop(image);
+        Ok(Applied { has_scram_users: !image.security().credentials().is_empty(), idle })
+    }
+}
+
+impl Applied {
+    /// Starts the metadata source and the background tasks, and serves the broker's HTTP pages.
+    fn start_tasks(self) -> Result<Running, ServerError> {
+        let Idle { http, held, addresses, source, probes, broker } = self.idle;
         let source = source.run(&broker)?;
+        let (failure, sasl) = (&broker.lifecycle.failure, &broker.security.sasl);
         let mut tasks = background::start(&broker);
-        tasks.push(
-            broker.failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)),
-        );
-        broker.sasl.review(has_users);
-        tasks
-            .extend(broker.sasl.refreshers().map(|task| broker.failure.watch("the OAuth key refresh", task)));
-        if let Some(tls) = broker.tls.clone() {
-            tasks.push(broker.failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
+        tasks.push(failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)));
+        sasl.review(self.has_scram_users);
+        tasks.extend(sasl.refreshers().map(|task| failure.watch("the OAuth key refresh", task)));
+        if let Some(tls) = broker.security.tls.clone() {
+            tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));
         }
         tasks.extend(tiering::start(&broker));
         http.attach(&broker);
@@ -431,14 +394,14 @@ impl Running {
         }
         if let Role::Member(member) = &broker.role {
             let watching = membership::watch(Arc::clone(broker), Arc::clone(&member.cluster));
-            tasks.push(broker.failure.watch(membership::PART, watching));
+            tasks.push(broker.lifecycle.failure.watch(membership::PART, watching));
             if unless(interrupted, membership::unfence(broker, &member.cluster)).await.is_err() {
                 // The caller learns of a failure from `failed`, and closes the logs.
                 return Ok(server);
             }
         }
         for (index, socket) in sockets.into_iter().enumerate() {
-            let listener = &broker.listeners[index];
+            let listener = &broker.network.listeners[index];
             tracing::info!(
                 listener = listener.name,
                 address = %display_address(&socket),
@@ -447,15 +410,15 @@ impl Running {
                 "listening"
             );
             let accepting = accept_all(Arc::clone(broker), socket, index);
-            tasks.push(broker.failure.watch("a listener", accepting));
+            tasks.push(broker.lifecycle.failure.watch("a listener", accepting));
         }
         http.set_serving();
         tracing::info!(
-            cluster = broker.cluster_id,
-            node = broker.node_id,
-            log_dirs = broker.static_config.log_dirs().join(","),
-            partitions = broker.logs.log_count(),
-            milliseconds = broker.started.elapsed().as_millis() as u64,
+            cluster = broker.node.cluster_id,
+            node = broker.node.id,
+            log_dirs = broker.node.static_config.log_dirs().join(","),
+            partitions = broker.replicas.logs.log_count(),
+            milliseconds = broker.node.started.elapsed().as_millis() as u64,
             "started",
         );
         Ok(server)

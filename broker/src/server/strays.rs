@@ -11,7 +11,7 @@ use crate::broker::Broker;
 /// not counted.
 pub(super) fn measure(broker: &Broker) {
     let (mut count, mut bytes) = (0, 0);
-    let online = broker.logs.dirs().iter().filter(|dir| dir.is_online() && !dir.is_hung());
+    let online = broker.replicas.logs.dirs().iter().filter(|dir| dir.is_online() && !dir.is_hung());
     for entry in online.filter_map(|dir| read_dir(dir.path()).ok()).flatten().flatten() {
         if entry.file_name().to_str().is_some_and(|name| parse_dir_name(name) == DirName::Stray) {
             let files = read_dir(entry.path()).into_iter().flatten().flatten();

@@ -281,7 +281,7 @@ async fn other_layout(store: &Store, loaded: &Loaded) -> Option<String> {
 
 /// Starts the tasks of tiered storage, if it is enabled.
 pub(super) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
-    let (manager, own) = (broker.remote.clone()?, Arc::clone(broker));
+    let (manager, own) = (broker.replicas.remote.clone()?, Arc::clone(broker));
     let work = async move {
         let create_metadata_topic = async {
             loop {
@@ -298,5 +298,5 @@ pub(super) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
             () = Arc::clone(&manager).run() => {}
         }
     };
-    Some(broker.failure.watch("tiered storage", work))
+    Some(broker.lifecycle.failure.watch("tiered storage", work))
 }

@@ -62,7 +62,12 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
         };
         let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
         let may_copy = !is_retry || elapsed < COPY_TIMEOUT;
-        let result = match broker.budgets.receive.try_lease(WAITING_BYTES, Holder::new("dead letters", 0)) {
+        let result = match broker
+            .memory
+            .budgets
+            .receive
+            .try_lease(WAITING_BYTES, Holder::new("dead letters", 0))
+        {
             Ok(lease) => {
                 let attempt = Box::pin(attempt(broker, leader, range, may_copy, lease));
                 debug_assert!(size_of_val(&*attempt) as u64 <= WAITING_BYTES, "{}", size_of_val(&*attempt));
@@ -86,8 +91,9 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
             }
         };
         is_retry = false;
-        leader
-            .change(&broker.groups.configs().delivery(group_id), |records, _| records.archive(first, last))?;
+        leader.change(&broker.coordinators.groups.configs().delivery(group_id), |records, _| {
+            records.archive(first, last)
+        })?;
     }
 }
 
@@ -110,17 +116,18 @@ async fn attempt(
     lease.try_grow(WRITING_BYTES)?;
     let name = Box::pin(destination(broker, &leader.key.group_id)).await?;
     lease.shrink_to(WAITING_BYTES);
-    let topic = broker.topics.by_name(&name).ok_or("the topic is being created")?;
+    let topic = broker.replicas.topics.by_name(&name).ok_or("the topic is being created")?;
     let index = leader.key.partition.checked_rem(topic.partition_count() as i32).unwrap_or_default();
     let node_id = broker.image().topics().partition(topic.id, index).map(|it| it.leader);
     let node_id = node_id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let turn = match broker.share_states.dead_letter_peers().filter(|_| node_id != broker.node_id) {
-        Some(peers) => {
-            let lane = BuildHasherDefault::<DefaultHasher>::default().hash_one(&name);
-            Some(peers.turn(node_id, lane, COMMIT_TIMEOUT).await?)
-        }
-        None => None,
-    };
+    let turn =
+        match broker.coordinators.share_states.dead_letter_peers().filter(|_| node_id != broker.node.id) {
+            Some(peers) => {
+                let lane = BuildHasherDefault::<DefaultHasher>::default().hash_one(&name);
+                Some(peers.turn(node_id, lane, COMMIT_TIMEOUT).await?)
+            }
+            None => None,
+        };
     lease.try_grow(WRITING_BYTES)?;
     let (target, writing) = ((&*topic, index, turn), lease.split(WRITING_BYTES));
     let (last, uncommitted) = Box::pin(write(broker, leader, (range, may_copy), target, writing)).await?;
@@ -150,7 +157,8 @@ async fn write(
     (topic, index, turn): (&Topic, i32, Option<Turn<'_>>),
     lease: Lease,
 ) -> Result<(i64, Option<Uncommitted>), Failure> {
-    let (configs, group_id, source) = (broker.groups.configs(), &leader.key.group_id, leader.partition());
+    let (configs, group_id, source) =
+        (broker.coordinators.groups.configs(), &leader.key.group_id, leader.partition());
     let (delivery, settings) = (configs.delivery(group_id), topic.settings.load_full());
     let cause = match leader.look(|records| records.is_rejected(range.first_offset, &delivery))? {
         Some(true) => "Offset rejected by client.",
@@ -201,7 +209,7 @@ async fn write(
 
 /// The group's dead-letter topic, if the operator allows it. A missing one is created.
 async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure> {
-    let name = broker.groups.configs().dead_letter_topic(group_id);
+    let name = broker.coordinators.groups.configs().dead_letter_topic(group_id);
     let name = name.ok_or_else(|| Failure::Misconfigured("the group has no dead-letter topic".to_owned()))?;
     let refuse =
         |why: String| Err(Failure::Misconfigured(format!("the topic {:?} {why}", format!("{name:.256}"))));
@@ -351,7 +359,7 @@ async fn append(
     partition.check_min_isr(topic.settings.load().config.min_insync_replicas)?;
     let (header, body) = batch.split_first_chunk::<HEADER_SIZE_BYTES>().expect("a built batch has a header");
     let (header, is_replicated) = (BatchHeader::parse(header)?, broker.role.is_member());
-    let pending = PendingBatch::new(&broker.appender, topic, partition, header, None, is_replicated);
+    let pending = PendingBatch::new(&broker.replicas.appender, topic, partition, header, None, is_replicated);
     let response = pending.append_own(body).await;
     match response.error_code {
         ErrorCode::NONE => Ok(response.uncommitted),

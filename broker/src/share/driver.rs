@@ -36,8 +36,8 @@ pub(crate) fn open(
     let bytes = ShareLeaders::ENTRY_BYTES
         + TASK_BYTES
         + size_of_future(drive)
-        + broker.share_states.call_bytes(session.group_id());
-    let leaders = &broker.share_leaders;
+        + broker.coordinators.share_states.call_bytes(session.group_id());
+    let leaders = &broker.replicas.share_leaders;
     let start = |leader| drop(tokio::spawn(drive(Arc::clone(broker), leader, Arc::clone(&leaders.tasks))));
     let leader = leaders.open(ShareKey::new(session.group_id(), id), led, (session, bytes as u64), start);
     if leader.is_none() {
@@ -72,7 +72,7 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         );
     }
     let code = if is_fenced { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { ErrorCode::UNKNOWN_SERVER_ERROR };
-    broker.share_leaders.review(&leader, Some(code));
+    broker.replicas.share_leaders.review(&leader, Some(code));
 }
 
 async fn expire_locks(broker: &Broker, leader: &Arc<ShareLeader>) -> Result<Infallible, ErrorCode> {
@@ -83,10 +83,10 @@ async fn expire_locks(broker: &Broker, leader: &Arc<ShareLeader>) -> Result<Infa
         )
         .await;
         if leader.now_ms() >= deadline_ms {
-            let settings = broker.groups.configs().delivery(&leader.key.group_id);
+            let settings = broker.coordinators.groups.configs().delivery(&leader.key.group_id);
             leader.change(&settings, |records, context| records.expire(context.now_ms, &settings))?;
         }
-        broker.share_leaders.review(leader, None);
+        broker.replicas.share_leaders.review(leader, None);
     }
 }
 
@@ -101,14 +101,16 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
         };
         (update.state_epoch, update.leader_epoch) = (state_epoch, leader.epoch);
         let deadline = Some(Instant::now() + CHECK_EVERY);
-        match broker.share_states.call(&leader.key, &StateCommand::Write(update), deadline).await {
+        match broker.coordinators.share_states.call(&leader.key, &StateCommand::Write(update), deadline).await
+        {
             // The coordinator may lack memory, and later acknowledgements can make the state smaller.
             Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => continue,
             outcome => drop(outcome?),
         }
-        leader.change(&broker.groups.configs().delivery(&leader.key.group_id), |records, _| {
-            records.written(version)
-        })?;
+        leader
+            .change(&broker.coordinators.groups.configs().delivery(&leader.key.group_id), |records, _| {
+                records.written(version)
+            })?;
         leader.progress.notify_waiters();
     }
 }
@@ -116,13 +118,20 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
 /// Loads the share partition's state from the share coordinator, and returns the state epoch.
 async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
     loop {
-        let mut stored =
-            broker.share_states.call(&leader.key, &StateCommand::Read(leader.epoch), None).await?;
+        let mut stored = broker
+            .coordinators
+            .share_states
+            .call(&leader.key, &StateCommand::Read(leader.epoch), None)
+            .await?;
         if stored.start_offset < 0 {
             // Written before any delivery, or the next leader could begin after records that are still in flight.
             stored.start_offset = first_offset(broker, leader).await?;
             (stored.leader_epoch, stored.delivery_complete_count) = (leader.epoch, 0);
-            broker.share_states.call(&leader.key, &StateCommand::Write(stored.clone()), None).await?;
+            broker
+                .coordinators
+                .share_states
+                .call(&leader.key, &StateCommand::Write(stored.clone()), None)
+                .await?;
         }
         if leader.loaded(SharePartition::new(&stored, stored.start_offset)) {
             leader.progress.notify_waiters();
@@ -138,13 +147,15 @@ async fn load(broker: &Broker, leader: &ShareLeader) -> Result<i32, ErrorCode> {
 async fn first_offset(broker: &Broker, leader: &ShareLeader) -> Result<i64, ErrorCode> {
     let partition = &leader.partition();
     let latest = partition.high_watermark().get();
-    match broker.groups.configs().offset_reset(&leader.key.group_id) {
+    match broker.coordinators.groups.configs().offset_reset(&leader.key.group_id) {
         OffsetReset::Earliest => Ok(partition.log_start_offset().get()),
         OffsetReset::ByDuration(age_ms) => {
-            let (reads, timestamp) =
-                (broker.remote.as_ref().map(|it| &*it.reads), now_ms().saturating_sub(age_ms).max(0));
+            let (reads, timestamp) = (
+                broker.replicas.remote.as_ref().map(|it| &*it.reads),
+                now_ms().saturating_sub(age_ms).max(0),
+            );
             let found = Box::pin(find_timestamp(
-                &broker.lookups,
+                &broker.replicas.lookups,
                 reads,
                 partition,
                 Some(timestamp),

@@ -21,8 +21,9 @@ const PARTITION_BYTES: usize = 256;
 /// The memory for commands to the share coordinator. Deletions must work while the share budget is full.
 pub(crate) fn lease_calls(broker: &Broker, group_id: &str, partitions: usize) -> Result<Lease, ErrorCode> {
     let calls = 1 + partitions.min(CONCURRENT_CALLS);
-    let bytes = (calls * broker.share_states.call_bytes(group_id) + partitions * PARTITION_BYTES) as u64;
-    let (budgets, holder) = (&broker.budgets, Holder::new("share state", 0));
+    let bytes =
+        (calls * broker.coordinators.share_states.call_bytes(group_id) + partitions * PARTITION_BYTES) as u64;
+    let (budgets, holder) = (&broker.memory.budgets, Holder::new("share state", 0));
     let lease = budgets.shares.try_lease(bytes, holder).or_else(|_| budgets.waiting.try_lease(bytes, holder));
     lease.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
 }
@@ -52,7 +53,8 @@ impl Initialization {
                 .create_topics_on_demand(BTreeSet::from([SHARE_STATE_TOPIC.to_owned()]), ())
                 .await;
         }
-        let (groups, states) = (Arc::clone(&broker.groups), Arc::clone(&broker.share_states));
+        let (groups, states) =
+            (Arc::clone(&broker.coordinators.groups), Arc::clone(&broker.coordinators.share_states));
         Ok(Initialization { groups, states, slot, group_id: group_id.into(), change, _lease })
     }
 
@@ -87,13 +89,16 @@ pub(crate) async fn delete(
     group_id: &str,
     is_selected: impl Fn(Uuid) -> bool,
 ) -> Result<BTreeMap<Uuid, ErrorCode>, Refusal> {
-    let groups = &broker.groups;
+    let groups = &broker.coordinators.groups;
     let change = groups
         .change(slot, |shard, now_ms, token| shard.delete_share_state(now_ms, token, group_id, is_selected))
         .await?;
     let _lease = lease_calls(broker, group_id, change.partitions.len())?;
-    let outcomes =
-        broker.share_states.call_all(&group_id.into(), &change.partitions, |_| StateCommand::Delete).await;
+    let outcomes = broker
+        .coordinators
+        .share_states
+        .call_all(&group_id.into(), &change.partitions, |_| StateCommand::Delete)
+        .await;
     let mut results = BTreeMap::new();
     for ((topic_id, _), outcome) in change.partitions.iter().zip(outcomes) {
         let result = results.entry(*topic_id).or_insert(ErrorCode::NONE);

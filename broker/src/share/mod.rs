@@ -23,7 +23,7 @@ use crate::runtime::delaying_interval;
 pub(crate) const SESSION_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) fn is_disconnected(broker: &Broker, session: &Session) -> bool {
-    broker.registry.peer(session.connection_id).is_none()
+    broker.network.registry.peer(session.connection_id).is_none()
 }
 
 /// The timers of share sessions and of the share coordinator.
@@ -32,27 +32,31 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let mut timer = delaying_interval(SESSION_CHECK_EVERY);
         loop {
             timer.tick().await;
-            for session in broker.share_sessions.select(|it| is_disconnected(&broker, it)) {
-                let settings = broker.groups.configs().delivery(session.group_id());
-                broker.share_sessions.close(&session, &broker.share_leaders, &settings);
+            for session in broker.replicas.share_sessions.select(|it| is_disconnected(&broker, it)) {
+                let settings = broker.coordinators.groups.configs().delivery(session.group_id());
+                broker.replicas.share_sessions.close(&session, &broker.replicas.share_leaders, &settings);
             }
-            if broker.share_leaders.evict_idle(broker.share_sessions.accounts.excess_bytes()) {
-                broker.share_sessions.drop_evicted();
+            if broker
+                .replicas
+                .share_leaders
+                .evict_idle(broker.replicas.share_sessions.accounts.excess_bytes())
+            {
+                broker.replicas.share_sessions.drop_evicted();
             }
         }
     };
     let age_accounts = async {
         loop {
             tokio::time::sleep(ACCOUNT_PERIOD).await;
-            broker.share_sessions.accounts.age();
+            broker.replicas.share_sessions.accounts.age();
         }
     };
     let prune = async {
-        let interval_ms = broker.static_config.get(keys::SHARE_STATE_PRUNE_INTERVAL_MS).unsigned_abs();
+        let interval_ms = broker.node.static_config.get(keys::SHARE_STATE_PRUNE_INTERVAL_MS).unsigned_abs();
         loop {
             tokio::time::sleep(Duration::from_millis(interval_ms.into())).await;
-            broker.share_states.prune().await;
+            broker.coordinators.share_states.prune().await;
         }
     };
-    tokio::join!(close_sessions, age_accounts, prune, broker.share_states.tick());
+    tokio::join!(close_sessions, age_accounts, prune, broker.coordinators.share_states.tick());
 }

@@ -168,7 +168,7 @@ impl DelayedProduce {
                 broker.telemetry.metrics.replication.expired_produces.inc_by(self.batches.len() as u64);
                 break;
             }
-            if self.occupies_replies && broker.budgets.replies.is_contended() {
+            if self.occupies_replies && broker.memory.budgets.replies.is_contended() {
                 let what = format_args!(
                     "a produce request on connection {} timed out early: there is no memory to wait for replicas",
                     self.header.connection

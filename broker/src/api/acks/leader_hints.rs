@@ -40,7 +40,7 @@ pub(super) fn add(
         for partition in &mut topic.partition_responses {
             let state = known.and_then(|known| known.partition(partition.index));
             let Some(state) = state.filter(|state| {
-                partition.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER && state.leader != broker.node_id
+                partition.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER && state.leader != broker.node.id
             }) else {
                 continue;
             };

@@ -65,7 +65,8 @@ impl Pipeline {
         receiver: &Receiver,
         delayed: Box<DelayedProduce>,
     ) {
-        let resume_at = if delayed.occupies_replies() { 0 } else { depth(&broker.budgets.streams) - 1 };
+        let resume_at =
+            if delayed.occupies_replies() { 0 } else { depth(&broker.memory.budgets.streams) - 1 };
         if let Some(shared) = &self.0 {
             let mut queue = shared.queue.lock();
             if queue.unsent > 0 {
@@ -173,7 +174,7 @@ impl Responder {
             apis.ended(ApiKey::Produce, sent.is_ok().then_some(current.took));
             if let Err(error) = sent {
                 tracing::debug!(connection = self.state.id, peer = %self.state.peer, "connection closed: {error}");
-                return self.broker.registry.close(self.state.id);
+                return self.broker.network.registry.close(self.state.id);
             }
             drop(current);
             next = self.shared.advance(next);

@@ -67,7 +67,7 @@ pub(in crate::api) async fn stream(
     }
 
     let mut responses =
-        Responses { replies: &broker.budgets.replies, version, bytes: None, first_error: None };
+        Responses { replies: &broker.memory.budgets.replies, version, bytes: None, first_error: None };
     let (mut owes_progress, mut turn_bytes) = (None, 0);
     let topic_count = frame.array_length("number of topics", flexible).await?;
     if acks != 0 {
@@ -79,7 +79,7 @@ pub(in crate::api) async fn stream(
             let id = Uuid(frame.uuid("topic id").await?);
             responses.write(|w| put_uuid(w, id)).await?;
             permitted
-                .and_then(|()| broker.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID))
+                .and_then(|()| broker.replicas.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID))
                 .and_then(|topic| may_write(broker, context, Resource::Topic(&topic.name)).map(|()| topic))
                 .inspect_err(|_| sizes.note_unresolved(""))
         } else {
@@ -87,7 +87,9 @@ pub(in crate::api) async fn stream(
             responses.put(|w| put_string(w, flexible, &name)).await?;
             permitted
                 .and_then(|()| may_write(broker, context, Resource::Topic(&name)))
-                .and_then(|()| broker.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+                .and_then(|()| {
+                    broker.replicas.topics.by_name(&name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                })
                 .inspect_err(|_| sizes.note_unresolved(&name))
         };
         let partition_count = frame.array_length("number of partitions", flexible).await?;
@@ -154,7 +156,7 @@ pub(in crate::api) async fn stream(
 
 /// Checks against the current ACLs, so that a slow sender does not keep an old metadata image in memory.
 fn may_write(broker: &Broker, context: &RequestContext, resource: Resource<'_>) -> Result<(), ErrorCode> {
-    broker.authorizer.access(&context.connection, context.api).check(Operation::Write, resource)
+    broker.security.authorizer.access(&context.connection, context.api).check(Operation::Write, resource)
 }
 
 /// Logs and counts that a limit refused a batch.
@@ -293,7 +295,7 @@ async fn admit<'a>(
             Err(response) => return Ok(Err(response)),
         }
     }
-    Ok(Ok(PendingBatch::new(&broker.appender, topic, partition, header, guard, awaits_replicas)))
+    Ok(Ok(PendingBatch::new(&broker.replicas.appender, topic, partition, header, guard, awaits_replicas)))
 }
 
 /// The partition responses of a request, in the request's order.

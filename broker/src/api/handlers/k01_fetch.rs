@@ -62,12 +62,13 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     {
         return Box::pin(follower::serve(&mut request, &member.leaders, fetch)).await.map(Some);
     }
-    let client = broker.quotas.client(&request.connection, &request.client_id);
-    let params = FetchParams::new(&request, &fetch, broker.quotas.max_fetch_bytes(client));
+    let client = broker.security.quotas.client(&request.connection, &request.client_id);
+    let params = FetchParams::new(&request, &fetch, broker.security.quotas.max_fetch_bytes(client));
     let neighbour = neighbour(&broker, &fetch.rack_id);
     request.lease_more(session_request_bytes(&fetch, size_of::<Cached>())).await?;
     let session = session_request(&request, fetch);
-    let context = match broker.fetch_sessions.begin(session, Instant::now(), || broker.random_i32()) {
+    let context = match broker.replicas.fetch_sessions.begin(session, Instant::now(), || broker.random_i32())
+    {
         Ok((context, limit)) => {
             note_limit(&request, limit);
             context
@@ -79,8 +80,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     };
     let needs = Needs::of(&context);
     let share = match needs.holding() {
-        Holding::LargeFetch => &broker.budgets.large_fetch,
-        _ => &broker.budgets.fetch,
+        Holding::LargeFetch => &broker.memory.budgets.large_fetch,
+        _ => &broker.memory.budgets.fetch,
     };
     let holder = Holder::new("fetch", request.connection.id);
     let mut waiting: Option<Lease> = None;
@@ -118,7 +119,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             waiting = may_wait(&request, needs);
         }
         if is_due || waiting.is_none() {
-            let delay_ms = match broker.quotas.fetch(client, plan.record_bytes) {
+            let delay_ms = match broker.security.quotas.fetch(client, plan.record_bytes) {
                 Ok(delay_ms) => delay_ms,
                 Err(delay_ms) => return Ok(Some(over_quota(&request, &context)?.throttled(delay_ms))),
             };
@@ -142,10 +143,18 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 /// A broker in a consumer's rack, if the consumer is to be sent there. The broker represents the rack while the fetch waits.
 fn neighbour(broker: &Broker, rack: &str) -> Option<Arc<RegisterBrokerRecord>> {
     let selects = broker.role.member().is_some_and(|member| member.leaders.selects_by_rack);
-    if !selects || rack.is_empty() || broker.rack.as_deref() == Some(rack) {
+    if !selects || rack.is_empty() || broker.node.rack.as_deref() == Some(rack) {
         return None;
     }
-    broker.image.load().cluster().brokers().values().find(|it| it.rack.as_deref() == Some(rack)).cloned()
+    broker
+        .metadata
+        .image
+        .load()
+        .cluster()
+        .brokers()
+        .values()
+        .find(|it| it.rack.as_deref() == Some(rack))
+        .cloned()
 }
 
 fn make_plan(
@@ -158,7 +167,8 @@ fn make_plan(
 ) -> (FetchPlan, Arc<Changes>) {
     let broker = &request.broker;
     let is_near = neighbour.map(|neighbour| {
-        let (image, listener) = (broker.image.load(), broker.listener_name(request.connection.listener));
+        let (image, listener) =
+            (broker.metadata.image.load(), broker.listener_name(request.connection.listener));
         move |id| {
             image.cluster().broker(id).is_some_and(|it| {
                 !it.fenced
@@ -168,7 +178,7 @@ fn make_plan(
         }
     });
     let is_near = is_near.as_ref().map(|it| it as &dyn Fn(i32) -> bool);
-    let offset = broker.image.load().last_offset();
+    let offset = broker.metadata.image.load().last_offset();
     FetchPlan::make(
         broker.sources(),
         is_near,
@@ -193,7 +203,7 @@ fn authorize(request: &Request, is_follower: bool) -> impl Fn(&TopicKey) -> Resu
                 .check(Operation::ClusterAction, Resource::Cluster)
                 .map_err(|_| ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             TopicKey::Name(name) => access.check(Operation::Read, Resource::Topic(name)),
-            TopicKey::Id(id) => match request.broker.topics.by_id(*id) {
+            TopicKey::Id(id) => match request.broker.replicas.topics.by_id(*id) {
                 Some(topic) => access.check(Operation::Read, Resource::Topic(&topic.name)),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
             },
@@ -205,7 +215,7 @@ impl FetchParams {
     /// `quota_bytes` is the largest response that the client's quota allows.
     fn new(request: &Request, fetch: &FetchRequest, quota_bytes: u64) -> Self {
         let max_bytes =
-            fetch.max_bytes.min(request.broker.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
+            fetch.max_bytes.min(request.broker.network.fetch_max_bytes).clamp(0, MOST_RECORD_BYTES) as u64;
         let max_bytes = max_bytes.min(quota_bytes);
         FetchParams {
             connection: request.connection.id,
@@ -259,7 +269,7 @@ impl Needs {
 
 /// Takes the lease that allows a fetch to wait. Returns `None` if the limit on waiting requests is reached.
 fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
-    let waiting = &request.broker.budgets.waiting;
+    let waiting = &request.broker.memory.budgets.waiting;
     let holder = Holder::new("waiting fetch", request.connection.id);
     // Large requests must leave a quarter of the budget to requests of the usual size.
     let is_large = needs.waiting_bytes > 2 * WAITING_BYTES;
@@ -279,7 +289,7 @@ fn may_wait(request: &Request, needs: Needs) -> Option<Lease> {
 fn note_limit(request: &Request, property: Option<&'static str>) {
     let Some(property) = property else { return };
     let (broker, peer) = (&request.broker, request.connection.peer);
-    let (slots, partitions) = broker.fetch_sessions.limits();
+    let (slots, partitions) = broker.replicas.fetch_sessions.limits();
     let limit = if property == keys::MAX_FETCH_SESSION_PARTITIONS.name { partitions } else { slots };
     broker.telemetry.limit_reached(
         property,
@@ -291,7 +301,7 @@ fn note_limit(request: &Request, property: Option<&'static str>) {
 fn over_quota(request: &Request, context: &Context) -> Result<Response, ConnectionError> {
     let mut session_id = context.session_id();
     if matches!(context, Context::Full(_)) {
-        request.broker.fetch_sessions.close(std::mem::take(&mut session_id));
+        request.broker.replicas.fetch_sessions.close(std::mem::take(&mut session_id));
     }
     let response = FetchResponse { session_id, ..FetchResponse::default() };
     Response::small(request.header(), |w| response.encode(w, request.version))
@@ -324,7 +334,7 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
     let (broker, version) = (&request.broker, request.version);
     let uses_topic_ids = version >= 13;
     let mut own_names = 0;
-    let mut key = |name: String, id| match (uses_topic_ids, broker.topics.by_name(&name)) {
+    let mut key = |name: String, id| match (uses_topic_ids, broker.replicas.topics.by_name(&name)) {
         (true, _) => TopicKey::Id(id),
         (false, Some(topic)) => TopicKey::Name(Arc::clone(&topic.name)),
         (false, None) => {
@@ -352,7 +362,7 @@ fn session_request(request: &Request, fetch: FetchRequest) -> SessionRequest {
         forgotten.extend(topic.partitions.iter().map(|partition| (key.clone(), *partition)));
     }
     let (session_id, epoch) = if version >= 7 { (fetch.session_id, fetch.session_epoch) } else { (0, -1) };
-    let owner = broker.authorizer.owner(&request.connection);
+    let owner = broker.security.authorizer.owner(&request.connection);
     SessionRequest { session_id, epoch, uses_topic_ids, wanted, forgotten, own_names, owner }
 }
 

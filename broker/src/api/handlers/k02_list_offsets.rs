@@ -126,7 +126,7 @@ fn segment_lists_bytes(request: &Request, asked: &ListOffsetsRequest) -> usize {
     for topic in &asked.topics {
         for wanted in &topic.partitions {
             let partition =
-                request.broker.topics.led_partition(&topic.name, wanted.partition_index, NO_EPOCH);
+                request.broker.replicas.topics.led_partition(&topic.name, wanted.partition_index, NO_EPOCH);
             let offsets = partition.map_or(0, |partition| partition.segment_count() + 1);
             returned += offsets.min(wanted.max_num_offsets.max(0) as usize).max(4);
             longest = longest.max(offsets);
@@ -151,10 +151,11 @@ async fn list_segments(
         old_style_offsets,
         ..ListOffsetsPartitionResponse::default()
     };
-    let partition = match request.broker.topics.led_partition(topic, wanted.partition_index, NO_EPOCH) {
-        Ok(partition) => partition,
-        Err(code) => return response(code, Vec::new()),
-    };
+    let partition =
+        match request.broker.replicas.topics.led_partition(topic, wanted.partition_index, NO_EPOCH) {
+            Ok(partition) => partition,
+            Err(code) => return response(code, Vec::new()),
+        };
     if wanted.timestamp == EARLIEST && !partition.is_remote_current() {
         return response(try_again(request.version), Vec::new());
     }
@@ -219,7 +220,7 @@ async fn find_offset(
     if first_version(wanted.timestamp).is_none_or(|first| request.version < first) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
-    let topic = request.broker.topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let topic = request.broker.replicas.topics.by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let partition = topic.served(wanted.partition_index)?;
     let role = partition.role(wanted.current_leader_epoch)?;
     if !(role.is_leader || (asked.replica_id == DEBUGGER && partition.is_replicated())) {
@@ -281,9 +282,9 @@ async fn look_up(
 ) -> Result<Option<(TimestampedOffset, i32)>, ErrorCode> {
     let broker = request.broker.clone();
     let timestamp = (timestamp != MAX_TIMESTAMP).then_some(timestamp);
-    let reads = broker.remote.as_ref().map(|it| &*it.reads);
+    let reads = broker.replicas.remote.as_ref().map(|it| &*it.reads);
     let mut lookup = pin!(find_timestamp(
-        &broker.lookups,
+        &broker.replicas.lookups,
         reads,
         partition,
         timestamp,

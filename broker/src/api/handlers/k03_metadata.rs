@@ -212,7 +212,7 @@ impl Body {
             .encode(w, version)?;
         }
         if version >= 2 {
-            put_nullable_string(w, flexible, Some(&self.broker.cluster_id))?;
+            put_nullable_string(w, flexible, Some(&self.broker.node.cluster_id))?;
         }
         if version >= 1 {
             put_i32(w, self.broker.controller_id(image, self.listener));

@@ -42,7 +42,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let Sorted { refused, mut accepted, command } =
         sort(&broker.image(), &request.access(), &asked.group_id, std::mem::take(&mut asked.topics), version);
     if !command.is_empty() {
-        let outcome = match broker.groups.home(&asked.group_id) {
+        let outcome = match broker.coordinators.groups.home(&asked.group_id) {
             Err(code) => Err(code),
             Ok(slot) => {
                 let retention_time_ms =
@@ -92,7 +92,11 @@ fn keep_connected_if_stalled(broker: &Broker, group_id: &str, topics: &mut [Offs
     let codes = topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(|it| &mut it.error_code);
     let mut codes = codes.filter(|code| **code == ErrorCode::COORDINATOR_NOT_AVAILABLE).peekable();
     if codes.peek().is_some()
-        && broker.groups.home(group_id).is_ok_and(|slot| broker.groups.is_stalled(&slot))
+        && broker
+            .coordinators
+            .groups
+            .home(group_id)
+            .is_ok_and(|slot| broker.coordinators.groups.is_stalled(&slot))
     {
         codes.for_each(|code| *code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     }
@@ -107,7 +111,11 @@ pub(super) fn stale_code(broker: &Broker, group_id: &str, member_id: &str, versi
             || shard.find_typed_group(group_id).is_some()
     };
     if version >= FIRST_WITH_MEMBER_EPOCH
-        && broker.groups.home(group_id).is_ok_and(|slot| broker.groups.look(&slot, has_epoch))
+        && broker
+            .coordinators
+            .groups
+            .home(group_id)
+            .is_ok_and(|slot| broker.coordinators.groups.look(&slot, has_epoch))
     {
         ErrorCode::STALE_MEMBER_EPOCH
     } else {
@@ -123,7 +131,7 @@ fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {
         let notes = topic.partitions.iter().filter_map(|it| it.committed_metadata.as_ref());
         names_bytes += notes.map(String::len).sum::<usize>();
     }
-    count * OFFSET_BYTES + request.broker.groups.records_bytes(names_bytes)
+    count * OFFSET_BYTES + request.broker.coordinators.groups.records_bytes(names_bytes)
 }
 
 /// A commit's topics, split into refused and accepted partitions.

@@ -166,11 +166,11 @@ impl Body<'_> {
         if !self.access.allows(Operation::Describe, Resource::Group(group_id)) {
             return failed(w, ErrorCode::GROUP_AUTHORIZATION_FAILED);
         }
-        let slot = match self.broker.groups.home(group_id) {
+        let slot = match self.broker.coordinators.groups.home(group_id) {
             Ok(slot) => slot,
             Err(code) => return failed(w, code),
         };
-        self.broker.groups.look(&slot, |shard| match shard.offsets(group_id) {
+        self.broker.coordinators.groups.look(&slot, |shard| match shard.offsets(group_id) {
             Err(error) => failed(w, group_code(&error)),
             Ok(offsets) => {
                 let is_unstable = |topic: &str, index| {

@@ -53,18 +53,18 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         tokio::task::coop::consume_budget().await;
     }
     if asked.key_type == GROUP && is_any_permitted {
-        make_ready(&mut request, &broker.groups, keys).await;
+        make_ready(&mut request, &broker.coordinators.groups, keys).await;
     } else if asked.key_type == TRANSACTION && is_any_permitted {
-        make_ready(&mut request, &broker.transactions, keys).await;
+        make_ready(&mut request, &broker.coordinators.transactions, keys).await;
     } else if asked.key_type == SHARE && is_any_permitted && keys.iter().any(|key| is_share_key(key, version))
     {
-        make_ready(&mut request, &broker.share_states, keys).await;
+        make_ready(&mut request, &broker.coordinators.share_states, keys).await;
     }
     let (image, listener) = (broker.image(), request.connection.listener);
     let locate = |topic: &str, key: &str, is_here: bool| {
         let node_id = match broker.role {
             Role::Member(_) => runtime::coordinator_of(&image, topic, key),
-            Role::Standalone(_) => is_here.then_some(broker.node_id),
+            Role::Standalone(_) => is_here.then_some(broker.node.id),
         };
         let node = node_id
             .and_then(|id| broker.address_of(&image, id, listener).map(|(host, port)| (id, host, port)));
@@ -77,10 +77,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             return Found { code: denial_code(resource), message: None, node: None };
         }
         match asked.key_type {
-            GROUP => locate(OFFSETS_TOPIC, key, broker.groups.home(key).is_ok()),
-            TRANSACTION => locate(TRANSACTION_STATE_TOPIC, key, broker.transactions.home(key).is_ok()),
+            GROUP => locate(OFFSETS_TOPIC, key, broker.coordinators.groups.home(key).is_ok()),
+            TRANSACTION => {
+                locate(TRANSACTION_STATE_TOPIC, key, broker.coordinators.transactions.home(key).is_ok())
+            }
             SHARE if is_share_key(key, version) => {
-                locate(SHARE_STATE_TOPIC, key, broker.share_states.home(key).is_ok())
+                locate(SHARE_STATE_TOPIC, key, broker.coordinators.share_states.home(key).is_ok())
             }
             // An invalid key gets no error message, unlike an unknown key type.
             SHARE => Found { code: ErrorCode::INVALID_REQUEST, message: None, node: None },

@@ -35,7 +35,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     request.lease_more(work_bytes(&asked)).await?;
     let broker = Arc::clone(&request.broker);
     let version = request.version;
-    let slot = match broker.groups.home_of_named(&asked.group_id) {
+    let slot = match broker.coordinators.groups.home_of_named(&asked.group_id) {
         Ok(slot) => slot,
         Err(code) => return refuse(&request, asked.member_id, code).await,
     };
@@ -54,8 +54,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let generation = response.generation_id;
     response.members = Vec::new();
     let lease = request.lease_response(needed + needed / 8).await?;
-    let members = group_id
-        .and_then(|id| broker.groups.look(&slot, |shard| shard.members_of_generation(&id, generation)));
+    let members = group_id.and_then(|id| {
+        broker.coordinators.groups.look(&slot, |shard| shard.members_of_generation(&id, generation))
+    });
     if let Some(members) = members {
         response.members = members;
         if let Some(response) = request.respond_under(lease, |w| encode(w, version, &response))? {

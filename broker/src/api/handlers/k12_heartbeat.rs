@@ -16,7 +16,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let asked = request.decode(HeartbeatRequest::decode)?;
     let broker = Arc::clone(&request.broker);
     let permitted = request.access().check(Operation::Read, Resource::Group(&asked.group_id));
-    let error_code = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
+    let error_code = match permitted.and_then(|()| broker.coordinators.groups.home_of_named(&asked.group_id))
+    {
         Err(code) => code,
         Ok(slot) => {
             let command = Command::Heartbeat(Heartbeat {

@@ -33,7 +33,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         each.collect()
     };
     let permitted = request.access().check(Operation::Read, Resource::Group(&asked.group_id));
-    let outcome = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
+    let outcome = match permitted.and_then(|()| broker.coordinators.groups.home_of_named(&asked.group_id)) {
         Err(code) => Err(code),
         Ok(slot) => {
             let command = Command::LeaveGroup(LeaveGroup { group_id: asked.group_id, members });

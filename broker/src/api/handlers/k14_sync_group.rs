@@ -33,7 +33,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     if version >= FIRST_WITH_PROTOCOL && (asked.protocol_type.is_none() || asked.protocol_name.is_none()) {
         return refuse(&request, ErrorCode::INCONSISTENT_GROUP_PROTOCOL).await;
     }
-    let slot = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
+    let slot = match permitted.and_then(|()| broker.coordinators.groups.home_of_named(&asked.group_id)) {
         Ok(slot) => slot,
         Err(code) => return refuse(&request, code).await,
     };
@@ -60,7 +60,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     response.assignment = Arc::from([]);
     let lease = request.lease_response(needed).await?;
     let assignment = names.and_then(|(group_id, member_id)| {
-        broker.groups.look(&slot, |shard| shard.assignment_of(&group_id, generation, &member_id))
+        broker.coordinators.groups.look(&slot, |shard| shard.assignment_of(&group_id, generation, &member_id))
     });
     if let Some(assignment) = assignment {
         response.assignment = assignment;

@@ -33,11 +33,11 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         if !access.allows(Operation::Describe, Resource::Group(group_id)) {
             return refused(group_id, ErrorCode::GROUP_AUTHORIZATION_FAILED).encode(w, version);
         }
-        let slot = match broker.groups.home(group_id) {
+        let slot = match broker.coordinators.groups.home(group_id) {
             Ok(slot) => slot,
             Err(code) => return refused(group_id, code).encode(w, version),
         };
-        broker.groups.look(&slot, |shard| match shard.view_group(group_id, version) {
+        broker.coordinators.groups.look(&slot, |shard| match shard.view_group(group_id, version) {
             Ok(group) => encode_group(w, version, &group, &access, asked.include_authorized_operations),
             Err(error) => refused(group_id, group_code(&error)).encode(w, version),
         })

@@ -26,7 +26,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let sees_all = access.allows(Operation::Describe, Resource::Cluster);
     let body = |w: &mut dyn Sink| -> Result<(usize, ErrorCode), EncodeError> {
         let (mut count, mut code, mut written) = (0, ErrorCode::NONE, Ok(()));
-        broker.groups.for_each_shard(|shard| {
+        broker.coordinators.groups.for_each_shard(|shard| {
             let mut list = |fields: [&str; 4]| {
                 if !sees_all && !access.allows(Operation::Describe, Resource::Group(fields[0])) {
                     return;

@@ -33,7 +33,7 @@ pub(crate) fn response(
         Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
         None => {
             if version >= 3 {
-                broker.registry.identify(
+                broker.network.registry.identify(
                     connection,
                     &asked.client_software_name,
                     &asked.client_software_version,
@@ -59,7 +59,7 @@ fn refusal(asked: &ApiVersionsRequest, version: i16, broker: &Broker) -> Option<
     match (asked.cluster_id.as_deref(), asked.node_id) {
         (None, -1) => None,
         (None, _) | (Some(_), -1) => Some(ErrorCode::INVALID_REQUEST),
-        (Some(cluster_id), node_id) => (cluster_id != broker.cluster_id || node_id != broker.node_id)
+        (Some(cluster_id), node_id) => (cluster_id != broker.node.cluster_id || node_id != broker.node.id)
             .then_some(ErrorCode::REBOOTSTRAP_REQUIRED),
     }
 }
@@ -73,7 +73,7 @@ pub(crate) fn unsupported_version(broker: &Broker, correlation_id: i32) -> Resul
 
 /// The response to a request of an unsupported version.
 pub(crate) fn unsupported(broker: &Broker) -> ApiVersionsResponse {
-    let range = broker.apis.iter().find(|(api, _)| *api == ApiKey::ApiVersions);
+    let range = broker.network.apis.iter().find(|(api, _)| *api == ApiKey::ApiVersions);
     ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         api_keys: range.map(|(api, range)| api_version(*api, range.min, range.max)).into_iter().collect(),
@@ -87,7 +87,12 @@ fn served(broker: &Broker, version: i16) -> ApiVersionsResponse {
     let finalized =
         std::iter::once((metadata_version::FEATURE_NAME, image.features().metadata_version())).chain(levels);
     ApiVersionsResponse {
-        api_keys: broker.apis.iter().filter_map(|(api, range)| offered(broker, *api, *range)).collect(),
+        api_keys: broker
+            .network
+            .apis
+            .iter()
+            .filter_map(|(api, range)| offered(broker, *api, *range))
+            .collect(),
         supported_features: SUPPORTED_FEATURES
             .iter()
             // Older clients fail on a lowest level of 0 (KAFKA-17492).

@@ -56,7 +56,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
         // Without memory to wait, the request times out at once.
         let holder = Holder::new(request.api.name(), request.connection.id);
-        waiting_lease = request.broker.budgets.waiting.try_lease(bytes as u64 + WAITING_BYTES, holder).ok();
+        waiting_lease =
+            request.broker.memory.budgets.waiting.try_lease(bytes as u64 + WAITING_BYTES, holder).ok();
         if waiting_lease.is_some() {
             request.park();
             let began = Instant::now();
@@ -86,7 +87,7 @@ fn is_replicated(broker: &Broker, response: &mut DeleteRecordsResponse, is_timed
     let (image, mut all) = (broker.image(), true);
     for topic in &mut response.topics {
         for result in topic.partitions.iter_mut().filter(|result| result.error_code == ErrorCode::NONE) {
-            let partition = broker.topics.led_partition(&topic.name, result.partition_index, -1);
+            let partition = broker.replicas.topics.led_partition(&topic.name, result.partition_index, -1);
             result.error_code = match partition.map(|partition| partition.low_watermark(&image)) {
                 Ok(low_watermark) if low_watermark >= result.low_watermark => continue,
                 Ok(_) if !is_timed_out => {
@@ -109,7 +110,7 @@ fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQ
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index)));
     named
-        .find_map(|(name, index)| broker.topics.led_partition(name, index, -1).ok())
+        .find_map(|(name, index)| broker.replicas.topics.led_partition(name, index, -1).ok())
         .map(|it| Arc::clone(&it.disk))
 }
 
@@ -147,8 +148,8 @@ fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> Del
 }
 
 fn move_one(broker: &Broker, name: &str, index: i32, offset: i64) -> Moved {
-    let topic = broker.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let partition = broker.topics.led_partition(name, index, -1)?;
+    let topic = broker.replicas.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let partition = broker.replicas.topics.led_partition(name, index, -1)?;
     if topic.internal || tiering::is_protected(&broker.config.load(), name) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }

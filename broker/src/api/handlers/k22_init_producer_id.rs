@@ -22,7 +22,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         (_, None) => request
             .broker
             .role
-            .new_producer_id(request.broker.node_id)
+            .new_producer_id(request.broker.node.id)
             .await
             .map(|id| Producer { id, epoch: 0 }),
         (_, Some(id)) => {

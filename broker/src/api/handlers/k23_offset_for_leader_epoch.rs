@@ -52,7 +52,9 @@ fn end_offset(
 ) -> OffsetForLeaderEpochResponseEpochEndOffset {
     const UNDEFINED: (i32, i64) = (-1, -1);
     let found = topic
-        .and_then(|topic| broker.topics.led_partition(topic, asked.partition, asked.current_leader_epoch))
+        .and_then(|topic| {
+            broker.replicas.topics.led_partition(topic, asked.partition, asked.current_leader_epoch)
+        })
         .map(|partition| partition.end_offset_for_epoch(asked.leader_epoch).unwrap_or(UNDEFINED));
     let (error_code, (leader_epoch, end_offset)) = match found {
         Ok(found) => (ErrorCode::NONE, found),

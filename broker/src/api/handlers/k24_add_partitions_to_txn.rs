@@ -102,10 +102,10 @@ async fn add(
     } else {
         let partitions =
             Partitions::of(asked.topics.iter().map(|it| (it.name.as_str().into(), it.partitions.clone())));
-        Some(broker.transactions.add(id, producer, partitions, !is_from_client).await)
+        Some(broker.coordinators.transactions.add(id, producer, partitions, !is_from_client).await)
     };
     let result = |topic: &str, partition_index: i32| {
-        let verify = || broker.transactions.verify(id, producer, topic, partition_index);
+        let verify = || broker.coordinators.transactions.verify(id, producer, topic, partition_index);
         let result = check(topic, partition_index).and_then(|()| outcome.unwrap_or_else(verify));
         let partition_error_code = fenced_since(2, request.version, result);
         AddPartitionsToTxnPartitionResult { partition_index, partition_error_code, ..Default::default() }

@@ -25,7 +25,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         request.access().check(Operation::Write, Resource::TransactionalId(&asked.transactional_id))?;
         request.access().check(Operation::Read, Resource::Group(&asked.group_id))?;
         prepared?;
-        broker.transactions.add(&asked.transactional_id, producer, partitions, false).await
+        broker.coordinators.transactions.add(&asked.transactional_id, producer, partitions, false).await
     }
     .await;
     let response =

@@ -39,7 +39,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                 writes.extend(topic.partition_indexes.iter().map(write));
             }
         }
-        request.broker.markers.write_all(&mut writes).await;
+        request.broker.coordinators.markers.write_all(&mut writes).await;
     }
     let mut codes = writes.iter().map(|write| write.code).collect::<Vec<_>>().into_iter();
     // Kafka's coordinators retry only a few codes, this one among them.

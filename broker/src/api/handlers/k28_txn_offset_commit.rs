@@ -69,7 +69,7 @@ fn work_bytes(request: &Request, asked: &TxnOffsetCommitRequest) -> usize {
     let ids_bytes = asked.group_id.len()
         + asked.member_id.len()
         + asked.group_instance_id.as_ref().map_or(0, String::len);
-    count * OFFSET_BYTES + ids_bytes + request.broker.groups.records_bytes(names_bytes)
+    count * OFFSET_BYTES + ids_bytes + request.broker.coordinators.groups.records_bytes(names_bytes)
 }
 
 /// The response with the errors of denied and unknown partitions, and the other offsets in the same order.
@@ -132,11 +132,14 @@ async fn commit(
     topics: Vec<OffsetCommitTopic>,
 ) -> Result<GroupReply, ErrorCode> {
     let broker = &request.broker;
-    let slot = broker.groups.home(&asked.group_id)?;
+    let slot = broker.coordinators.groups.home(&asked.group_id)?;
     let producer = Producer { id: asked.producer_id, epoch: asked.producer_epoch };
     let bumps_epoch = request.version >= FIRST_WITH_EPOCH_BUMP;
-    let admitted =
-        broker.transactions.admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch).await;
+    let admitted = broker
+        .coordinators
+        .transactions
+        .admit(&asked.transactional_id, producer, slot.partition(), bumps_epoch)
+        .await;
     let guard = admitted.map_err(|code| match code {
         // The client would take NOT_COORDINATOR to refer to the group coordinator.
         ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -152,7 +155,7 @@ async fn commit(
         retention_time_ms: -1,
         topics,
     };
-    broker.groups.commit_in_transaction(&slot, producer, guard, commit).await
+    broker.coordinators.groups.commit_in_transaction(&slot, producer, guard, commit).await
 }
 
 fn for_version(code: ErrorCode, version: i16) -> ErrorCode {

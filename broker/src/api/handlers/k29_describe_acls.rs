@@ -21,7 +21,7 @@ const LITERAL: i8 = 3;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DescribeAclsRequest::decode)?;
     let (version, filter) = (request.version, AclFilter::from(&asked));
-    let validated = match request.broker.authorizer.is_enabled() {
+    let validated = match request.broker.security.authorizer.is_enabled() {
         true => filter.validate(),
         false => {
             Err(ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured on the broker"))

@@ -34,7 +34,7 @@ pub(crate) async fn handle(
     let bytes =
         |acl: &AclCreation| ACL_BYTES + 4 * (acl.resource_name.len() + acl.principal.len() + acl.host.len());
     request.lease_more(asked.creations.iter().map(bytes).sum()).await?;
-    let created = if request.broker.authorizer.is_enabled() {
+    let created = if request.broker.security.authorizer.is_enabled() {
         let asked = request.share(asked);
         let created = request
             .command(&role.controller, move |controller| controller.create_acls(&asked, &mut random_uuid))

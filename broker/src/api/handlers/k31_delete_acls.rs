@@ -32,7 +32,7 @@ pub(crate) async fn handle(
 ) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(DeleteAclsRequest::decode)?;
     let count = asked.filters.len();
-    let deleted = if request.broker.authorizer.is_enabled() {
+    let deleted = if request.broker.security.authorizer.is_enabled() {
         let matches = count_matches(&request, &asked).await + SPARE_MATCHES;
         let records = matches.min(MAX_RECORDS_PER_USER_OP);
         request.lease_more(count * FILTER_BYTES + matches * MATCH_BYTES + records * RECORD_BYTES).await?;

@@ -65,14 +65,14 @@ pub(in crate::api) async fn respond(
 
 async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Instant) -> ErrorCode {
     let is_named = |dir: &LogDir| std::path::absolute(dir.path()).is_ok_and(|it| it == Path::new(path));
-    let Some(target) = broker.logs.partition_dirs().find(|dir| is_named(dir)) else {
+    let Some(target) = broker.replicas.logs.partition_dirs().find(|dir| is_named(dir)) else {
         return ErrorCode::LOG_DIR_NOT_FOUND;
     };
     if target.is_online() && target.is_cordoned() {
         return ErrorCode::INVALID_REPLICA_ASSIGNMENT;
     }
     // The tool retries this code until a reassignment has created the replica.
-    let Some(log) = broker.logs.get(name) else {
+    let Some(log) = broker.replicas.logs.get(name) else {
         return ErrorCode::REPLICA_NOT_AVAILABLE;
     };
     if !target.is_online() || !log.log_dir().is_online() {
@@ -84,9 +84,11 @@ async fn alter(broker: &Broker, path: &str, name: &TopicPartition, deadline: Ins
         }
         tokio::time::sleep(ASSIGNMENT_WAIT / 100).await;
     }
-    let (disk, lease) =
-        (broker.disks.of(target), broker.budgets.partitions.empty_lease(Holder::new("move", 0)));
-    let Err(error) = disk.syncs.run(|| broker.logs.plan_move(&log, target, lease)).await else {
+    let (disk, lease) = (
+        broker.replicas.disks.of(target),
+        broker.memory.budgets.partitions.empty_lease(Holder::new("move", 0)),
+    );
+    let Err(error) = disk.syncs.run(|| broker.replicas.logs.plan_move(&log, target, lease)).await else {
         return ErrorCode::NONE;
     };
     // The response has no field for a message.

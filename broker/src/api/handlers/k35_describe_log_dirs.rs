@@ -40,7 +40,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let mut leases = Vec::new();
     let logs = loop {
         let count = match &asked.topics {
-            None => request.broker.logs.log_count(),
+            None => request.broker.replicas.logs.log_count(),
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
         leases.push(request.lease_some(count.saturating_mul(LOG_BYTES)).await?);
@@ -61,13 +61,14 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 
 /// The requested logs, or `None` if there are more than `most`.
 fn list(broker: &Broker, asked: Option<&[DescribableLogDirTopic]>, most: usize) -> Option<Vec<Arc<Log>>> {
-    let Some(topics) = asked else { return broker.logs.logs_at_most(most) };
+    let Some(topics) = asked else { return broker.replicas.logs.logs_at_most(most) };
     let names: BTreeSet<(&str, i32)> = topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)))
         .collect();
-    let logs =
-        names.into_iter().filter_map(|(topic, index)| broker.logs.get(&TopicPartition::new(topic, index)));
+    let logs = names
+        .into_iter()
+        .filter_map(|(topic, index)| broker.replicas.logs.get(&TopicPartition::new(topic, index)));
     Some(logs.collect())
 }
 
@@ -129,10 +130,10 @@ struct Described {
 
 impl Described {
     fn of(broker: &Broker, current: Vec<Arc<Log>>, version: i16) -> Self {
-        let places: Vec<&Arc<LogDir>> = broker.logs.partition_dirs().collect();
+        let places: Vec<&Arc<LogDir>> = broker.replicas.logs.partition_dirs().collect();
         let mut logs = Vec::with_capacity(current.len());
         for log in current {
-            if let future @ Some(_) = broker.logs.planned_move(log.topic_partition()) {
+            if let future @ Some(_) = broker.replicas.logs.planned_move(log.topic_partition()) {
                 logs.push(Replica { log: Arc::clone(&log), future });
             }
             logs.push(Replica { log, future: None });

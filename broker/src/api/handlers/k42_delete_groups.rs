@@ -39,9 +39,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         let at = results.len();
         let mut result = DeletableGroupResult { group_id, ..DeletableGroupResult::default() };
         let permitted = access.check(Operation::Delete, Resource::Group(&result.group_id));
-        let mut home = permitted.and_then(|()| broker.groups.home(&result.group_id));
+        let mut home = permitted.and_then(|()| broker.coordinators.groups.home(&result.group_id));
         if let Ok(slot) = &home
-            && broker.groups.look(slot, |shard| shard.share_group(&result.group_id).is_ok())
+            && broker.coordinators.groups.look(slot, |shard| shard.share_group(&result.group_id).is_ok())
         {
             home = Box::pin(delete_share_state(&mut request, slot, &result.group_id)).await.and(home);
         }

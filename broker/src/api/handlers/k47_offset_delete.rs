@@ -51,7 +51,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     }
     drop((image, access));
     // Ask the coordinator even if no partition is left, because an unknown group is still an error.
-    let outcome = match permitted.and_then(|()| broker.groups.home_of_named(&asked.group_id)) {
+    let outcome = match permitted.and_then(|()| broker.coordinators.groups.home_of_named(&asked.group_id)) {
         Err(code) => Err(code),
         Ok(slot) => {
             let command = Command::OffsetDelete(OffsetDelete { group_id: asked.group_id, topics: command });
@@ -93,5 +93,5 @@ fn work_bytes(request: &Request, asked: &OffsetDeleteRequest) -> usize {
         count += topic.partitions.len();
         names_bytes += topic.partitions.len() * (asked.group_id.len() + topic.name.len());
     }
-    count * PARTITION_BYTES + request.broker.groups.records_bytes(names_bytes)
+    count * PARTITION_BYTES + request.broker.coordinators.groups.records_bytes(names_bytes)
 }

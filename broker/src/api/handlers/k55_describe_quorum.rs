@@ -54,10 +54,10 @@ pub(crate) async fn handle(
 }
 
 fn quorum(broker: &Broker, role: &StandaloneRole, version: i16) -> DescribeQuorumResponse {
-    let log = &broker.metadata_log;
+    let log = &broker.metadata.log;
     let now_ms = if version >= 1 { now_ms() } else { -1 };
     let voter = DescribeQuorumResponseReplicaState {
-        replica_id: broker.node_id,
+        replica_id: broker.node.id,
         replica_directory_id: role.voter_directory_id,
         log_end_offset: log.log_end_offset().get(),
         last_fetch_timestamp: now_ms,
@@ -66,19 +66,19 @@ fn quorum(broker: &Broker, role: &StandaloneRole, version: i16) -> DescribeQuoru
     };
     let partition = DescribeQuorumResponsePartitionData {
         partition_index: 0,
-        leader_id: broker.node_id,
+        leader_id: broker.node.id,
         leader_epoch: role.metadata_epoch,
         high_watermark: log.high_watermark().get(),
         current_voters: vec![voter],
         ..DescribeQuorumResponsePartitionData::default()
     };
-    let listeners = broker.listeners.iter().map(|listener| DescribeQuorumResponseListener {
+    let listeners = broker.network.listeners.iter().map(|listener| DescribeQuorumResponseListener {
         name: listener.name.clone(),
         host: listener.host.clone(),
         port: listener.port,
         ..DescribeQuorumResponseListener::default()
     });
-    let node = Node { node_id: broker.node_id, listeners: listeners.collect(), ..Node::default() };
+    let node = Node { node_id: broker.node.id, listeners: listeners.collect(), ..Node::default() };
     DescribeQuorumResponse {
         topics: vec![DescribeQuorumResponseTopicData {
             topic_name: TOPIC.to_string(),

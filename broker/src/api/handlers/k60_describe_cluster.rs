@@ -47,7 +47,7 @@ fn describe(request: &Request, asked: &DescribeClusterRequest) -> DescribeCluste
     let brokers = ids.filter_map(|id| describe_broker(request, &image, id, asked.include_fenced_brokers));
     DescribeClusterResponse {
         error_message: None,
-        cluster_id: broker.cluster_id.clone(),
+        cluster_id: broker.node.cluster_id.clone(),
         controller_id: broker.controller_id(&image, request.connection.listener),
         brokers: brokers.collect(),
         cluster_authorized_operations: request
@@ -71,7 +71,7 @@ fn describe_broker(
         return None;
     }
     let listener = request.connection.listener;
-    let (host, port) = if id == broker.node_id {
+    let (host, port) = if id == broker.node.id {
         broker.advertised(listener)
     } else {
         let name = broker.listener_name(listener);

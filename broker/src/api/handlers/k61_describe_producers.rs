@@ -86,7 +86,7 @@ async fn look<R>(
     index: i32,
     look: impl FnOnce(&Partition) -> R,
 ) -> Result<R, ErrorCode> {
-    let partition = broker.topics.led_partition(topic, index, -1)?;
+    let partition = broker.replicas.topics.led_partition(topic, index, -1)?;
     partition.disk.write(|| Ok(look(&partition))).await.map_err(|error| storage_code(&error))
 }
 
@@ -94,7 +94,7 @@ async fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usiz
     let producers = match look(broker, topic, partition_index, |it| it.active_producers_at_most(most)).await {
         Ok(producers) => producers,
         Err(code) => {
-            let unknown = broker.topics.by_name(topic).is_none();
+            let unknown = broker.replicas.topics.by_name(topic).is_none();
             let message = unknown.then(|| NOT_HOSTED.to_string());
             return refused(partition_index, code, message);
         }

@@ -34,7 +34,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
 }
 
 fn describe(request: &Request, access: &Access, w: &mut dyn Sink, id: &str) -> Result<(), EncodeError> {
-    let transactions = &request.broker.transactions;
+    let transactions = &request.broker.coordinators.transactions;
     let slot = if !access.allows(Operation::Describe, Resource::TransactionalId(id)) {
         Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     } else if id.is_empty() {

@@ -60,7 +60,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     };
     let body = |w: &mut dyn Sink| {
         let (mut count, mut code, mut written) = (0, ErrorCode::NONE, Ok(()));
-        request.broker.transactions.for_each_shard(|shard| match shard.list() {
+        request.broker.coordinators.transactions.for_each_shard(|shard| match shard.list() {
             Ok(all) => all.filter(|(id, it)| is_listed(id, it)).for_each(|(id, it)| {
                 count += 1;
                 if written.is_ok() {

@@ -56,7 +56,7 @@ async fn respond(
     asked: ConsumerGroupHeartbeatRequest,
 ) -> Result<Result<Response, Refusal>, ConnectionError> {
     let broker = Arc::clone(&request.broker);
-    let groups = &broker.groups;
+    let groups = &broker.coordinators.groups;
     let access = request.access();
     if let Some(reason) = groups.consumers().disabled() {
         return Ok(Err((ErrorCode::UNSUPPORTED_VERSION, Some(reason.to_owned()))));

@@ -28,7 +28,7 @@ const FIRST_WITH_MEMBER_TYPE: i16 = 1;
 pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, ConnectionError> {
     let asked = request.decode(ConsumerGroupDescribeRequest::decode)?;
     let broker = Arc::clone(&request.broker);
-    let groups = &broker.groups;
+    let groups = &broker.coordinators.groups;
     let version = request.version;
     let access = request.access();
     access.audit(Operation::Describe, asked.group_ids.iter().map(|group_id| Resource::Group(group_id))).await;

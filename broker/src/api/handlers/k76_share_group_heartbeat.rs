@@ -36,10 +36,12 @@ async fn beat(
     for name in asked.subscribed_topic_names.iter().flatten() {
         access.check(Operation::Describe, Resource::Topic(name))?;
     }
-    let (slot, host) = (broker.groups.home(&asked.group_id)?, client_host(request.connection.peer.ip()));
+    let (slot, host) =
+        (broker.coordinators.groups.home(&asked.group_id)?, client_host(request.connection.peer.ip()));
     request.prepare_to_replicate()?;
     let client = (request.client_id.as_str(), host.as_str());
     let (reply, change) = broker
+        .coordinators
         .groups
         .change(&slot, |shard, now_ms, token| shard.share_heartbeat(now_ms, token, asked, client))
         .await?;

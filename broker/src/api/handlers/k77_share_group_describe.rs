@@ -11,7 +11,7 @@ use crate::coordinators::errors::Refusal;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
     let asked = request.decode(ShareGroupDescribeRequest::decode)?;
-    let (groups, access) = (&request.broker.groups, request.access());
+    let (groups, access) = (&request.broker.coordinators.groups, request.access());
     describe(
         &request,
         (&asked.group_ids, groups.configs().share_disabled()),

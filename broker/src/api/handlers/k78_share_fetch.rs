@@ -63,9 +63,9 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         .chain(asked.forgotten_topics_data.iter().map(|it| it.partitions.len()));
     let result_bytes = named.sum::<usize>() * 2 * size_of::<PartitionResult>();
     request.lease_more(result_bytes).await?;
-    let client = broker.quotas.client(&request.connection, &request.client_id);
+    let client = broker.security.quotas.client(&request.connection, &request.client_id);
     let pause_ms = asked.max_wait_ms.clamp(0, THROTTLE_MS) as u32;
-    let mut fetch = match Fetch::begin(&request, asked, broker.quotas.max_fetch_bytes(client)) {
+    let mut fetch = match Fetch::begin(&request, asked, broker.security.quotas.max_fetch_bytes(client)) {
         Ok(fetch) => fetch,
         Err(Refusal(error_code, error_message)) => {
             let response = ShareFetchResponse { error_code, error_message, ..Default::default() };
@@ -78,7 +78,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let count = fetch.share.session.partition_count();
     if fetch.has_grown
         && result_bytes > WAITING_BYTES
-        && broker.budgets.waiting.used() > broker.budgets.waiting.limit() / 4
+        && broker.memory.budgets.waiting.used() > broker.memory.budgets.waiting.limit() / 4
     {
         // The member's next request need not name these partitions, and waits with less memory.
         fetch.deadline = Instant::now();
@@ -94,14 +94,14 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
         + 2 * result_bytes;
     let (holder, mut watch) = (Holder::new("share fetch", request.connection.id), None);
     loop {
-        let lease = lease_or_retry(&broker.budgets.large_fetch, plan_bytes as u64, holder).await?;
+        let lease = lease_or_retry(&broker.memory.budgets.large_fetch, plan_bytes as u64, holder).await?;
         let is_last = waiting.is_none() || Instant::now() >= fetch.deadline;
         let is_due = Box::pin(fetch.attempt(&request, is_last)).await;
         if is_due || is_last {
             let (response, record_bytes) = response::encode(&request, fetch.share, lease)?;
             let pause_ms = if is_due || waiting.is_some() { 0 } else { pause_ms };
             return Ok(Some(
-                response.throttled(broker.quotas.share_fetch(client, record_bytes).max(pause_ms)),
+                response.throttled(broker.security.quotas.share_fetch(client, record_bytes).max(pause_ms)),
             ));
         }
         drop(lease);
@@ -119,7 +119,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
 
 /// Share fetches leave a quarter of the budget to other requests.
 fn lease_to_wait(request: &mut Request, bytes: usize) -> Option<Lease> {
-    let waiting = &request.broker.budgets.waiting;
+    let waiting = &request.broker.memory.budgets.waiting;
     let lease = waiting.try_lease(bytes as u64, Holder::new("waiting share fetch", request.connection.id));
     let lease = lease.ok().filter(|_| waiting.used() <= waiting.limit() / 4 * 3);
     match lease {
@@ -169,10 +169,17 @@ impl Fetch {
             .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
         let count = share.session.partition_count();
         if share.epoch != FINAL_EPOCH {
-            let updated =
-                broker.share_sessions.update(&share.session, named().map(|(id, _)| id), forgotten.collect());
+            let updated = broker.replicas.share_sessions.update(
+                &share.session,
+                named().map(|(id, _)| id),
+                forgotten.collect(),
+            );
             updated.inspect_err(|_| {
-                broker.share_sessions.close(&share.session, &broker.share_leaders, &share.settings)
+                broker.replicas.share_sessions.close(
+                    &share.session,
+                    &broker.replicas.share_leaders,
+                    &share.settings,
+                )
             })?;
         }
         for (id, batches) in named() {
@@ -188,7 +195,7 @@ impl Fetch {
         acquisition.is_strict = asked.share_acquire_mode == RECORD_LIMIT_MODE;
         let max_bytes = quota_bytes
             .max(1)
-            .min(asked.max_bytes.min(broker.fetch_max_bytes).clamp(0, MAX_RECORD_BYTES) as u64)
+            .min(asked.max_bytes.min(broker.network.fetch_max_bytes).clamp(0, MAX_RECORD_BYTES) as u64)
             as u32;
         let deadline = Instant::now() + Duration::from_millis(asked.max_wait_ms.max(0) as u64);
         Ok(Fetch {
@@ -217,7 +224,8 @@ impl Fetch {
         for ((topic_id, index), _) in
             (0..session.partition_count()).filter_map(|index| session.partition(index))
         {
-            if let Some(partition) = request.broker.topics.by_id(topic_id).and_then(|it| it.partition(index))
+            if let Some(partition) =
+                request.broker.replicas.topics.by_id(topic_id).and_then(|it| it.partition(index))
             {
                 watch.add(partition);
             }

@@ -31,7 +31,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
 
 fn check(request: &Request, asked: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     let access = request.access();
-    Refusal::if_disabled(request.broker.groups.configs().streams_disabled())?;
+    Refusal::if_disabled(request.broker.coordinators.groups.configs().streams_disabled())?;
     access.check(Operation::Read, Resource::Group(&asked.group_id))?;
     let topics = || asked.topology.iter().flat_map(topology_topics);
     if let Some(name) = topics().find(|name| is_internal_topic(name) || validate_topic_name(name).is_err()) {
@@ -49,7 +49,7 @@ async fn beat(
 ) -> Result<(StreamsGroupHeartbeatResponse, Option<Arc<Lease>>), Refusal> {
     check(request, asked)?;
     request.prepare_to_replicate()?;
-    let (groups, id) = (&request.broker.groups, asked.group_id.as_str());
+    let (groups, id) = (&request.broker.coordinators.groups, asked.group_id.as_str());
     let (slot, host) = (groups.home(id)?, client_host(request.connection.peer.ip()));
     let (sent, client) = ((asked, request.version), (request.client_id.as_str(), host.as_str()));
     let mut reply = groups
@@ -63,6 +63,7 @@ async fn beat(
     let bytes = groups.look(&slot, |shard| shard.streams_group(id).map(|it| it.response_bytes()))?;
     let lease = request
         .broker
+        .memory
         .budgets
         .work
         .try_lease(bytes as u64, Holder::new(request.api.name(), request.connection.id));

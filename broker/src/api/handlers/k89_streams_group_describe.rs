@@ -14,7 +14,7 @@ const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(crate) async fn handle(mut request: Request) -> Responded {
     let asked = request.decode(StreamsGroupDescribeRequest::decode)?;
-    let (groups, access) = (&request.broker.groups, request.access());
+    let (groups, access) = (&request.broker.coordinators.groups, request.access());
     describe(
         &request,
         (&asked.group_ids, groups.configs().streams_disabled()),

@@ -34,8 +34,12 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let asked = request.decode(DescribeShareGroupOffsetsRequest::decode)?;
     request.authorized();
     request.lease_more(asked.groups.len() * NAMED_BYTES).await?;
-    let mut lease =
-        request.broker.budgets.waiting.empty_lease(Holder::new(request.api.name(), request.connection.id));
+    let mut lease = request
+        .broker
+        .memory
+        .budgets
+        .waiting
+        .empty_lease(Holder::new(request.api.name(), request.connection.id));
     let mut response = DescribeShareGroupOffsetsResponse::default();
     for group in asked.groups {
         let (described, group_id) =
@@ -60,6 +64,7 @@ async fn describe(
     let broker = &request.broker;
     let _calls = lease_calls(broker, &asked.group_id, known.len())?;
     let summaries = broker
+        .coordinators
         .share_states
         .call_all(&asked.group_id.as_str().into(), &known, |_| StateCommand::Summarize)
         .await;
@@ -92,7 +97,7 @@ fn select(
     lease: &mut Lease,
 ) -> Result<(Vec<TopicResult>, Assignment), Refusal> {
     let access = check_share_group(request, &asked.group_id, Operation::Describe)?;
-    let (groups, image) = (&request.broker.groups, request.broker.image());
+    let (groups, image) = (&request.broker.coordinators.groups, request.broker.image());
     let (mut topics, mut known) = (Vec::new(), Vec::new());
     let mut add = |name: &str, indexes: &[i32]| {
         let bytes = NAMED_BYTES + name.len() + indexes.len() * PARTITION_BYTES;
@@ -148,9 +153,11 @@ fn select(
 async fn high_watermarks(broker: &Broker, topic: &TopicResult) -> BTreeMap<i32, i64> {
     let (mut ends, mut elsewhere) = (BTreeMap::new(), BTreeMap::<i32, Vec<ListOffsetsPartition>>::new());
     for &PartitionResult { partition_index, .. } in &topic.partitions {
-        if let Ok(partition) = broker.topics.led_partition(&topic.topic_name, partition_index, -1) {
+        if let Ok(partition) = broker.replicas.topics.led_partition(&topic.topic_name, partition_index, -1) {
             ends.insert(partition_index, partition.high_watermark().get());
-        } else if let Some(state) = broker.image.load().topics().partition(topic.topic_id, partition_index) {
+        } else if let Some(state) =
+            broker.metadata.image.load().topics().partition(topic.topic_id, partition_index)
+        {
             elsewhere.entry(state.leader).or_default().push(ListOffsetsPartition {
                 partition_index,
                 timestamp: LATEST_TIMESTAMP,
@@ -158,7 +165,7 @@ async fn high_watermarks(broker: &Broker, topic: &TopicResult) -> BTreeMap<i32, 
             });
         }
     }
-    let Some(peers) = broker.share_states.peers() else { return ends };
+    let Some(peers) = broker.coordinators.share_states.peers() else { return ends };
     for (node_id, partitions) in elsewhere {
         let topics =
             vec![ListOffsetsTopic { name: topic.topic_name.clone(), partitions, ..Default::default() }];

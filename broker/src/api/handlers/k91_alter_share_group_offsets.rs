@@ -63,8 +63,10 @@ async fn alter(
             ..Default::default()
         });
     }
-    let (slot, partitions) = (broker.groups.home_of_named(group_id)?, offsets.keys().copied().collect());
+    let (slot, partitions) =
+        (broker.coordinators.groups.home_of_named(group_id)?, offsets.keys().copied().collect());
     let change = broker
+        .coordinators
         .groups
         .change(&slot, |shard, now_ms, token| shard.reset_share_state(now_ms, token, group_id, partitions))
         .await?;

@@ -39,6 +39,7 @@ async fn delete(
         let error_code =
             access.check(Operation::Read, Resource::Topic(&topic.topic_name)).err().unwrap_or_default();
         let topic_id = broker
+            .replicas
             .topics
             .by_name(&topic.topic_name)
             .filter(|_| error_code.is_ok())
@@ -51,8 +52,10 @@ async fn delete(
             ..Default::default()
         });
     }
-    let (slot, ids): (_, BTreeSet<_>) =
-        (broker.groups.home_of_named(&asked.group_id)?, results.iter().map(|it| it.topic_id).collect());
+    let (slot, ids): (_, BTreeSet<_>) = (
+        broker.coordinators.groups.home_of_named(&asked.group_id)?,
+        results.iter().map(|it| it.topic_id).collect(),
+    );
     let deleted = lifecycle::delete(broker, &slot, &asked.group_id, |id| ids.contains(&id)).await?;
     for it in results.iter_mut().filter(|it| it.error_code.is_ok()) {
         match deleted.get(&it.topic_id) {

@@ -216,7 +216,7 @@ impl Parts {
 
     /// Fails if the response's metadata image has been outdated for `OUTDATED_TIMEOUT`.
     fn check_age(&self, outdated: &mut Option<Instant>) -> Result<(), ConnectionError> {
-        if self.broker.image_changes.load(Ordering::Relaxed) == self.made_of {
+        if self.broker.metadata.image_changes.load(Ordering::Relaxed) == self.made_of {
             return Ok(());
         }
         match outdated.get_or_insert_with(Instant::now).elapsed() >= OUTDATED_TIMEOUT {

@@ -9,7 +9,7 @@ use crate::broker::Broker;
 use crate::http::document::Document;
 
 pub(super) fn render(broker: &Broker, document: &mut Document) -> fmt::Result {
-    let dirs = broker.logs.dirs();
+    let dirs = broker.replicas.logs.dirs();
     let rows = dirs.iter().map(|dir| {
         // A hung directory is not asked.
         let (capacity_bytes, free_bytes) = dir.space_bytes().ok().unzip();

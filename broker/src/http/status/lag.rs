@@ -75,12 +75,12 @@ fn for_each_group(shard: &Shard, mut visit: impl FnMut(&str, Group)) {
 
 pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> fmt::Result {
     let (mut top, mut groups, mut unknown_partitions) = (Top::<Key, _>::new(), 0_u64, 0_u64);
-    broker.groups.for_each_shard(|shard| {
+    broker.coordinators.groups.for_each_shard(|shard| {
         for_each_group(shard, |id, group| {
             groups += 1;
             let Ok(offsets) = shard.offsets(id) else { return };
             for (topic, offsets) in offsets.by_topic() {
-                let lag = Lag::of(broker.topics.by_name(topic).as_deref(), offsets);
+                let lag = Lag::of(broker.replicas.topics.by_name(topic).as_deref(), offsets);
                 if lag.partitions > 0 {
                     unknown_partitions += u64::from(lag.unknown_partitions);
                     let key =
@@ -90,7 +90,7 @@ pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> 
             }
         });
     });
-    let PartitionCounts { loading, failed, .. } = broker.groups.partitions_by_state();
+    let PartitionCounts { loading, failed, .. } = broker.coordinators.groups.partitions_by_state();
     let fields = json!({
         "now_ms": now_ms(),
         "names_shown": names.are_shown,

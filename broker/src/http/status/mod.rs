@@ -99,5 +99,5 @@ async fn page(broker: &Broker) -> Response<Content> {
 /// The wall clock now, and what it would have read at startup. Only these depend on a clock that can be set.
 fn now_and_startup_ms(broker: &Broker) -> (i64, i64) {
     let now_ms = now_ms();
-    (now_ms, now_ms - broker.started.elapsed().as_millis() as i64)
+    (now_ms, now_ms - broker.node.started.elapsed().as_millis() as i64)
 }

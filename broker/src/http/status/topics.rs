@@ -14,7 +14,7 @@ pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> 
     let image = broker.image();
     let (mut top, mut total_bytes) = (Top::new(), 0);
     for known in image.topics().iter() {
-        let Some(topic) = broker.topics.by_id(known.id()) else { continue };
+        let Some(topic) = broker.replicas.topics.by_id(known.id()) else { continue };
         let (mut size_bytes, mut led) = (0, 0_u32);
         for partition in (0..known.partitions().len() as i32).filter_map(|index| topic.partition(index)) {
             size_bytes += partition.size_bytes();

@@ -64,7 +64,7 @@ pub(super) async fn serve(
         Context::Incremental(_) => WAITING_BYTES + own_bytes as u64,
         _ => lease.bytes(),
     };
-    let (image, throttle) = (&*broker.image, &*broker.throttles.leader);
+    let (image, throttle) = (&*broker.metadata.image, &*broker.replicas.throttles.leader);
     let follower = FollowerFetch {
         leaders,
         sources: broker.sources(),
