@@ -2,7 +2,8 @@
 //
 //   attack burst   --address H:P --topic T --partitions N [--connections 80] [--hold-ms MS] [--seconds S]
 //       each connection sends one produce request with one batch of 1 MiB for each partition, all at once; with
-//       --hold-ms the last byte of each comes that much later. Every partition of every answer is checked.
+//       --hold-ms all hold back their last byte until that long after the first has reached it.
+//       Every partition of every answer is checked.
 //   attack prefix  --address H:P [--connections 1000] [--size 104857600] [--seconds S]
 //       each connection promises a frame of that size, sends four bytes of it and stops
 //   attack slow    --address H:P --topic T --partitions N [--connections 100] [--rate 65536] [--seconds S]
@@ -116,6 +117,7 @@ static void burst(void) {
     }
     double began = now(), end = began + seconds, *answer_at = calloc((size_t)connections, sizeof *answer_at);
     int open = connections, answered = 0, sent_whole = 0, cut_holding = 0, cut_sending = 0, cut_waiting = 0;
+    double first_full_at = 0;
     uint64_t sent = 0, good = 0, bad = 0;
     int errors[256] = {0};
     while (open > 0 && now() < end) {
@@ -125,7 +127,7 @@ static void burst(void) {
         if (hold_ms)
             for (int i = 0; i < connections; i++) {
                 connection *c = &all[i];
-                if (c->fd >= 0 && c->part == parts - 1 && c->full_at > 0 && now() - c->full_at >= hold_ms / 1000.0) {
+                if (c->fd >= 0 && c->part == parts - 1 && c->full_at > 0 && now() - first_full_at >= hold_ms / 1000.0) {
                     c->full_at = -1;
                     struct epoll_event e = {.events = EPOLLIN | EPOLLOUT, .data.u32 = (uint32_t)i};
                     epoll_ctl(ep, EPOLL_CTL_MOD, c->fd, &e);
@@ -139,6 +141,7 @@ static void burst(void) {
                 while (c->part < parts) {
                     if (hold_ms && c->part == parts - 1 && c->full_at >= 0) {
                         if (c->full_at == 0) c->full_at = now();
+                        if (first_full_at == 0) first_full_at = c->full_at;
                         quiet = 1;
                         break;
                     }
