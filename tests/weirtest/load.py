@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import random
 import sys
 import threading
@@ -228,6 +229,7 @@ class GroupMember(Worker):
         self.topic, self.consumer = topic, Consumer({
             "bootstrap.servers": cluster.bootstrap, **CLIENT, "group.id": self.group, "group.protocol": protocol, "enable.auto.commit": False,
             "auto.offset.reset": "earliest", "check.crcs": True, "fetch.error.backoff.ms": 100, "coordinator.query.interval.ms": 1000,
+            **({"debug": contexts, "client.id": self.group} if (contexts := os.environ.get("WEIR_MEMBER_DEBUG")) else {}),
             **({"heartbeat.interval.ms": 500, "session.timeout.ms": 10_000} if protocol == "classic" else {})})
         self.consumer.subscribe([topic])
 

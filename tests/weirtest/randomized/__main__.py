@@ -34,6 +34,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--shrink", type=int, default=0, metavar="RUNS", help="shorten a failing schedule further with so many runs")
     parser.add_argument("--limit", type=int, default=WAIT, metavar="SECONDS", help=f"the time to recover (default: {WAIT})")
     parser.add_argument("--no-members", action="store_true", help="omit the librdkafka group members")
+    parser.add_argument("--all-features", action="store_true", help="give each seed share and streams load, and a move between directories")
     parser.add_argument("--report", type=Path, help="append a line of JSON for each seed to this file")
     return parser.parse_args()
 
@@ -75,7 +76,8 @@ def main() -> int:
     for seed in range(options.seed, options.seed + options.seeds):
         if time.monotonic() - began > 60 * options.minutes:
             break
-        case = Case(seed, options.brokers, options.version, options.rounds, options.steps, options.limit, not options.no_members)
+        case = Case(seed, options.brokers, options.version, options.rounds, options.steps, options.limit, not options.no_members,
+                    options.all_features)
         outcome = run_isolated(case, keeps_logs=True)
         print(f"seed {seed}: {'FAILED' if outcome.failure else 'passed'} after {len(outcome.applied)} steps in {outcome.seconds:.0f} s", flush=True)
         if options.report:

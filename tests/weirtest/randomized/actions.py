@@ -49,6 +49,14 @@ class Actions:
             return node.kind == WEIR and 0 in [log_dirs.alter(node, node.log_dirs[disk], topic, index, timeout_s=1) for index in range(3)]
         return False
 
+    def swap_directories(self, node_id: int) -> bool:
+        """Starts to move each replica of a broker to its other directory."""
+        node = self.cluster[node_id]
+        if node.kind != WEIR:
+            return False
+        targets = {key: node.log_dirs[1 - node.log_dirs.index(path)] for key, path in log_dirs.places(node).items()}
+        return 0 in [log_dirs.alter(node, path, *key) for key, path in targets.items()]
+
     def _create(self, topic: str, assignment: list[list[int]]) -> bool:
         return self.cluster.request("CreateTopics", timeout_ms=TIMEOUT_MS, validate=False, topics=[{
             "name": topic, "partitions": -1, "replication": -1, "configs": [],

@@ -51,7 +51,7 @@ class Liveness:
         return found
 
     def groups(self) -> list[str]:
-        return [f"stuck group: {member.group} was at {before} and is at {member.progress()}" for member, before in self.commits.items()
+        return [f"stuck group: {member.group} was at {before}: {member}" for member, before in self.commits.items()
                 if any(now <= then for now, then in zip(member.progress(), before, strict=True))]
 
     def transactions(self) -> list[str]:

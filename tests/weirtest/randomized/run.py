@@ -32,14 +32,16 @@ class Case:
     only: tuple[int, ...] | None = None
     limit_s: int = WAIT
     has_members: bool = True
+    has_all_features: bool = False
 
     def steps(self) -> list[Step]:
-        return [it for it in generate(self.seed, self.rounds)[1] if self.only is None or it.number in self.only]
+        return [it for it in generate(self.seed, self.rounds, self.has_all_features)[1] if self.only is None or it.number in self.only]
 
     def __str__(self) -> str:
         steps = self.steps()
         command = f"tests/randomized.sh --seed {self.seed} --brokers {self.brokers} --version {self.version} --rounds {self.rounds}"
         command += "" if self.has_members else " --no-members"
+        command += " --all-features" if self.has_all_features else ""
         return "\n".join([f"{command} --steps {','.join(str(it.number) for it in steps)}", *map(str, steps)])
 
 
@@ -57,7 +59,7 @@ class Outcome:
 def run(test: Test, case: Case) -> Outcome:
     """Needs a process of its own, whose end stops the clients and releases the disks."""
     disk.use_private_mounts()
-    outcome, layout = Outcome(), generate(case.seed, case.rounds)[0]
+    outcome, layout = Outcome(), generate(case.seed, case.rounds, case.has_all_features)[0]
     try:
         with jvm.metadata_home(test.scratch) as images, Deployment(test, case.brokers, case.version, layout, images) as cluster:
             Operator(cluster, case, outcome).run()
@@ -87,6 +89,8 @@ class Operator:
                 self.outcome.counts.update({
                     "records": sum(it.offset is not None for it in list(recorded.writes.values())), "polls": len(recorded.polls),
                     "transactions": sum(it.acknowledged for it in recorded.transactions), "commits": len(self.clients.committer.commits),
+                    "share acknowledgements": sum(len(it.confirmed) for it in self.clients.share_groups),
+                    "streams rebalances": sum(it.rebalances for it in self.clients.streams_groups),
                     "late EndTxn": sum(it.late_ends for it in self.clients.transactor.ids),
                     "remote segments": sum(key.endswith(".log") for key in self.cluster.store.objects())})
 

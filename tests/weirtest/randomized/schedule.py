@@ -11,7 +11,7 @@ OFFSETS, TRANSACTIONS = INTERNAL = ("__consumer_offsets", "__transaction_state")
 CONTROLLERS = "controllers"
 # Longer than the brokers' 30 s timeouts.
 LONG_OUTAGE_S = 36
-FIRST_EXHAUSTION, REMEDIES = 900, ("retention", "records", "topic")
+FIRST_MOVE, FIRST_EXHAUSTION, REMEDIES = 800, 900, ("retention", "records", "topic")
 
 Call = tuple[object, ...]
 
@@ -37,18 +37,20 @@ class Step:
         return f"{self.number:3} +{self.delay_s:.1f}s {self.name}({', '.join(map(str, self.arguments))})"
 
 
-def generate(seed: int, rounds: int) -> tuple[Layout, list[Step]]:
-    """More rounds extend the same schedule."""
+def generate(seed: int, rounds: int, has_all_features: bool = False) -> tuple[Layout, list[Step]]:
+    """More rounds extend the same schedule. `has_all_features` gives the current feature levels, and starts a move before the first fault."""
     # Moves have their own generator, so that the other steps of a seed do not depend on them.
     chance, moves = random.Random(seed), random.Random(f"moves {seed}")
     replicas = {topic: chance.choice((2, 3)) for topic in (*TOPICS, *INTERNAL)} | {TRIMMED: 2}
-    layout, steps = Layout(chance.choice((1, 1, 1, 3)), replicas, chance.random() < 0.3), []
+    layout, steps = Layout(chance.choice((1, 1, 1, 3)), replicas, chance.random() < 0.3 and not has_all_features), []
     for _ in range(rounds):
         for name, *arguments in _round(chance):
             steps.append(Step(len(steps), chance.choice((0, 0.2, 1, 2, 5)), name, tuple(arguments)))
             if moves.random() < 0.2:
                 steps.append(Step(len(steps), 0, "move_replicas", (moves.choice(BROKERS), moves.choice((*TOPICS, *INTERNAL)), moves.randrange(2))))
         steps.append(Step(len(steps), chance.choice((1, 3, 6, LONG_OUTAGE_S)), "settle", ()))
+    if has_all_features:
+        steps.insert(0, Step(FIRST_MOVE, 0, "swap_directories", (moves.choice(BROKERS),)))
     return layout, _with_exhaustion(steps, random.Random(f"exhaustion {seed}"))
 
 
