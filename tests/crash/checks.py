@@ -1,10 +1,13 @@
-"""What must hold after each death of the broker: the ledger against what the broker shows now."""
+"""What must hold after each death of the broker: the ledger against what the broker shows now.
+
+The producers write millions of records, so these are compared in arrays and only once. `weirtest.history` keeps every value."""
 
 import time
 from array import array
 
 from crash import load
 from crash.load import BROKER, GROUP, IDEMPOTENT, NO_ANSWER, NO_OFFSET, PARTITIONS, PRODUCERS, SIMPLE_GROUP, TOPIC, TRIMMED
+from weirtest import history
 from weirtest.frames import Client, Failure, Unanswered, values_of
 
 # Records are read again from the beginning in every check up to this many; beyond it, some partitions in each check
@@ -83,9 +86,7 @@ class Checker:
             found = dict(values_of(data))
             if error or start:
                 raise Failure(f"{name}-{index}: error {error}, log start {start}")
-            for offset, value in state.records.get(index, ()):
-                if found.get(offset) != value:
-                    raise Failure(f"{name}-{index} at {offset}: {found.get(offset)} instead of the acknowledged {value}")
+            _expect_acknowledged((name, index), state.records.get(index, ()), found)
             for offset, value in found.items():
                 if value.split()[1] != state.id.hex().encode():
                     raise Failure(f"{name}-{index} at {offset}: {value} is of another topic than {state.id.hex()}")
@@ -281,9 +282,8 @@ class Checker:
             if not values or values[-1][0] + 1 >= end:
                 break
             offset = values[-1][0] + 1
-        for offset, value in self.ledger.probes:
-            if found.get(offset) != value:
-                raise Failure(f"{_tp(load.PROBE)} at {offset}: {found.get(offset)} instead of the acknowledged {value}")
+        # A probe is sent again after an error, so the log may have it twice.
+        _expect_acknowledged(load.PROBE, self.ledger.probes, {offset: found.get(offset) for offset, _ in self.ledger.probes})
 
     def all_answered(self):
         """At the end: no record is left without an answer."""
@@ -292,6 +292,12 @@ class Checker:
                 if NO_ANSWER in acks:
                     raise Failure(f"record {acks.index(NO_ANSWER)} of producer {producer} for {_tp(PARTITIONS[at])} was never answered")
                 self.ledger.counts["acked"] += len(acks)
+
+
+def _expect_acknowledged(tp, acknowledged, found):
+    log = {(tp, offset): value for offset, value in found.items()}
+    if violations := history.check_acknowledged({value: (tp, offset) for offset, value in acknowledged}, log):
+        raise Failure(violations[0])
 
 
 def _fits(state, shown):
