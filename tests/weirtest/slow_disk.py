@@ -11,38 +11,55 @@ from typing import Self
 from weirtest.brokers import DIE_WITH_PARENT
 from weirtest.kit import Skipped, check, wait_until
 
+# Ends, with the file system thawed, when its input closes. A process that waits for a frozen one could not be killed.
+FREEZE = 'while read -rt 0.1; [ $? -gt 128 ]; do fsfreeze -f . || exit; echo; read -rt "$1"; fsfreeze -u .; done'
 
-def _run(*command: object) -> str:
+
+def run(*command: object) -> str:
     return subprocess.check_output(list(map(str, command)), text=True, stdin=subprocess.DEVNULL).strip()
 
 
 class Volume(contextlib.ExitStack):
     """Mounted at `path` inside a `with`. Each read of the device takes `read_ms`; the page cache is as fast as ever."""
 
-    def __init__(self, path: Path, size_mib: int = 512, read_ms: int = 0) -> None:
+    FORMAT_OPTIONS = ("-b4096", "-Elazy_itable_init=0,lazy_journal_init=0")
+
+    def __init__(self, path: Path, size_mib: int = 512, read_ms: int = 0, image: Path | None = None) -> None:
         super().__init__()
-        self.path, self.size_mib, self.read_ms = path, size_mib, read_ms
+        self.path, self.size_mib, self.read_ms, self.image = path, size_mib, read_ms, image or path.with_suffix(".img")
 
     def __enter__(self) -> Self:
         try:
-            self._mount()
+            self.create()
         except (OSError, subprocess.CalledProcessError) as error:
             self.close()
             raise Skipped(f"cannot mount a loop device: {error}") from error
         return self
 
-    def _mount(self) -> None:
+    def create(self) -> None:
         self.path.mkdir(parents=True)
-        backing = self.path.with_suffix(".img")
-        _run("mkfs.ext4", "-q", "-b", 4096, "-E", "lazy_itable_init=0,lazy_journal_init=0", backing, f"{self.size_mib}M")
-        self.callback(backing.unlink)
+        run("mkfs.ext4", "-q", *self.FORMAT_OPTIONS, self.image, f"{self.size_mib}M")
+        self.callback(self.image.unlink)
         if self.read_ms:
-            backing = self._delay(backing)
-        device = _run("losetup", "--find", "--show", *(["--direct-io=on"] if self.read_ms else []), backing)
-        self.callback(_run, "losetup", "--detach", device)
-        _run("blockdev", "--setra", 256, device)
-        _run("mount", device, self.path)
-        self.callback(_run, "umount", "--lazy", self.path)
+            self.image = self._delay(self.image)
+        self.mount()
+        self.callback(run, "umount", "--lazy", self.path)
+
+    def mount(self) -> None:
+        """The loop device is released with the mount."""
+        run("mount", "-t", "ext4", "-o", "loop,noinit_itable", self.image, self.path)
+        device = run("findmnt", "-no", "SOURCE", self.path)
+        run("blockdev", "--setra", 256, device)
+        if self.read_ms:
+            run("losetup", "--direct-io=on", device)
+
+    def mounted(self) -> Path:
+        """Without the mount, a fault would hit the machine's own file system."""
+        check(self.path.is_mount(), f"{self.path} is not mounted")
+        return self.path
+
+    def sync(self) -> None:
+        run("sync", "--file-system", self.path)
 
     def _delay(self, image: Path) -> Path:
         delayed = self.path.with_suffix(".nbd") / "device"
@@ -52,25 +69,27 @@ class Volume(contextlib.ExitStack):
         self.callback(self.server.wait)
         self.callback(self.server.kill)
         wait_until(delayed.exists, "nbdfuse serves the image")
-        self.callback(_run, "umount", "--lazy", delayed.parent)
+        self.callback(run, "umount", "--lazy", delayed.parent)
         return delayed
 
     def evict(self, pattern: str) -> None:
         """Drops the files that match from the page cache."""
-        _run("sync", "--file-system", self.path)
+        self.sync()
         for path in self.path.rglob(pattern):
             with path.open("rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     @contextlib.contextmanager
-    def frozen(self) -> Iterator[None]:
-        """Every write to the file system blocks."""
-        check(self.path.is_mount(), f"{self.path} is not mounted")
-        # It thaws when its input closes, so also if this process is killed.
-        with subprocess.Popen(["sh", "-c", "fsfreeze -f . && echo && { read -r _; fsfreeze -u .; }"], cwd=self.path, stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, start_new_session=True) as freezer:
+    def frozen(self, seconds: float = 86_400) -> Iterator[None]:
+        """Every write to the file system blocks. After each `seconds`, it thaws for 0.1 s."""
+        with subprocess.Popen(["bash", "-c", FREEZE, "freeze", str(seconds)], cwd=self.mounted(), stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                              start_new_session=True) as freezer:
             check(freezer.stdout and freezer.stdout.readline(), f"cannot freeze {self.path}")
-            yield
+            try:
+                yield
+            finally:
+                freezer.communicate()
+        check(freezer.returncode == 0, f"cannot freeze {self.path} again")
 
     @contextlib.contextmanager
     def hung(self) -> Iterator[None]:

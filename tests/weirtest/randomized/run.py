@@ -98,7 +98,7 @@ class Operator:
         """As far as they can be read. The mounts end with this process."""
         for it in (it for disks in self.cluster.disks.values() for it in disks):
             it.relieve()
-            subprocess.run(["cp", "-a", it.log_dir, it.mount_point.with_suffix(".saved")], stderr=subprocess.DEVNULL, check=False)
+            subprocess.run(["cp", "-a", it.log_dir, it.path.with_suffix(".saved")], stderr=subprocess.DEVNULL, check=False)
 
     def _apply(self, step: Step) -> None:
         time.sleep(step.delay_s)
