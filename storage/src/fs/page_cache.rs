@@ -8,7 +8,7 @@ use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
 use rustix::fs::{Advice, fadvise};
@@ -69,6 +69,20 @@ pub(crate) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Opti
     }
 }
 
+/// Waits until up to `length` bytes of a file are in the page cache, without copying them. Advances `position` by their number
+/// and returns it; 0 means the end of the file.
+pub fn load_into_page_cache(file: &File, position: &mut u64, length: usize) -> io::Result<usize> {
+    static NULL: OnceLock<File> = OnceLock::new();
+    let null = match NULL.get() {
+        Some(null) => null,
+        None => {
+            let opened = File::options().write(true).open("/dev/null")?;
+            NULL.get_or_init(|| opened)
+        }
+    };
+    Ok(rustix::io::retry_on_intr(|| rustix::fs::sendfile(null, file, Some(&mut *position), length))?)
+}
+
 impl FileHandle {
     /// Whether `length` bytes from `position` can be read without waiting for the disk. False if the file system does not
     /// say. Before Linux 6.5, only the first and the last byte are checked.
@@ -100,9 +114,7 @@ impl FileHandle {
     /// Waits until `length` bytes from `position` are cached, with the kernel's read-ahead and without copying them.
     /// False after an error, before Linux 6.5, and unless the file is on a block device that reads ahead by 128 KiB to 1 MiB.
     pub fn load(&self, mut position: u64, length: u64) -> bool {
-        static NULL: LazyLock<io::Result<File>> =
-            LazyLock::new(|| File::options().write(true).open("/dev/null"));
-        let (Ok(null), Ok(metadata)) = (&*NULL, self.file().metadata()) else { return false };
+        let Ok(metadata) = self.file().metadata() else { return false };
         let is_supported = self.marked_below.load(Ordering::Relaxed) > 0
             || (has_pages(self.file(), position, 1).is_some()
                 && read_ahead_bytes(metadata.dev())
@@ -111,7 +123,7 @@ impl FileHandle {
             return false;
         }
         self.marked_below.store(metadata.len(), Ordering::Relaxed);
-        rustix::fs::sendfile(null, self.file(), Some(&mut position), length as usize) == Ok(length as usize)
+        load_into_page_cache(self.file(), &mut position, length as usize).is_ok_and(|it| it as u64 == length)
     }
 
     /// Starts reading about 1 MiB from `position`, in requests that the device can serve in parallel. It may block.

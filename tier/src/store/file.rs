@@ -169,17 +169,14 @@ impl Call {
     fn fetch(&self, range: Range<u64>, size_bytes: u64) -> Result<Fetched, Failure> {
         let file = File::open(&self.path).map_err(|error| self.read_failure(error))?;
         Failure::check_size(file.metadata().map_err(|error| self.failure(error))?.len(), size_bytes)?;
-        let nowhere = File::options().write(true).open("/dev/null").map_err(Failure::local)?;
         let mut position = range.start;
         while position < range.end {
             self.attempt.check()?;
             let step = (range.end - position).min(STEP_LIMIT_BYTES) as usize;
-            match rustix::io::retry_on_intr(|| {
-                rustix::fs::sendfile(&nowhere, &file, Some(&mut position), step)
-            }) {
+            match weir_storage::load_into_page_cache(&file, &mut position, step) {
                 Ok(0) => Failure::check_size(position, size_bytes)?,
                 Ok(read) => self.attempt.progress(read as u64),
-                Err(error) => return Err(self.failure(error.into())),
+                Err(error) => return Err(self.failure(error)),
             }
         }
         Ok(Fetched { file, position: range.start })
