@@ -10,6 +10,7 @@ import pytest
 from weirtest import frames, wire
 from weirtest.cluster import JVM, MIB, WEIR, Cluster
 from weirtest.kit import check, equal, wait_until
+from weirtest.messages import kafka
 
 pytestmark = pytest.mark.jvm
 
@@ -196,7 +197,7 @@ def too_few_replicas(test, cluster):
     cluster[2].kill()
     client = Pipelined(leader.bootstrap).send_produce(topic)
     wait_until(lambda: waiting(leader) == 1, "a request waits")
-    equal(cluster.admin("UnregisterBroker", broker=2)["error"], 0, "UnregisterBroker")
+    equal(cluster.admin(kafka("UnregisterBroker", 0), broker_id=2)["error_code"], 0, "UnregisterBroker")
     equal(client.results(), [(NOT_ENOUGH_REPLICAS_AFTER_APPEND, 0)], "the waiting request")
     equal(client.send_produce(topic).results(), [(NOT_ENOUGH_REPLICAS, -1)], "the next request")
     equal(client.send_produce(topic, acks=1).results(), [(0, 1)], "acks=1")

@@ -144,7 +144,8 @@ class Faults:
         standby.wipe()
         wanted = wait_until(self.cluster.quorum, "the quorum")["high_watermark"] + 2
         standby.start()
-        wait_until(lambda: any(it["id"] == standby.id and it["end"] > wanted for it in (self.cluster.quorum() or {"voters": []})["voters"]),
+        wait_until(lambda: any(it["replica_id"] == standby.id and it["log_end_offset"] > wanted
+                               for it in (self.cluster.quorum() or {}).get("current_voters", [])),
                    f"{standby} has the metadata log")
         self.kill_controller()
 

@@ -9,6 +9,7 @@ from weirtest import jvm, log_dirs, wire
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster
 from weirtest.kit import Skipped, check, equal, wait_until
 from weirtest.load import IdempotentProducer
+from weirtest.messages import kafka
 from weirtest.slow_disk import Volume
 from weirtest.weir import Mount
 
@@ -42,7 +43,7 @@ def wait_failed_over(cluster, topic, lost):
 def stop_and_end_session(cluster, node):
     """The controller keeps the session of a stopped broker, which could not register again for an hour."""
     node.stop()
-    equal(cluster.admin("UnregisterBroker", broker=node.id)["error"], 0, "UnregisterBroker")
+    equal(cluster.admin(kafka("UnregisterBroker", 0), broker_id=node.id)["error_code"], 0, "UnregisterBroker")
 
 
 def wait_exit(node, *words):

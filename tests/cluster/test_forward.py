@@ -12,6 +12,7 @@ from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, WEIR, Cluster, errors_in
 from weirtest.encrypted import SECRET, USER
 from weirtest.kit import check, equal, wait_until
 from weirtest.logins import CANARY, METRIC, PACKAGE, Provider, Realm, Secured, check_no_secret, jaas
+from weirtest.messages import kafka
 from weirtest.session import Session, ask, is_settled
 
 pytestmark = pytest.mark.jvm
@@ -24,17 +25,9 @@ CLUSTER = 4
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": f"User:{USER}",
               "allow.everyone.if.no.acl.found": "true"}
 
-_OUTCOME = (("error", "i16"), ("message", "str"))
-frames.APIS.update({
-    "ApiVersions v0": (18, 0, False, (), (("error", "i16"), ("apis", [(("key", "i16"), ("min", "i16"), ("max", "i16"))]))),
-    "CreateAcls v1": (30, 1, False, (("acls", [(("type", "i8"), ("name", "str"), ("pattern", "i8"), ("principal", "str"), ("host", "str"),
-                                               ("operation", "i8"), ("permission", "i8"))]),), (("throttle_ms", "i32"), ("results", [_OUTCOME]))),
-    "RemoveRaftVoter": (81, 0, True, (("cluster", "str"), ("id", "i32"), ("directory", "uuid")), (("throttle_ms", "i32"), *_OUTCOME)),
-})
-
 
 def versions(node):
-    return {it["key"]: (it["min"], it["max"]) for it in ask(node, lambda it: it.call("ApiVersions v0"))["apis"]}
+    return {it["api_key"]: (it["min_version"], it["max_version"]) for it in ask(node, lambda it: it.call(kafka("ApiVersions", 0)))["api_keys"]}
 
 
 def config_of(node, kind, name, key):
@@ -86,13 +79,14 @@ def test_admin(test, version):
         grown = client.call("CreatePartitions", topics=[{"name": "open", "count": 3, "assignments": None}], timeout_ms=60_000, validate=False)
         equal(errors_in(grown), [], "CreatePartitions")
         cluster.wait_partitions(["open"], lambda it: len(it) == 3, "three partitions")
-        quorum = client.call("DescribeQuorum", topics=[{"name": "__cluster_metadata", "partitions": [{"index": 0}]}])
-        equal(quorum["topics"][0]["partitions"][0]["leader"], 101, "the quorum's leader")
-        equal(client.call("RemoveRaftVoter", cluster=None, id=999, directory=b"\1" * 16)["error"], VOTER_NOT_FOUND, "RemoveRaftVoter")
+        quorum = client.call(kafka("DescribeQuorum", 0), topics=[{"topic_name": "__cluster_metadata", "partitions": [{}]}])
+        equal(quorum["topics"][0]["partitions"][0]["leader_id"], 101, "the quorum's leader")
+        removal = client.call(kafka("RemoveRaftVoter", 0), cluster_id=None, voter_id=999, voter_directory_id=b"\1" * 16)
+        equal(removal["error_code"], VOTER_NOT_FOUND, "RemoveRaftVoter")
         test.prove(f"topic and quorum requests reach the {version} controller, and ApiVersions offers its versions")
 
-        acl = {"type": TOPIC, "name": "guarded", "pattern": 3, "principal": "User:ANONYMOUS", "host": "127.0.0.2", "operation": 2, "permission": 3}
-        equal(errors_in(client.call("CreateAcls v1", acls=[acl])), [], "CreateAcls")
+        acl = {"resource_type": TOPIC, "resource_name": "guarded", "principal": "User:ANONYMOUS", "host": "127.0.0.2", "operation": 2, "permission_type": 3}
+        equal(errors_in(client.call(kafka("CreateAcls", 1), creations=[acl])), [], "CreateAcls")
         change = (TOPIC, "guarded", "retention.ms", "1000")
         wait_until(lambda: set_configs(client, change) == {"guarded": TOPIC_AUTHORIZATION_FAILED}, "the controller denies the client")
         with connect_from(broker, "127.0.0.2") as permitted:
@@ -202,8 +196,8 @@ def test_with_identity_provider(test, mechanism):
                  prepare=configure) as cluster:
         node = cluster[1]
         # Clients may describe the cluster. From here on, only the nodes' own principal has ClusterAction.
-        acl = {"type": CLUSTER, "name": "kafka-cluster", "pattern": 3, "principal": "User:ANONYMOUS", "host": "*", "operation": 8, "permission": 3}
-        equal(errors_in(ask(node, lambda it: it.call("CreateAcls v1", acls=[acl]))), [], "a forwarded CreateAcls")
+        acl = {"resource_type": CLUSTER, "resource_name": "kafka-cluster", "principal": "User:ANONYMOUS", "host": "*", "operation": 8, "permission_type": 3}
+        equal(errors_in(ask(node, lambda it: it.call(kafka("CreateAcls", 1), creations=[acl]))), [], "a forwarded CreateAcls")
         wait_until(lambda: commit_across(cluster, test.name("t")) or node.metric(METRIC + "successful_reauthentication_total") >= 2,
                    "re-authentications of the JVM broker", pause=1)
         commit_across(cluster, "last")

@@ -276,7 +276,8 @@ def test_controller_failover(test, version, dynamic):
             wait_until(lambda old=leader: health(node)["cluster"]["active_controller"] not in (None, old.id), "another active controller")
             cluster.create_topic([[1]])
             start(leader)
-            wait_until(lambda: (it := cluster.quorum()) and all(voter["end"] >= it["high_watermark"] for voter in it["voters"]), "three voters")
+            wait_until(lambda: (it := cluster.quorum()) and all(voter["log_end_offset"] >= it["high_watermark"] for voter in it["current_voters"]),
+                       "three voters")
         equal(cluster.wait_partition(topic)["epoch"], epoch, "the leader epoch, which a fenced broker would have lost")
         test.prove(f"Kafka {version}: the broker follows a killed and a paused controller's successor without being fenced")
 
@@ -329,7 +330,7 @@ def test_snapshots(test, version, dynamic):
 
         node.pause()
         cluster.wait_fenced(1)
-        offset = wait_until(lambda: (it := cluster.quorum()) and it["high_watermark"] > 4 + it["observers"][0]["end"] and it, "no fetch")
+        offset = wait_until(lambda: (it := cluster.quorum()) and it["high_watermark"] > 4 + it["observers"][0]["log_end_offset"] and it, "no fetch")
         cluster.delete_topic(absent)
         wait_until(lambda: log_start(controller) > offset["high_watermark"] + 8, "the controller deletes old segments", 3 * WAIT, 1)
         node.resume()

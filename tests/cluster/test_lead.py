@@ -10,6 +10,7 @@ import pytest
 from weirtest import frames, wire
 from weirtest.cluster import JVM, KAFKA_3, KAFKA_4, MIB, WEIR, Cluster
 from weirtest.kit import WAIT, check, equal, wait_until
+from weirtest.messages import kafka
 from weirtest.weir import fill, read_all
 
 pytestmark = pytest.mark.jvm
@@ -21,17 +22,9 @@ BY_RACK = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareR
 FOREVER_MS = 3_600_000
 ISR_METRIC = "kafka_server_replicamanager_isr{}_total"
 
-_ERRORS = (("throttle_ms", "i32"), ("results", [(("error", "i16"), ("message", "str"))]))
-_ENTITY = ("entity", [(("type", "str"), ("name", "str"))])
-frames.APIS.update({
-    "OffsetForLeaderEpoch": (23, 3, False, (("replica", "i32"), ("topics", frames.TOPICS(("index", "i32"), ("leader_epoch", "i32"), ("epoch", "i32")))),
-                             (("throttle_ms", "i32"), ("topics", frames.TOPICS(("error", "i16"), ("index", "i32"), ("epoch", "i32"), ("end", "i64"))))),
-    # The value is a float64.
-    "SetClientQuota": (49, 0, False, (("entries", [(_ENTITY, ("ops", [(("key", "str"), ("bits", "i64"), ("remove", "bool"))]))]), ("validate", "bool")),
-                       (("throttle_ms", "i32"), ("results", [(("error", "i16"), ("message", "str"), _ENTITY)]))),
-    "CreateAcl": (30, 1, False, (("acls", [(("type", "i8"), ("name", "str"), ("pattern", "i8"), ("principal", "str"), ("host", "str"),
-                                            ("operation", "i8"), ("permission", "i8"))]),), _ERRORS),
-})
+frames.APIS["OffsetForLeaderEpoch"] = (
+    23, 3, False, (("replica", "i32"), ("topics", frames.TOPICS(("index", "i32"), ("leader_epoch", "i32"), ("epoch", "i32")))),
+    (("throttle_ms", "i32"), ("topics", frames.TOPICS(("error", "i16"), ("index", "i32"), ("epoch", "i32"), ("end", "i64")))))
 
 _WANTED = (("index", "i32"), ("leader_epoch", "i32"), ("offset", "i64"), ("last_epoch", "i32"), ("log_start", "i64"), ("max_bytes", "i32"))
 _FETCH = (("max_wait_ms", "i32"), ("min_bytes", "i32"), ("max_bytes", "i32"), ("isolation", "i8"), ("session", "i32"), ("epoch", "i32"),
@@ -251,10 +244,9 @@ def retention(cluster):
 def quotas(cluster):
     leader, topic = cluster[1], cluster.create_topic([[1, 2]])
     append(leader, topic, size=100_000)
-    operations = [{"key": key, "bits": struct.unpack(">q", struct.pack(">d", value))[0], "remove": False}
-                  for key, value in (("consumer_byte_rate", 1), ("request_percentage", 0.0001))]
-    entries = [{"entity": [{"type": "client-id", "name": name}], "ops": operations} for name in ("consumer", "broker-2-fetcher-0")]
-    equal([it["error"] for it in cluster.admin("SetClientQuota", entries=entries, validate=False)["results"]], [0, 0], "AlterClientQuotas")
+    operations = [{"key": "consumer_byte_rate", "value": 1}, {"key": "request_percentage", "value": 0.0001}]
+    entries = [{"entity": [{"entity_type": "client-id", "entity_name": name}], "ops": operations} for name in ("consumer", "broker-2-fetcher-0")]
+    equal([it["error_code"] for it in cluster.admin(kafka("AlterClientQuotas", 0), entries=entries)["entries"]], [0, 0], "AlterClientQuotas")
 
     def is_throttled():
         with contextlib.closing(Fetcher(leader, topic, -1)) as consumer:
@@ -344,9 +336,10 @@ def test_a_follower_needs_clusteraction(test):
             "allow.everyone.if.no.acl.found": "true"}
     with Cluster(test, [WEIR, WEIR], security="SASL_PLAINTEXT", properties=acls, controller_properties=acls) as cluster:
         leader, topic = cluster[1], cluster.create_topic([[1, 2]])
-        rule = {"type": 4, "name": "kafka-cluster", "pattern": 3, "principal": "User:ANONYMOUS", "host": "*"}
-        allow_all, deny_cluster_action = rule | {"operation": 2, "permission": 3}, rule | {"operation": 9, "permission": 2}
-        equal([it["error"] for it in cluster.admin("CreateAcl", acls=[allow_all, deny_cluster_action])["results"]], [0, 0], "CreateAcls")
+        rule = {"resource_type": 4, "resource_name": "kafka-cluster", "principal": "User:ANONYMOUS", "host": "*"}
+        allow_all, deny_cluster_action = rule | {"operation": 2, "permission_type": 3}, rule | {"operation": 9, "permission_type": 2}
+        results = cluster.admin(kafka("CreateAcls", 1), creations=[allow_all, deny_cluster_action])["results"]
+        equal([it["error_code"] for it in results], [0, 0], "CreateAcls")
         follower = Fetcher(leader, topic)
         wait_until(lambda: follower.one(0, "error") == (NOT_AUTHORIZED,), "the ACL applies")
         equal(leader.wire().produce(topic, 0, wire.batch([b"a"])), (0, 0), "acks=all with the real follower")

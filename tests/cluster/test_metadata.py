@@ -122,7 +122,7 @@ def test_a_voters_id(test):
             wait_until(lambda: node_id in node.unfenced(), lambda: f"broker {node_id} is unfenced:\n{node.tail()}")
 
         start_and_unfence(1)
-        wait_until(lambda: (it := cluster.quorum()) and [observer["id"] for observer in it["observers"]] == [1], "broker 1 is an observer")
+        wait_until(lambda: (it := cluster.quorum()) and [observer["replica_id"] for observer in it["observers"]] == [1], "broker 1 is an observer")
         test.prove("a broker whose id no voter has is listed among the observers")
 
         start_and_unfence(leader.id)

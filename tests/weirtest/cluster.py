@@ -21,6 +21,7 @@ from weirtest import brokers, frames, jvm, replicas
 from weirtest.certificates import Authority
 from weirtest.encrypted import SECRET, USER
 from weirtest.kit import WAIT, Failed, equal, wait_until
+from weirtest.messages import kafka
 from weirtest.network import Network
 from weirtest.node import JVM, WEIR, Node
 from weirtest.witness import Witness
@@ -53,24 +54,11 @@ CONTROLLER_PROPERTIES = {
     "num.io.threads": 2,
 }
 
-_RESULT = (("index", "i32"), ("error", "i16"), ("message", "str"))
-frames.APIS.update({
-    "ElectLeaders": (43, 1, False, (("type", "i8"), ("topics", [(("name", "str"), ("partitions", ["i32"]))]), ("timeout_ms", "i32")),
-                     (("throttle_ms", "i32"), ("error", "i16"), ("topics", frames.TOPICS(*_RESULT)))),
-    "AlterPartitionReassignments": (45, 0, True, (("timeout_ms", "i32"), ("topics", frames.TOPICS(("index", "i32"), ("replicas", ["i32"])))),
-                                    (("throttle_ms", "i32"), ("error", "i16"), ("message", "str"), ("topics", frames.TOPICS(*_RESULT)))),
-    "UnregisterBroker": (64, 0, True, (("broker", "i32"),), (("throttle_ms", "i32"), ("error", "i16"), ("message", "str"))),
-    "DescribeQuorum": (55, 0, True, (("topics", frames.TOPICS(("index", "i32"))),),
-                       (("error", "i16"), ("topics", frames.TOPICS(
-                           ("index", "i32"), ("error", "i16"), ("leader", "i32"), ("epoch", "i32"), ("high_watermark", "i64"),
-                           ("voters", [(("id", "i32"), ("end", "i64"))]), ("observers", [(("id", "i32"), ("end", "i64"))]))))),
-})
-
 
 def errors_in(response):
     """Every error code other than 0, at any depth of a response."""
     if isinstance(response, dict):
-        return ([response["error"]] if response.get("error") else []) + errors_in(list(response.values()))
+        return [code for name in ("error", "error_code") if (code := response.get(name))] + errors_in(list(response.values()))
     return [code for item in response for code in errors_in(item)] if isinstance(response, list) else []
 
 
@@ -233,21 +221,21 @@ class Cluster:
     # --- requests to the active controller ---------------------------------------------------------------
 
     def quorum(self):
-        """The active controller's description of the quorum (leader, epoch, high_watermark, voters, observers), or None."""
+        """The active controller's description of the quorum (leader_id, high_watermark, current_voters, observers), or None."""
         for node in self.voters.values():
             # A combined node's broker may be paused, shutting down or failing beside an active controller.
             if node.id in self.brokers or node.process and not node.stopped and not node.paused:
                 if node.id not in self.brokers:
                     node.lives()
                 with contextlib.closing(frames.Client(node.controller_address, 10)) as client, contextlib.suppress(frames.Unanswered):
-                    response = client.call("DescribeQuorum", topics=[{"name": "__cluster_metadata", "partitions": [{"index": 0}]}])
+                    response = client.call(kafka("DescribeQuorum", 0), topics=[{"topic_name": "__cluster_metadata", "partitions": [{}]}])
                     if not errors_in(response):
                         return response["topics"][0]["partitions"][0]
         return None
 
     def controller(self):
         """Waits for an active controller and returns it."""
-        return self[wait_until(self.quorum, "an active controller", 2 * WAIT, 0.1)["leader"]]
+        return self[wait_until(self.quorum, "an active controller", 2 * WAIT, 0.1)["leader_id"]]
 
     def admin(self, api, **fields):
         """The active controller's response to a request of frames.APIS."""
@@ -283,14 +271,15 @@ class Cluster:
         self._change("IncrementalAlterConfigs", resources=[{"type": kind, "name": str(name), "configs": configs}], validate=False)
 
     def reassign(self, topic, index, ids, wait=True):
-        partitions = [{"index": index, "replicas": ids}]
-        self._change("AlterPartitionReassignments", timeout_ms=TIMEOUT_MS, topics=[{"name": topic, "partitions": partitions}])
+        partitions = [{"partition_index": index, "replicas": ids}]
+        self._change(kafka("AlterPartitionReassignments", 0), timeout_ms=TIMEOUT_MS, topics=[{"name": topic, "partitions": partitions}])
         if wait:
             self.wait_partition(topic, index, lambda it: it["replicas"] == list(ids), f"the replicas {ids}")
 
     def elect(self, topic=None, index=0, unclean=False):
         """Runs a preferred or unclean election for one partition or all. Returns the error codes, except ELECTION_NOT_NEEDED."""
-        response = self.admin("ElectLeaders", type=int(unclean), topics=topic and [{"name": topic, "partitions": [index]}], timeout_ms=TIMEOUT_MS)
+        response = self.admin(kafka("ElectLeaders", 1), election_type=int(unclean), timeout_ms=TIMEOUT_MS,
+                              topic_partitions=topic and [{"topic": topic, "partitions": [index]}])
         return [code for code in errors_in(response) if code != ELECTION_NOT_NEEDED]
 
     def move_leader(self, topic, index, leader):

@@ -10,11 +10,12 @@ class Unanswered(Exception):
     """No answer: refused, closed, reset or late."""
 
 
-# A type is the name of a primitive, [type] for an array, or a tuple of (field, type) for a structure.
-# In a response, {"nullable": type} is a structure that may be null.
-_INTS = {"i8": ">b", "i16": ">h", "i32": ">i", "i64": ">q"}
+# A type is the name of a primitive, [type] for an array, or a tuple of (field, type) or (field, type, default) for a structure.
+# {"nullable": type} is a structure that may be null.
+_NUMBERS = {"i8": ">b", "i16": ">h", "u16": ">H", "i32": ">i", "i64": ">q", "f64": ">d"}
 TOPICS = lambda *fields: [(("name", "str"), ("partitions", [tuple(fields)]))]
 
+# These tables serve the quick run, which has no Kafka. Other tests get any request from `messages.kafka`.
 # api: (key, version, flexible from here on, request, response)
 APIS = {
     "Produce": (0, 8, False,
@@ -126,13 +127,18 @@ def _length(length, wide, flexible):
 
 
 def encode(value, kind, flexible):
+    if isinstance(kind, dict):
+        return b"\xff" if value is None else b"\1" + encode(value, kind["nullable"], flexible)
     if isinstance(kind, tuple):
-        return b"".join(encode(value[n], k, flexible) for n, k in kind) + (b"\0" if flexible else b"")
+        if defaults := {field[0]: field[2] for field in kind if len(field) == 3}:
+            assert value.keys() <= defaults.keys(), f"{list(value)} are not all among the fields {list(defaults)}"
+            value = defaults | value
+        return b"".join(encode(value[field[0]], field[1], flexible) for field in kind) + (b"\0" if flexible else b"")
     if isinstance(kind, list):
         count = _length(None if value is None else len(value), True, flexible)
         return count + b"".join(encode(v, kind[0], flexible) for v in value or ())
-    if kind in _INTS:
-        return struct.pack(_INTS[kind], value)
+    if kind in _NUMBERS:
+        return struct.pack(_NUMBERS[kind], value)
     if kind == "bool":
         return b"\1" if value else b"\0"
     if kind == "uuid":
@@ -186,15 +192,15 @@ class Reader:
         if isinstance(kind, dict):
             return self.value(kind["nullable"], flexible) if self.int(">b") > 0 else None
         if isinstance(kind, tuple):
-            out = {name: self.value(k, flexible) for name, k in kind}
+            out = {name: self.value(k, flexible) for name, k, *_ in kind}
             if flexible:
                 self.tags()
             return out
         if isinstance(kind, list):
             n = self.length(True, flexible)
             return None if n is None else [self.value(kind[0], flexible) for _ in range(n)]
-        if kind in _INTS:
-            return self.int(_INTS[kind])
+        if kind in _NUMBERS:
+            return self.int(_NUMBERS[kind])
         if kind == "bool":
             return self.take(1) != b"\0"
         if kind == "uuid":

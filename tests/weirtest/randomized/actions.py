@@ -11,6 +11,7 @@ from weirtest.cluster import TIMEOUT_MS, WEIR, errors_in
 from weirtest.history import Deletion, Partition
 from weirtest.kit import wait_until
 from weirtest.load import PARTITIONS
+from weirtest.messages import kafka
 from weirtest.randomized.clients import Clients
 from weirtest.randomized.deployment import MAX_PARTITIONS, Deployment
 from weirtest.randomized.schedule import OFFSETS, PLAIN, RECREATED, TRIMMED
@@ -23,10 +24,6 @@ UNKNOWN_TOPIC, GROUP_ID_NOT_FOUND = 3, 69
 MAX_FILLER_GROUPS = 800
 MAX_ADDED_PARTITIONS = 15
 
-frames.APIS["UpdateFeatures"] = (
-    57, 1, True, (("timeout_ms", "i32"), ("updates", [(("name", "str"), ("level", "i16"), ("type", "i8"))]), ("validate", "bool")),
-    (("throttle_ms", "i32"), ("error", "i16"), ("message", "str"), ("results", [(("name", "str"), ("error", "i16"), ("message", "str"))])))
-
 
 class Actions:
     """A step returns whether the cluster confirmed it."""
@@ -37,8 +34,8 @@ class Actions:
         self.filler_groups: list[str] = []
 
     def reassign(self, topic: str, index: int, replicas: tuple[int, ...] | None) -> bool:
-        return self.cluster.request("AlterPartitionReassignments", timeout_ms=TIMEOUT_MS,
-                                    topics=[{"name": topic, "partitions": [{"index": index, "replicas": replicas}]}])
+        return self.cluster.request(kafka("AlterPartitionReassignments", 0), timeout_ms=TIMEOUT_MS,
+                                    topics=[{"name": topic, "partitions": [{"partition_index": index, "replicas": replicas}]}])
 
     def cancel_reassignment(self, topic: str, index: int) -> bool:
         return self.reassign(topic, index, None)
@@ -127,7 +124,7 @@ class Actions:
             # The controller would have no last known leader for a partition that has lost its leader before.
             if name.startswith("eligible") and set(self._led_topics().values()) != {True}:
                 continue
-            if self.cluster.request("UpdateFeatures", timeout_ms=TIMEOUT_MS, updates=[{"name": name, "level": level, "type": 1}], validate=False):
+            if self.cluster.request(kafka("UpdateFeatures", 1), timeout_ms=TIMEOUT_MS, feature_updates=[{"feature": name, "max_version_level": level}]):
                 upgrades.remove((name, level))
         return len(upgrades) < before
 
