@@ -106,7 +106,7 @@ impl Log {
             });
         }
         let mut header = *header;
-        header.base_offset = self.log_end.load(Ordering::Relaxed);
+        header.base_offset = self.offsets.log_end_relaxed();
         header.partition_leader_epoch = options.leader_epoch;
         self.append_locked(&mut writer, &header, body, size_bytes, marker.as_ref(), options.now_ms, &config)
     }
@@ -138,7 +138,7 @@ impl Log {
         self.free_segment_for_deferred_roll(&config, now_ms);
         let mut writer = self.writer.lock();
         self.ensure_writable(&mut writer, now_ms)?;
-        let expected = self.log_end.load(Ordering::Relaxed);
+        let expected = self.offsets.log_end_relaxed();
         if header.base_offset < expected || (header.base_offset > expected && self.is_contiguous()) {
             return Err(StorageError::UnexpectedOffset {
                 topic_partition: self.topic_partition.clone(),
@@ -260,7 +260,7 @@ impl Log {
             (header.base_offset, header.last_offset(), header.next_offset());
         let segment = &*writer.active;
         let position = segment.size_bytes();
-        self.written_end.store(next_offset, Ordering::Release);
+        self.offsets.begin_append(next_offset);
         segment.set_size_bytes(position + size_bytes);
         writer.touched = true;
         if position == 0 {
@@ -300,7 +300,7 @@ impl Log {
 
     /// Whether at least `flush.messages` records are not synced yet.
     pub(super) fn is_flush_needed(&self, config: &LogConfig) -> bool {
-        let unflushed = self.log_end.load(Ordering::Relaxed) - self.recovery_point.load(Ordering::Relaxed);
+        let unflushed = self.unsynced.records(self.offsets.log_end_relaxed());
         unflushed > 0 && unflushed >= config.flush_messages
     }
 
@@ -459,7 +459,7 @@ impl Log {
     /// Makes a read-only log writable again.
     pub(crate) fn take_writes_again(&self, writer: &mut Writer) {
         writer.read_only = None;
-        self.is_read_only.store(false, Ordering::Release);
+        self.lifecycle.set_read_only(false);
         count(&self.shared.counters.recovered_from_read_only, 1);
         tracing::info!(partition = %self.topic_partition, "the log is writable again");
     }
@@ -489,7 +489,7 @@ impl Log {
                     free_bytes,
                     rewrite_unflushed: false,
                 });
-                self.is_read_only.store(true, Ordering::Release);
+                self.lifecycle.set_read_only(true);
             }
         }
         error

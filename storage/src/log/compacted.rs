@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::error::StorageError;
 use crate::fs::file_handles::Access;
@@ -85,12 +84,12 @@ impl Log {
     /// Whether a gap inside `segment` is legitimate.
     pub(super) fn allows_gap(&self, segment: &Segment) -> Result<bool, StorageError> {
         let base = segment.base_offset;
-        if self.is_contiguous() && self.uncompacted_segment.load(Ordering::Relaxed) != base {
+        if self.is_contiguous() && !self.integrity.is_known_uncompacted(base) {
             let found = was_compacted(segment, self.place(base), self.segment_for(base).1);
             if found.map_err(|error| self.io_error("read", base, error))? {
-                self.compacted.store(true, Ordering::Relaxed);
+                self.integrity.mark_compacted();
             } else {
-                self.uncompacted_segment.store(base, Ordering::Relaxed);
+                self.integrity.mark_uncompacted(base);
             }
         }
         Ok(!self.is_contiguous())

@@ -1,15 +1,12 @@
 //! Makes a log durable: flush with group commit, the repair after a failed sync, the clean shutdown.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use crate::counters::count;
 use crate::dir::partition_metadata;
 use crate::error::{IoContext, StorageError};
-use crate::fs::disk::Disk;
 use crate::fs::file_handles::{Access, FileHandle};
 use crate::log::{Log, Writer};
 use crate::offsets::RecoveryPoint;
@@ -20,19 +17,6 @@ use crate::segment::{Find, LOG_SUFFIX, Segment};
 /// A flush takes a snapshot of the producers when more than this was appended since the last one, so that a recovery need
 /// not replay the whole segment to rebuild the producer state.
 const SNAPSHOT_DISTANCE_BYTES: u64 = 16 << 20;
-
-/// Syncs the entries of `dir` if `are_unsynced` is set. After a failure the flag stays set, because a file whose directory
-/// entry is lost loses its data too.
-fn sync_names(disk: &Disk, dir: &Path, are_unsynced: &AtomicBool) -> Result<(), StorageError> {
-    if !are_unsynced.swap(false, Ordering::Relaxed) {
-        return Ok(());
-    }
-    let synced = disk.sync_dir(dir).context("sync", dir);
-    if synced.is_err() {
-        are_unsynced.store(true, Ordering::Relaxed);
-    }
-    synced
-}
 
 impl Log {
     /// Makes everything that is in the log durable.
@@ -51,12 +35,12 @@ impl Log {
     /// a disk failure: the log becomes read-only, and unsynced data is rewritten before the next append.
     pub fn flush_to(&self, offset: i64, now_ms: i64) -> Result<RecoveryPoint, StorageError> {
         let is_done = || {
-            self.recovery_point.load(Ordering::Acquire) >= offset && !self.flush_due.load(Ordering::Acquire)
+            self.unsynced.recovery_point() >= offset && !self.unsynced.is_flush_requested()
         };
         if is_done() {
             return Ok(self.recovery_point());
         }
-        let Some(_turn) = self.flush_turns.take(is_done) else {
+        let Some(_turn) = self.unsynced.take_turn(is_done) else {
             count(&self.shared.counters.flushes_joined, 1);
             return Ok(self.recovery_point());
         };
@@ -65,7 +49,7 @@ impl Log {
     }
 
     /// Writes all buffered data and syncs everything above the recovery point. With `wait` false the syncs are left to the
-    /// caller, who syncs the whole file system and then calls [`Self::mark_flushed`].
+    /// caller, who syncs the whole file system and then calls `Unsynced::mark_flushed`.
     fn sync(&self, now_ms: i64, wait: bool) -> Result<RecoveryPoint, StorageError> {
         let (target, segments) = {
             let mut writer = self.writer.lock();
@@ -76,7 +60,7 @@ impl Log {
                 self.ensure_writable(&mut writer, now_ms)?;
                 self.take_writes_again(&mut writer);
             }
-            self.flush_due.store(false, Ordering::Release);
+            self.unsynced.clear_flush_request();
             let place = self.place(writer.active.base_offset);
             let tails = writer.active.offset_index.0.flush_tail(place);
             tails
@@ -89,10 +73,10 @@ impl Log {
                 self.take_middle_snapshot(&mut writer)?;
             }
             let segments = self.segments.read();
-            let recovery_point = self.recovery_point.load(Ordering::Acquire);
+            let recovery_point = self.unsynced.recovery_point();
             let first =
                 segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1);
-            writer.syncing_to = self.log_end.load(Ordering::Acquire);
+            writer.syncing_to = self.offsets.log_end();
             (writer.syncing_to, segments.get(first..).unwrap_or_default().to_vec())
         };
         if !wait {
@@ -104,7 +88,7 @@ impl Log {
                 count(&self.shared.counters.flushes, 1);
                 self.shared.counters.flush_times.note(began.elapsed());
                 let writer = self.writer.lock();
-                self.mark_flushed(writer.syncing_to, now_ms);
+                self.unsynced.mark_flushed(writer.syncing_to, now_ms);
                 Ok(self.recovery_point())
             }
             Err(error) => {
@@ -138,18 +122,15 @@ impl Log {
             }
         }
         self.sync_topic_id()?;
-        sync_names(disk, &self.dir, &self.dir_unsynced)?;
-        sync_names(disk, self.log_dir.path(), &self.parent_unsynced)
+        self.unsynced.sync_dir(|| disk.sync_dir(&self.dir).context("sync", &self.dir))?;
+        let parent = self.log_dir.path();
+self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))
     }
 
     /// Syncs `partition.metadata` if needed. Without it, the records could be mistaken for those of a later topic with the
     /// same name.
     pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
-        if self.topic_id_unsynced.load(Ordering::Acquire) {
-            partition_metadata::sync(self.shared.handles.disk(), &self.dir)?;
-            self.topic_id_unsynced.store(false, Ordering::Release);
-        }
-        Ok(())
+self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk(), &self.dir))
     }
 
     fn sync_segment(&self, segment: &Segment, is_active: bool) -> io::Result<()> {
@@ -175,19 +156,13 @@ impl Log {
         Ok(())
     }
 
-    /// Notes that everything below `offset` is on the disk.
-    pub(crate) fn mark_flushed(&self, offset: i64, now_ms: i64) {
-        self.recovery_point.fetch_max(offset, Ordering::AcqRel);
-        self.last_flush_ms.store(now_ms, Ordering::Relaxed);
-    }
-
     /// True when `flush.ms` has passed with something to flush, or a segment was rolled.
     pub fn is_flush_due(&self, now_ms: i64) -> bool {
-        if self.flush_due.load(Ordering::Acquire) {
+        if self.unsynced.is_flush_requested() {
             return true;
         }
         let unflushed = self.log_end_offset().get() > self.recovery_point().get();
-        let waited = now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Relaxed));
+        let waited = now_ms.saturating_sub(self.unsynced.last_flush_ms());
         // If the clock was set back, the elapsed time is unknown, so the flush is due.
         unflushed && !(0..self.config.read().flush_ms).contains(&waited)
     }
@@ -224,7 +199,7 @@ impl Log {
     /// After a failed sync: reads what is above the recovery point, checks it and writes it once more.
     pub(crate) fn rewrite_unflushed(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
-        let recovery_point = self.recovery_point.load(Ordering::Acquire);
+        let recovery_point = self.unsynced.recovery_point();
         let segments = self.all_segments();
         let first =
             segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1);
@@ -251,7 +226,7 @@ impl Log {
         self.sync_files(segments)?;
         // Write the epochs before the recovery point moves past batches of an epoch that the file lacks.
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
-        self.mark_flushed(self.log_end.load(Ordering::Acquire), self.last_flush_ms.load(Ordering::Relaxed));
+        self.unsynced.mark_flushed(self.offsets.log_end(), self.unsynced.last_flush_ms());
         if let Some(read_only) = &mut writer.read_only {
             read_only.rewrite_unflushed = false;
         }
@@ -265,7 +240,7 @@ impl Log {
         handle: &FileHandle,
         window: &mut [u8],
     ) -> Result<u64, StorageError> {
-        let recovery_point = self.recovery_point.load(Ordering::Acquire);
+        let recovery_point = self.unsynced.recovery_point();
         let start = self.flushed_bytes(segment, recovery_point);
         let mut scanner =
             Scanner::new(self.shared.handles.disk(), handle, window, start, segment.size_bytes());
@@ -314,7 +289,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]: then the log directory must not get its clean-shutdown marker.
     pub fn close(&self, now_ms: i64, wait: bool) -> Result<(), StorageError> {
-        let _turn = self.flush_turns.take(|| false);
+        let _turn = self.unsynced.take_turn(|| false);
         let touched = {
             let mut writer = self.writer.lock();
             if writer.closed {
@@ -339,7 +314,7 @@ impl Log {
             writer.touched
         };
         self.checkpoint_epochs(&self.writer.lock(), self.log_end_offset().get())?;
-        if touched || self.flush_due.load(Ordering::Acquire) {
+        if touched || self.unsynced.is_flush_requested() {
             let target = self.sync(now_ms, wait)?;
             if wait {
                 let active = self.segments.read().last().cloned();
@@ -350,7 +325,7 @@ impl Log {
                     active.time_index.0.sync(place).map_err(failed)?;
                 }
             } else {
-                self.mark_flushed(target.get(), now_ms);
+                self.unsynced.mark_flushed(target.get(), now_ms);
             }
         }
         self.end_service();
@@ -362,7 +337,7 @@ impl Log {
 
     /// Whether [`Self::close`] syncs files of this log.
     pub(crate) fn must_sync_to_close(&self) -> bool {
-        self.flush_due.load(Ordering::Acquire) || self.writer.lock().touched
+        self.unsynced.is_flush_requested() || self.writer.lock().touched
     }
 
     /// Whether a sync has failed and the records have not been rewritten since. No later sync makes those records durable.
@@ -372,9 +347,7 @@ impl Log {
 
     fn end_service(&self) {
         self.writer.lock().closed = true;
-        // Wait for any removal of segment files that is in progress.
-        let _removing = self.removing.lock();
-        self.out_of_service.store(true, Ordering::Release);
+self.lifecycle.end_service();
     }
 
     /// Refuses writes from here on and closes the files permanently without writing anything: the directory is being

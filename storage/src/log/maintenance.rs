@@ -91,7 +91,7 @@ impl Log {
     /// Moves the log start up to `target` in memory.
     pub(super) fn advance_log_start(&self, writer: &mut Writer, target: i64) {
         if target > self.log_start_offset().get() {
-            self.log_start.store(target, Ordering::Release);
+            self.offsets.set_log_start(target);
             self.epochs.lock().truncate_from_start(target);
             writer.touched = true;
         }
@@ -120,11 +120,11 @@ impl Log {
         self.learn_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;
         let mut retained = Retained::default();
-        let mut removed = self.remove_doomed(&mut retained);
+        let mut removed = self.delete_pending_segments(&mut retained);
         if is_active_due {
             self.take_due_segments(&config, now_ms, true)?;
             // This also retries whatever the first pass could not remove.
-            removed = self.remove_doomed(&mut retained);
+            removed = self.delete_pending_segments(&mut retained);
         }
         self.retry_deferred_roll(now_ms);
         removed.map(|()| retained)
@@ -175,7 +175,7 @@ impl Log {
         let (mut due, mut awaits_copy) = (0, false);
         for (index, segment) in segments.iter().enumerate() {
             let next_base = segments.get(index + 1).map(|next| next.base_offset);
-            let upper = next_base.unwrap_or(self.log_end.load(Ordering::Acquire));
+            let upper = next_base.unwrap_or(self.offsets.log_end());
             let size = segment.size_bytes();
             // Kafka keeps an active segment whose records were all deleted, but a full disk needs its space.
             let is_due = (upper <= log_start && (next_base.is_some() || self.log_dir.is_nearly_full()))
@@ -215,24 +215,23 @@ impl Log {
             self.advance_log_start(writer, first_base);
         }
         self.tier.local_floor.store(first_base, Ordering::Release);
-        let taken = self.take_out(|segments| segments.drain(..due).collect());
-        self.doomed.lock().extend(taken);
+        self.segments.queue_oldest_for_deletion(due);
         // Checkpoint the log start until the files are gone, so that a startup that finds them does not restore their records.
         self.log_dir.set_log_start(&self.topic_partition, Some(self.log_start_offset().get()));
     }
 
     /// Removes the files of the segments that were taken out of the list. What cannot be removed now is tried again by the
     /// next call.
-    fn remove_doomed(&self, retained: &mut Retained) -> Result<(), StorageError> {
+    fn delete_pending_segments(&self, retained: &mut Retained) -> Result<(), StorageError> {
         let outcome = loop {
-            let _removing = self.removing.lock();
+            let _removing = self.lifecycle.lock_removal();
             if self.is_out_of_service() {
                 // The remaining files are removed with the directory, or at the next startup.
                 break Ok(());
             }
-            let Some(segment) = self.doomed.lock().pop_front() else { break Ok(()) };
+            let Some(segment) = self.segments.pop_pending_delete() else { break Ok(()) };
             if let Err(error) = self.delete_segment_files(&segment) {
-                self.doomed.lock().push_front(segment);
+                self.segments.requeue_pending_delete(segment);
                 break Err(error);
             }
             tracing::info!(
@@ -246,7 +245,7 @@ impl Log {
             retained.deleted_bytes += segment.size_bytes();
         };
         outcome?;
-        self.doomed.lock().shrink_to_fit();
+        self.segments.shrink_pending_deletes();
         let mut writer = self.writer.lock();
         if !writer.closed {
             let first_base = self.segments.read().first().map_or(0, |segment| segment.base_offset);
@@ -264,7 +263,7 @@ impl Log {
 
     /// Loads the unknown ages of old segments, rebuilding their time indexes if needed. Must not run under the writer's lock.
     fn learn_ages(&self, config: &LogConfig, now_ms: i64) {
-        let _no_truncation = self.truncations.read();
+        let _no_truncation = self.segments.truncations().read();
         let _no_swap = self.pin_files();
         let segments = self.all_segments();
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -305,7 +304,7 @@ impl Log {
             let path = place.path(suffix);
             disk.remove_file(&path).context("remove", &path)?;
         }
-        self.damages.lock().retain(|damage| damage.segment_base_offset != segment.base_offset);
+        self.integrity.retain_damages(|damage| damage.segment_base_offset != segment.base_offset);
         Ok(())
     }
 

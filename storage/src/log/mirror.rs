@@ -68,7 +68,7 @@ impl Mirror {
 
     /// Bytes of records that the copy lacks.
     pub(crate) fn missing_bytes(&self) -> u64 {
-        let truncations = *self.log.truncations.read();
+        let truncations = *self.log.segments.truncations().read();
         let missing = |segment: &Arc<Segment>| {
             let copied = self.files.get(&format!("{:020}{LOG_SUFFIX}", segment.base_offset));
             let copied = copied.map_or(0, |it| it.prefix_of(&(Arc::downgrade(segment), truncations)));
@@ -110,7 +110,7 @@ impl Mirror {
     }
 
     fn open(&self, name: &str) -> io::Result<(File, Metadata, Version)> {
-        let (truncations, _no_swap) = (self.log.truncations.read(), self.log.pin_files());
+        let (truncations, _no_swap) = (self.log.segments.truncations().read(), self.log.pin_files());
         let file = self.log.shared.handles.disk().open_read(&self.log.dir().join(name))?;
         let base_offset = name.strip_suffix(LOG_SUFFIX).and_then(|digits| digits.parse().ok());
         let segment =
@@ -162,7 +162,7 @@ impl Log {
         self.abandon();
         let mut writer = self.writer.lock();
         // Without its producers, a refresh would let readers past the open transactions.
-        self.is_first_unstable_stale.store(false, std::sync::atomic::Ordering::Release);
+        self.offsets.set_first_unstable_stale(false);
         writer.producers.clear(self.log_end_offset().get());
     }
 }

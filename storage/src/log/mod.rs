@@ -1,17 +1,28 @@
 //! One partition's log: its segments, its offsets, its producers, and their locking.
 //!
 //! Writers (appends, truncation, retention) take turns on one lock per log and hold it across one `pwritev`, never
-//! across a sync. Readers do not take it: the offsets are atomics, the list of segments has its own short lock, and
+//! across a sync. Readers do not take it: they use the types in `state/`, each of which states its invariant, and
 //! the size of a segment moves only after a batch is completely written. The calls are spread over `append.rs`,
 //! `read.rs`, `time.rs`, `flush.rs`, `truncate.rs`, `maintenance.rs`; how a log is opened is in
 //! `recovery/`.
+//!
+//! A thread that needs several locks takes them in this order:
+//!
+//! 1. `Log::spool_copy`
+//! 2. the truncation lock of `SegmentList`
+//! 3. the removal lock of `Lifecycle`
+//! 4. the cleaner's lock on the files (`Log::pin_files`)
+//! 5. the sync turn of `Unsynced`
+//! 6. `Log::writer`
+//! 7. the short locks: the list of segments, the epochs, the recent batches, the configuration, and those of `Offsets` and
+//!    `Integrity`
 //!
 //! A watcher registers before it reads the log end, with a memory fence on each side, or it could miss an append
 //! between the two. A batch is readable before the log end offset has moved past it, so an offset beyond the end is
 //! checked again under the writer's lock.
 //!
 //! A new topic can reuse the file paths of a deleted one. A closed log therefore opens no file (`HandleSlot::retire`),
-//! and files are removed under `Log::removing`.
+//! and files are removed under the removal lock of `Lifecycle`.
 
 pub(crate) mod append;
 mod body;
@@ -28,22 +39,22 @@ pub(crate) mod replicated;
 mod roll;
 pub(crate) mod scrub;
 mod spooled;
+mod state;
 pub(crate) mod tiered;
 pub(crate) mod time;
 mod truncate;
 mod watermark;
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, RecursiveRwLock, RwLock};
+use parking_lot::{Mutex, RwLock};
 use weir_protocol::wire::Uuid;
 
 use crate::config::LogConfig;
-use crate::counters::{StorageCounters, count};
+use crate::counters::StorageCounters;
 use crate::dir::log_dir::LogDir;
 use crate::error::StorageError;
 use crate::fs::disk::Disk;
@@ -51,6 +62,7 @@ use crate::fs::file_handles::FileHandles;
 use crate::fs::preallocation::{Preallocation, RoomQuota};
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recent::RecentBatches;
+use crate::log::state::{Integrity, Lifecycle, Offsets, SegmentList, Unsynced};
 use crate::offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset, RecoveryPoint};
 use crate::producer::quota::ProducerIdQuota;
 use crate::producer::state::{ActiveProducer, ProducerState};
@@ -58,42 +70,6 @@ use crate::segment::index_file::Place;
 use crate::segment::quota::{SegmentAccount, SegmentQuota};
 use crate::segment::{IndexBuilder, Segment};
 use crate::topic_partition::TopicPartition;
-
-/// A lock for group commit. When a turn ends, all waiters wake and check whether they still need a turn. A fair lock would wake
-/// only the next waiter, and an unfair one would let newcomers overtake waiters whose work is already done.
-#[derive(Debug, Default)]
-pub(crate) struct Turns {
-    taken: Mutex<bool>,
-    ended: Condvar,
-}
-
-impl Turns {
-    /// Waits for a turn. Returns `None` if `is_done` becomes true first.
-    pub(crate) fn take(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
-        let mut taken = self.taken.lock();
-        loop {
-            if is_done() {
-                return None;
-            }
-            if !*taken {
-                *taken = true;
-                return Some(Turn(self));
-            }
-            self.ended.wait(&mut taken);
-        }
-    }
-}
-
-/// A guard that ends the turn when it is dropped.
-#[derive(Debug)]
-pub(crate) struct Turn<'a>(&'a Turns);
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        *self.0.taken.lock() = false;
-        self.0.ended.notify_all();
-    }
-}
 
 /// The most disk space preallocated by all logs together.
 const PREALLOCATION_BYTES: u64 = 1 << 30;
@@ -211,36 +187,6 @@ pub struct Damage {
     pub reason: String,
 }
 
-/// The most corrupt ranges that are remembered per log.
-pub(crate) const MAX_CORRUPT_RANGES: usize = 64;
-
-impl Damage {
-    /// Counts the corrupt range, and adds it to `damages` unless it is already there.
-    pub(crate) fn note(self, damages: &mut Vec<Damage>, name: &TopicPartition, counters: &StorageCounters) {
-        count(&counters.corrupt_batches, 1);
-        let known = damages.iter_mut().find(|other| {
-            other.segment_base_offset == self.segment_base_offset && other.position == self.position
-        });
-        if let Some(known) = known {
-            known.first_offset = known.first_offset.min(self.first_offset);
-            known.end_offset = known.end_offset.max(self.end_offset);
-            return;
-        }
-        tracing::error!(
-            partition = %name,
-            segment = self.segment_base_offset,
-            position = self.position,
-            first_offset = self.first_offset,
-            end_offset = self.end_offset,
-            reason = self.reason,
-            "a batch on disk is corrupt"
-        );
-        if damages.len() < MAX_CORRUPT_RANGES {
-            damages.push(self);
-        }
-    }
-}
-
 /// One partition's log.
 pub struct Log {
     shared: Arc<LogShared>,
@@ -248,64 +194,24 @@ pub struct Log {
     topic_partition: TopicPartition,
     topic_id: Option<Uuid>,
     dir: PathBuf,
-    config: RwLock<Arc<LogConfig>>,
-    /// The segments, oldest first. The list is never empty, and the last segment is the active one.
-    segments: RwLock<Vec<Arc<Segment>>>,
-    /// Counts removals from `segments`. Changed under that list's lock.
-    removals: AtomicU64,
-    /// Counts truncations. Lookups hold it shared and a truncation exclusively; it is taken before every other lock.
-    truncations: RecursiveRwLock<u64>,
-    writer: Mutex<Writer>,
-    epochs: Mutex<LeaderEpochs>,
-    recent: Mutex<RecentBatches>,
-    damages: Mutex<Vec<Damage>>,
-    /// The offsets of gaps that have already been logged as errors.
-    named_gaps: Mutex<Vec<i64>>,
-    /// Serializes syncs. All flushes that wait for one sync share it.
-    flush_turns: Turns,
-    log_start: AtomicI64,
-    tier: tiered::TierState,
-    log_end: AtomicI64,
-    /// The log end including an append in progress; moves before the active segment's size does.
-    written_end: AtomicI64,
-    high_watermark: AtomicI64,
-    manual_high_watermark: AtomicBool,
-    /// Orders high watermark advances and truncations.
-    watermark_update: Mutex<()>,
-    /// Held by the spooled append in progress.
-    spool_copy: Mutex<()>,
-    /// The first offset of an open transaction, `i64::MAX` for none.
-    first_unstable: AtomicI64,
-    /// The high watermark moved while the writer waited for the disk, so `first_unstable` may be too low.
-    is_first_unstable_stale: AtomicBool,
-    /// Some segment may have a transaction index: readers of committed records must look.
-    may_have_aborted: AtomicBool,
-    recovery_point: AtomicI64,
-    last_flush_ms: AtomicI64,
-    last_append_ms: AtomicI64,
-    has_corruption: AtomicBool,
-    /// A segment was rolled or created, so periodic maintenance must flush the log.
-    flush_due: AtomicBool,
-    /// The entries of the partition's directory are not synced.
-    dir_unsynced: AtomicBool,
-    /// The partition directory's entry in the log directory is not synced.
-    parent_unsynced: AtomicBool,
-    /// `partition.metadata` is not synced.
-    topic_id_unsynced: AtomicBool,
     /// The log belongs to a cluster member rather than a standalone server.
     is_replicated: bool,
-    /// Held while files of segments are removed without the writer's lock.
-    removing: Mutex<()>,
-    /// Segments that retention took out of the list, and whose files are still there.
-    doomed: Mutex<VecDeque<Arc<Segment>>>,
-    /// The log is closed or abandoned. Set under the `removing` lock.
-    out_of_service: AtomicBool,
-    is_read_only: AtomicBool,
-    /// Offsets may have gaps.
-    compacted: AtomicBool,
-    /// The base offset of the last segment that was searched and showed no sign of compaction.
-    uncompacted_segment: AtomicI64,
+    config: RwLock<Arc<LogConfig>>,
+    writer: Mutex<Writer>,
+    segments: SegmentList,
+    offsets: Offsets,
+    unsynced: Unsynced,
+    lifecycle: Lifecycle,
+    integrity: Integrity,
+    tier: tiered::TierState,
     cleaning: cleaner::Cleaning,
+    epochs: Mutex<LeaderEpochs>,
+    recent: Mutex<RecentBatches>,
+    /// The spooled append in progress holds this lock.
+    spool_copy: Mutex<()>,
+    /// Some segment may have a transaction index, so readers of committed records must look for one.
+    may_have_aborted: AtomicBool,
+    last_append_ms: AtomicI64,
     segment_account: Arc<SegmentAccount>,
 }
 
@@ -348,42 +254,40 @@ impl Log {
     /// Replaces the log configuration. It applies from the next operation on.
     pub fn set_config(&self, config: Arc<LogConfig>) {
         if config.compact {
-            self.compacted.store(true, Ordering::Relaxed);
+            self.integrity.mark_compacted();
         }
         *self.config.write() = config;
     }
 
     /// The first offset that can be read.
     pub fn log_start_offset(&self) -> LogStartOffset {
-        LogStartOffset(self.log_start.load(Ordering::Acquire))
+        LogStartOffset(self.offsets.log_start())
     }
 
     /// The offset that the next record will get.
     pub fn log_end_offset(&self) -> LogEndOffset {
-        LogEndOffset(self.log_end.load(Ordering::Acquire))
+        LogEndOffset(self.offsets.log_end())
     }
 
     /// The first offset that is not on all in-sync replicas; with one replica the log end offset.
     pub fn high_watermark(&self) -> HighWatermark {
-        HighWatermark(self.high_watermark.load(Ordering::Acquire))
+        HighWatermark(self.offsets.high_watermark())
     }
 
     /// The first offset of an open transaction, between the log start and the high watermark.
     pub fn last_stable_offset(&self) -> LastStableOffset {
         self.refresh_first_unstable();
-        let high_watermark = self.high_watermark().get();
-        let first_unstable = self.first_unstable.load(Ordering::Acquire);
-        LastStableOffset(first_unstable.max(self.log_start_offset().get()).min(high_watermark))
+        LastStableOffset(self.offsets.last_stable())
     }
 
     /// The offset below which everything is synced to disk.
     pub fn recovery_point(&self) -> RecoveryPoint {
-        RecoveryPoint(self.recovery_point.load(Ordering::Acquire))
+        RecoveryPoint(self.unsynced.recovery_point())
     }
 
     /// True while writes fail; see [`StorageError::ReadOnly`].
     pub fn is_read_only(&self) -> bool {
-        self.is_read_only.load(Ordering::Acquire)
+        self.lifecycle.is_read_only()
     }
 
     /// Why writes fail, if they do.
@@ -503,14 +407,12 @@ impl Log {
 
     /// The corrupt ranges that reads and the scrub have found.
     pub fn damages(&self) -> Vec<Damage> {
-        self.damages.lock().clone()
+        self.integrity.damages()
     }
 
     /// Records a corrupt range.
     pub(crate) fn record_corruption(&self, damage: Damage) {
-        let mut damages = self.damages.lock();
-        damage.note(&mut damages, &self.topic_partition, &self.shared.counters);
-        self.has_corruption.store(true, Ordering::Release);
+        self.integrity.record(damage, &self.topic_partition, &self.shared.counters);
     }
 
     /// The estimated memory of this log in bytes, for the broker's memory accounting.
@@ -538,7 +440,7 @@ impl Log {
 
     /// True when each offset between log start and log end must exist.
     pub(crate) fn is_contiguous(&self) -> bool {
-        !self.compacted.load(Ordering::Relaxed)
+        !self.integrity.is_compacted()
     }
 
     pub(crate) fn io_error(
@@ -566,10 +468,10 @@ impl Log {
         &self,
         mut lookup: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
-        let _no_truncation = self.truncations.read();
+        let _no_truncation = self.segments.truncations().read();
         let _no_swap = self.pin_files();
         loop {
-            let seen = self.removals.load(Ordering::Acquire);
+            let seen = self.segments.removals();
             let found = lookup();
             if found.is_ok() {
                 return found;
@@ -577,7 +479,7 @@ impl Log {
             if self.is_out_of_service() {
                 return Err(StorageError::Closed { topic_partition: self.topic_partition.clone() }.into());
             }
-            if self.removals.load(Ordering::Acquire) == seen {
+            if self.segments.removals() == seen {
                 return found;
             }
         }
@@ -585,31 +487,19 @@ impl Log {
 
     /// True once the log is closed, or its partition deleted.
     pub fn is_out_of_service(&self) -> bool {
-        self.out_of_service.load(Ordering::Acquire)
+        self.lifecycle.is_out_of_service()
     }
 
     /// The log end offset after any append in progress. That batch is readable before the log end moves, and a reader that has
     /// read it must not get an out-of-range error.
     pub(crate) fn settled_log_end(&self) -> LogEndOffset {
-        let written_end = self.written_end.load(Ordering::Acquire);
+        let written_end = self.offsets.written_end();
         // The append may be blocked on writing an index entry.
         let timeout = if self.log_dir.is_hung() { Duration::ZERO } else { Duration::from_millis(100) };
         if written_end > self.log_end_offset().get() && self.writer.try_lock_for(timeout).is_none() {
             return LogEndOffset(written_end);
         }
         self.log_end_offset()
-    }
-
-    /// Removes segments from the list. The caller deletes their files afterwards.
-    pub(crate) fn take_out(
-        &self,
-        take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>,
-    ) -> Vec<Arc<Segment>> {
-        let mut segments = self.segments.write();
-        self.removals.fetch_add(1, Ordering::AcqRel);
-        let taken = take(&mut segments);
-        segments.shrink_to_fit();
-        taken
     }
 
     /// All segments, oldest first.

@@ -12,7 +12,7 @@ use crate::counters::count;
 use crate::error::StorageError;
 use crate::fs::file_handles::{Access, FileHandle};
 use crate::fs::no_wait;
-use crate::log::{Damage, Log, MAX_CORRUPT_RANGES};
+use crate::log::{Damage, Log};
 use crate::offsets::{HighWatermark, LastStableOffset, LogEndOffset, LogStartOffset};
 use crate::segment::scan::{LOOKUP_WINDOW_BYTES, Scanner, StoredBatch};
 use crate::segment::transaction_index::{self, AbortedTxn};
@@ -104,7 +104,7 @@ impl Log {
     /// Runs `lookup`, which may call [`Self::read`], [`Self::read_for_follower`] and [`Self::aborted_transactions`] of this
     /// log. Returns `None` instead of waiting for the disk.
     pub fn if_cached<T>(&self, lookup: impl FnOnce() -> T) -> Option<T> {
-        let _no_truncation = self.truncations.try_read_for(no_wait::LOCK_TIMEOUT)?;
+        let _no_truncation = self.segments.truncations().try_read_for(no_wait::LOCK_TIMEOUT)?;
         let _no_swap = self.try_pin_files()?;
         no_wait::attempt(lookup)
     }
@@ -239,10 +239,10 @@ impl Log {
     fn has_hidden_appends(&self, bound: i64, isolation: Isolation) -> bool {
         let is_strict = match isolation {
             Isolation::LogEnd => false,
-            Isolation::HighWatermark => self.manual_high_watermark.load(Ordering::Acquire),
+            Isolation::HighWatermark => self.offsets.is_high_watermark_manual(),
             Isolation::Committed => true,
         };
-        is_strict && self.written_end.load(Ordering::Acquire) > bound
+        is_strict && self.offsets.written_end() > bound
     }
 
     /// The position after the batch of `segment` that holds `offset`.
@@ -350,12 +350,9 @@ impl Log {
         count(&self.shared.counters.gaps_found, 1);
         let path = self.place(segment.base_offset).path(LOG_SUFFIX);
         // Log each gap only once, because readers retry.
-        let mut named = self.named_gaps.lock();
-        if !named.contains(&offset) && named.len() < MAX_CORRUPT_RANGES {
-            named.push(offset);
+self.integrity.log_gap_once(offset, || {
             tracing::error!(partition = %self.topic_partition, offset, next, path = %path.display(), "records are missing");
-        }
-        drop(named);
+        });
         StorageError::SegmentGap { topic_partition: self.topic_partition.clone(), offset, next, path }
     }
 
@@ -459,10 +456,7 @@ impl Log {
 
     /// Fails if `offset` is in a batch that is known to be corrupt.
     fn check_corruption(&self, segment: &Segment, offset: i64) -> Result<(), StorageError> {
-        if !self.has_corruption.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let damages = self.damages.lock();
+        let Some(damages) = self.integrity.lock_damages() else { return Ok(()) };
         let hit = damages.iter().find(|damage| {
             damage.segment_base_offset == segment.base_offset
                 && (damage.first_offset..damage.end_offset).contains(&offset)
@@ -481,10 +475,7 @@ impl Log {
 
     /// Ends a range before the first corrupt batch after its beginning.
     fn end_before_corruption(&self, segment: &Segment, start: u64, end: u64) -> u64 {
-        if !self.has_corruption.load(Ordering::Acquire) {
-            return end;
-        }
-        let damages = self.damages.lock();
+        let Some(damages) = self.integrity.lock_damages() else { return end };
         damages
             .iter()
             .filter(|damage| damage.segment_base_offset == segment.base_offset && damage.position > start)
@@ -520,7 +511,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]; a corrupt transaction index is rebuilt first.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<AbortedTxn>, StorageError> {
-        let _no_truncation = self.truncations.read();
+        let _no_truncation = self.segments.truncations().read();
         let _no_swap = self.pin_files();
         self.aborted_transactions_at_most(from, to, usize::MAX)
     }

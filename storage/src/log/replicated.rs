@@ -5,7 +5,6 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use weir_protocol::records::{
@@ -212,7 +211,7 @@ impl Log {
     /// Treats the log as compacted if the batch leaves an offset gap. The leader's log may have been compacted under
     /// settings that this broker never saw.
     fn note_gap(&self, header: &BatchHeader) {
-        if header.base_offset > self.log_end_offset().get() && !self.compacted.swap(true, Ordering::Relaxed) {
+        if header.base_offset > self.log_end_offset().get() && !self.integrity.mark_compacted() {
             let (partition, offset) = (&self.topic_partition, header.base_offset);
             tracing::info!(%partition, offset, "the leader's offsets have a gap; treating the log as compacted");
             // An entry in the cleaner checkpoint tells the next startup that gaps are legitimate.

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use weir_protocol::records::BatchHeader;
 
@@ -225,13 +224,7 @@ impl Log {
             self.io_error("create", base_offset, error)
         })?;
         let segment = Arc::new(segment);
-        {
-            let mut segments = self.segments.write();
-            if old.size_bytes() == 0 {
-                segments.pop();
-            }
-            segments.push(Arc::clone(&segment));
-        }
+self.segments.roll(&old, Arc::clone(&segment));
         if old.size_bytes() == 0 && old.base_offset != base_offset {
             self.delete_segment_files(&old)?;
         }
@@ -243,8 +236,7 @@ impl Log {
         writer.segment_created_ms = now_ms;
         writer.jitter_ms = jitter(config, base_offset, &self.topic_partition);
         count(&self.shared.counters.segments_rolled, 1);
-        self.dir_unsynced.store(true, Ordering::Relaxed);
-        self.flush_due.store(true, Ordering::Release);
+        self.unsynced.mark_rolled();
         Ok(())
     }
 
@@ -257,7 +249,7 @@ impl Log {
         let mut writer = self.writer.lock();
         self.ensure_writable(&mut writer, now_ms)?;
         if writer.active.size_bytes() > 0 {
-            let base_offset = self.log_end.load(Ordering::Relaxed);
+            let base_offset = self.offsets.log_end_relaxed();
             self.roll_locked(&mut writer, self.segment_account.add(), base_offset, now_ms, &config)?;
         }
         Ok(())

@@ -73,7 +73,7 @@ impl Cursor {
     /// A cursor before the first segment of `log`, or before the first log for `None`.
     fn before(log: Option<&Arc<Log>>) -> Self {
         let Some(log) = log else { return Cursor::default() };
-        let truncations = *log.truncations.read();
+        let truncations = *log.segments.truncations().read();
         let end =
             log.segments.read().last().map_or((0, 0), |active| (active.base_offset, active.size_bytes()));
         Cursor {
@@ -147,7 +147,7 @@ impl Scrubber {
         max_bytes: u64,
         report: &mut ScrubReport,
     ) -> Result<bool, StorageError> {
-        let truncations = log.truncations.read();
+        let truncations = log.segments.truncations().read();
         if *truncations != self.cursor.truncations {
             // The cursor may point into the middle of a newer batch. The next pass reads this log.
             return Ok(true);

@@ -321,15 +321,15 @@ impl Log {
             let segment = Segment::create(self.place(end), self.segment_account.add())
                 .map_err(|error| self.io_error("create", end, error))?;
             writer.active = Arc::new(segment);
-            self.take_out(|segments| std::mem::replace(segments, vec![Arc::clone(&writer.active)]));
-            self.dir_unsynced.store(true, Ordering::Relaxed);
+            self.segments.remove(|segments| std::mem::replace(segments, vec![Arc::clone(&writer.active)]));
+            self.unsynced.mark_dir_changed();
         }
         writer.current_epoch = epochs.latest().map_or(-1, |entry| entry.epoch);
         *self.epochs.lock() = epochs;
         self.tier.local_floor.store(end, Ordering::Release);
         self.publish_truncation(end);
-        self.high_watermark.store(end, Ordering::Release);
-        self.recovery_point.store(end, Ordering::Release);
+        self.offsets.set_high_watermark(end);
+        self.unsynced.restart_at(end);
         self.reload_producers(&mut writer, end, now_ms)
     }
 
@@ -340,7 +340,7 @@ impl Log {
     pub fn resume_after_remote(&self, start: i64, end: i64, now_ms: i64) -> Result<(), StorageError> {
         self.truncate_fully_and_start_at(end, now_ms)?;
         let writer = self.writer.lock();
-        self.log_start.store(start.min(end), Ordering::Release);
+        self.offsets.set_log_start(start.min(end));
         self.note_log_start(&writer);
         Ok(())
     }

@@ -84,7 +84,7 @@ impl Log {
             return Ok(());
         }
         let _reserve = self.log_dir.use_reserve();
-        let mut no_lookups = self.truncations.write();
+        let mut no_lookups = self.segments.truncations().write();
         let unfinished = self.writer.lock().truncation;
         let Some(wanted) = wanted.or(unfinished) else { return Ok(()) };
         *no_lookups += 1;
@@ -113,7 +113,7 @@ impl Log {
             }
             _ => self.start_anew(&mut writer, end_offset, now_ms),
         });
-        self.dir_unsynced.store(true, Ordering::Relaxed);
+        self.unsynced.mark_dir_changed();
         done.map_err(|error| self.note_failure(&mut writer, "truncate", error, now_ms))?;
         writer.truncation = None;
         Ok(())
@@ -143,8 +143,8 @@ impl Log {
         cleaned: Option<i64>,
     ) -> Result<(), StorageError> {
         writer.syncing_to = writer.syncing_to.min(end_offset);
-        let recovery_point = self.recovery_point.fetch_min(end_offset, Ordering::AcqRel);
-        let high_watermark = self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
+        let recovery_point = self.unsynced.lower_recovery_point(end_offset);
+        let high_watermark = self.offsets.lower_high_watermark(end_offset);
         for (name, before, now) in [
             (RECOVERY_POINT_CHECKPOINT, recovery_point, end_offset),
             (REPLICATION_OFFSET_CHECKPOINT, high_watermark, end_offset),
@@ -173,7 +173,7 @@ impl Log {
         // Delete the newest segment first, so that a crash leaves a prefix of the log.
         for later in self.all_segments().iter().rev().take_while(|it| it.base_offset > segment.base_offset) {
             self.delete_segment_files(later)?;
-            self.take_out(|segments| segments.pop().into_iter().collect());
+            self.segments.remove(|segments| segments.pop().into_iter().collect());
         }
         writer.active = Arc::clone(&segment);
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
@@ -183,14 +183,12 @@ impl Log {
         segment.set_size_bytes(position);
         self.publish_truncation(end_offset);
         if end_offset < self.log_start_offset().get() {
-            self.log_start.store(end_offset, Ordering::Release);
+            self.offsets.set_log_start(end_offset);
             self.log_dir.persist_log_starts(self.note_log_start(writer))?;
         }
         writer.torn = false;
         writer.preallocation.forget();
-        self.damages
-            .lock()
-            .retain(|it| it.segment_base_offset != segment.base_offset || it.position < position);
+        self.integrity.retain_damages(|it| it.segment_base_offset != segment.base_offset || it.position < position);
         segment.offset_index.truncate_to_position(place, position).map_err(failed)?;
         segment.time_index.truncate_to_offset(place, end_offset).map_err(failed)?;
         self.truncate_transaction_index(&segment, end_offset)?;
@@ -271,7 +269,7 @@ impl Log {
             Segment::create(self.place(offset), self.segment_account.add())
                 .map_err(|error| self.io_error("create", offset, error))?,
         );
-        self.take_out(|segments| std::mem::replace(segments, vec![Arc::clone(&segment)]));
+        self.segments.remove(|segments| std::mem::replace(segments, vec![Arc::clone(&segment)]));
         writer.active = segment;
         writer.index = IndexBuilder::new();
         writer.first_timestamp = None;
@@ -282,15 +280,11 @@ impl Log {
         writer.current_epoch = -1;
         writer.producers.clear(offset);
         self.publish_truncation(offset);
-        for (place, value) in [
-            (&self.log_start, offset),
-            (&self.tier.local_floor, offset),
-            (&self.high_watermark, offset),
-            (&self.recovery_point, offset),
-            (&self.first_unstable, i64::MAX),
-        ] {
-            place.store(value, Ordering::Release);
-        }
+self.offsets.set_log_start(offset);
+self.tier.local_floor.store(offset, Ordering::Release);
+self.offsets.set_high_watermark(offset);
+self.unsynced.restart_at(offset);
+self.offsets.set_first_unstable(None);
         self.epochs.lock().clear();
         self.checkpoint_epochs(writer, offset)?;
         let version = self.note_log_start(writer);

@@ -3,7 +3,6 @@
 //! An open transaction is published before any offset that covers its first batch, and readers load the high
 //! watermark first. So the last stable offset never passes an open transaction.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::log::{Log, Writer};
@@ -15,21 +14,17 @@ impl Log {
     /// With `manual`, appends leave the high watermark to [`Self::advance_high_watermark`]. Off by default. A log
     /// opens with its high watermark at the log end, unless its manager has replication enabled.
     pub fn set_manual_high_watermark(&self, manual: bool) {
-        self.manual_high_watermark.store(manual, Ordering::Release);
+        self.offsets.set_high_watermark_manual(manual);
     }
 
     /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Waits briefly for
     /// an append in progress only while a transaction is unstable.
     pub fn advance_high_watermark(&self, offset: i64) -> bool {
-        let moved = {
-            let _no_truncation = self.watermark_update.lock();
-            let target = offset.min(self.log_end_offset().get());
-            self.high_watermark.fetch_max(target, Ordering::AcqRel) < target
-        };
-        if moved && self.first_unstable.load(Ordering::Acquire) != i64::MAX {
+let moved = self.offsets.advance_high_watermark(offset);
+if moved && self.offsets.has_unstable() {
             match self.writer.try_lock_for(WRITER_TIMEOUT) {
                 Some(mut writer) => self.publish_first_unstable(&mut writer, self.high_watermark().get()),
-                None => self.is_first_unstable_stale.store(true, Ordering::Release),
+                None => self.offsets.set_first_unstable_stale(true),
             }
         }
         moved
@@ -40,47 +35,38 @@ impl Log {
     #[doc(hidden)]
     pub fn is_last_stable_offset_late(&self) -> bool {
         self.refresh_first_unstable();
-        self.is_first_unstable_stale.load(Ordering::Acquire)
+        self.offsets.is_first_unstable_stale()
     }
 
     /// Completes an advance of the high watermark that could not wait for the writer.
     pub(super) fn refresh_first_unstable(&self) {
-        if self.is_first_unstable_stale.load(Ordering::Acquire)
+        if self.offsets.is_first_unstable_stale()
             && let Some(mut writer) = self.writer.try_lock()
         {
             // A reader that finds the flag cleared must also find the new offset.
             let high_watermark = self.high_watermark().get();
             self.publish_first_unstable(&mut writer, high_watermark);
-            self.is_first_unstable_stale.swap(false, Ordering::AcqRel);
-            if self.high_watermark().get() != high_watermark {
-                self.is_first_unstable_stale.store(true, Ordering::Release);
-            }
+self.offsets.mark_first_unstable_current(high_watermark);
         }
     }
 
     pub(super) fn publish_append(&self, writer: &mut Writer, next_offset: i64) {
-        let manual = self.manual_high_watermark.load(Ordering::Acquire);
+        let manual = self.offsets.is_high_watermark_manual();
         // A marker releases its transaction only once the high watermark covers the marker.
         self.publish_first_unstable(writer, self.high_watermark().get());
-        self.log_end.store(next_offset, Ordering::Release);
+        self.offsets.finish_append(next_offset);
         if !manual {
-            self.high_watermark.store(next_offset, Ordering::Release);
+            self.offsets.set_high_watermark(next_offset);
             self.publish_first_unstable(writer, next_offset);
         }
     }
 
     pub(super) fn publish_first_unstable(&self, writer: &mut Writer, high_watermark: i64) {
         writer.producers.on_high_watermark(high_watermark);
-        let unstable = writer.producers.first_unstable_offset().unwrap_or(i64::MAX);
-        self.first_unstable.store(unstable, Ordering::Release);
+self.offsets.set_first_unstable(writer.producers.first_unstable_offset());
     }
 
     pub(super) fn publish_truncation(&self, end_offset: i64) {
-        let _no_advance = self.watermark_update.lock();
-        self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
-        // The records that replace the truncated ones are not in remote storage.
-        self.tier.copied_end.fetch_min(end_offset, Ordering::AcqRel);
-        self.log_end.store(end_offset, Ordering::Release);
-        self.written_end.store(end_offset, Ordering::Release);
-    }
+self.offsets.truncate(end_offset, &self.tier.copied_end);
+}
 }

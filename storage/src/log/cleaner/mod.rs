@@ -5,7 +5,7 @@
 //! through `.cleaned` and `.swap` files (`swap`). `backlog` decides what is cleanable. Only synced records are mapped,
 //! so a power failure cannot take the record that superseded a removed one.
 //!
-//! Locks are taken in the order `removing`, `pin_files`, `writer`.
+//! The parent module lists the order of the locks.
 
 mod backlog;
 mod filter;
@@ -93,7 +93,7 @@ pub enum CleanerError {
 /// The cleaner's state in a log.
 #[derive(Debug)]
 pub(crate) struct Cleaning {
-    /// Held exclusively while files are swapped. Locked after `Log::removing` and before `Log::writer`.
+    /// Held exclusively while files are swapped. It is locked after the removal lock and before `Log::writer`.
     files: RecursiveRwLock<()>,
     /// The first dirty offset, or -1 if the log was never cleaned.
     checkpoint: AtomicI64,
@@ -155,7 +155,7 @@ impl Log {
     /// Interrupts the cleaner pass in progress. Call it before a truncation to `offset`, and hold the guard until that
     /// ends.
     pub(crate) fn interrupt_cleaning(&self, offset: i64) -> MutexGuard<'_, ()> {
-        let no_swap = self.removing.lock();
+        let no_swap = self.lifecycle.lock_removal();
         if offset < self.log_end_offset().get() {
             self.cleaning.truncations.fetch_add(1, Ordering::AcqRel);
             // The truncation removes the whole batch that contains `offset`, and a batch lies within one segment.
@@ -168,7 +168,7 @@ impl Log {
 
     /// Excludes deletion of the partition, after which a path may be that of another log's file.
     fn lock_paths(&self) -> Result<MutexGuard<'_, ()>, CleanerError> {
-        let guard = self.removing.lock();
+        let guard = self.lifecycle.lock_removal();
         if self.is_out_of_service() { Err(CleanerError::Interrupted) } else { Ok(guard) }
     }
 }

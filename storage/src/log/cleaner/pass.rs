@@ -64,7 +64,7 @@ impl Log {
         let map = KeyMap::new(dirty.start, keys, max_map_bytes, config.map_load_factor, |bytes| {
             lease.try_grow(bytes)
         })?;
-        self.compacted.store(true, Ordering::Relaxed);
+        self.integrity.mark_compacted();
         self.cleaning.checkpoint.fetch_max(0, Ordering::AcqRel);
         // A target that moved with every pass would keep a busy log due forever.
         if self.cleaning.target.load(Ordering::Acquire) <= dirty.start {

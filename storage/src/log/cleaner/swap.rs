@@ -154,10 +154,8 @@ impl Log {
         group.iter().for_each(|segment| segment.end());
         let segment = Segment::existing(output.base_offset, output.batches.len(), self.segment_account.add());
         segment.set_max_timestamp(output.largest_timestamp());
-        self.take_out(|segments| segments.splice(first..first + group.len(), [Arc::new(segment)]).collect());
-        self.damages
-            .lock()
-            .retain(|damage| group.iter().all(|old| old.base_offset != damage.segment_base_offset));
+        self.segments.remove(|segments| segments.splice(first..first + group.len(), [Arc::new(segment)]).collect());
+        self.integrity.retain_damages(|damage| group.iter().all(|old| old.base_offset != damage.segment_base_offset));
         Ok(output.suffixes()[1..]
             .iter()
             .try_for_each(|suffix| self.rename_new(output, suffix, SWAP_SUFFIX, "")))

@@ -7,33 +7,31 @@
 
 mod epochs;
 pub(crate) mod files;
+mod phases;
 mod tail;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
-use parking_lot::{Mutex, RecursiveRwLock, RwLock};
+use parking_lot::{Mutex, RwLock};
 
 use crate::counters::count;
 use crate::dir::log_dir::LogDir;
-use crate::dir::partition_metadata;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
 use crate::fs::file_handles::Access;
 use crate::fs::preallocation::{self, Preallocation};
-use crate::fs::reserve::ReserveGuard;
 use crate::log::cleaner::Cleaning;
 use crate::log::leader_epoch::LeaderEpochs;
 use crate::log::recent::RecentBatches;
-use crate::log::recovery::files::Files;
 use crate::log::roll::jitter;
+use crate::log::state::{Integrity, Lifecycle, Offsets, SegmentList, Unsynced, UnsyncedMetadata};
 use crate::log::tiered::TierState;
-use crate::log::{Damage, Log, LogOptions, LogShared, Turns, Writer};
+use crate::log::{Damage, Log, LogOptions, LogShared, Writer};
 use crate::producer::loader::ProducerLoader;
 use crate::producer::state::ProducerState;
 use crate::segment::index_file::Place;
 use crate::segment::quota::SegmentAccount;
-use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES};
 use crate::segment::transaction_index::{self, AbortedTxn};
 use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment, SegmentEnd};
 use crate::topic_partition::TopicPartition;
@@ -92,7 +90,10 @@ impl Log {
         let is_replicated = high_watermark.is_some();
         let high_watermark = loader.high_watermark.max(loaded.log_start).max(first_base).min(loaded.log_end);
         loaded.producers.on_high_watermark(high_watermark);
-        let first_unstable = loaded.producers.first_unstable_offset().unwrap_or(i64::MAX);
+        let offsets = Offsets::new(loaded.log_start, high_watermark, loaded.log_end);
+offsets.set_high_watermark_manual(is_replicated);
+offsets.set_first_unstable(loaded.producers.first_unstable_offset());
+let metadata = UnsyncedMetadata { dir: loaded.touched, parent: loaded.is_new, topic_id: loaded.topic_id_unsynced };
         let writer = Writer {
             active,
             snapshots: loaded.snapshots,
@@ -113,48 +114,24 @@ impl Log {
         Ok(Arc::new(Self {
             shared: Arc::clone(&shared),
             log_dir,
-            topic_id: options.topic_id,
-            compacted: AtomicBool::new(compacted),
-            uncompacted_segment: AtomicI64::new(-1),
-            cleaning,
-            config: RwLock::new(options.config),
-            topic_partition: options.topic_partition,
-            dir: options.dir,
-            segments: RwLock::new(loaded.segments),
-            removals: AtomicU64::new(0),
-            truncations: RecursiveRwLock::default(),
-            writer: Mutex::new(writer),
-            epochs: Mutex::new(loaded.epochs),
-            recent: Mutex::new(RecentBatches::default()),
-            has_corruption: AtomicBool::new(!loaded.damages.is_empty()),
-            damages: Mutex::new(loaded.damages),
-            doomed: Mutex::default(),
-            named_gaps: Mutex::new(Vec::new()),
-            flush_turns: Turns::default(),
-            log_start: AtomicI64::new(loaded.log_start),
-            tier: TierState::new(is_tiered, first_base),
-            log_end: AtomicI64::new(loaded.log_end),
-            is_first_unstable_stale: AtomicBool::new(false),
-            written_end: AtomicI64::new(loaded.log_end),
-            manual_high_watermark: AtomicBool::new(is_replicated),
-            watermark_update: Mutex::default(),
-            spool_copy: Mutex::default(),
-            high_watermark: AtomicI64::new(high_watermark),
-            first_unstable: AtomicI64::new(first_unstable),
-            may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
-            recovery_point: AtomicI64::new(loaded.recovery_point),
-            last_flush_ms: AtomicI64::new(options.now_ms),
-            last_append_ms: AtomicI64::new(options.now_ms),
-            // What a crash left unflushed is flushed soon, or a server that crashes repeatedly would recheck it
-            // each time.
-            flush_due: AtomicBool::new(loaded.recovery_point < loaded.log_end),
-            dir_unsynced: AtomicBool::new(loaded.touched),
-            parent_unsynced: AtomicBool::new(loaded.is_new),
-            topic_id_unsynced: AtomicBool::new(loaded.topic_id_unsynced),
-            is_replicated,
-            removing: Mutex::default(),
-            out_of_service: AtomicBool::new(false),
-            is_read_only: AtomicBool::new(false),
+topic_partition: options.topic_partition,
+topic_id: options.topic_id,
+dir: options.dir,
+is_replicated,
+config: RwLock::new(options.config),
+writer: Mutex::new(writer),
+segments: SegmentList::new(loaded.segments),
+offsets,
+unsynced: Unsynced::new(loaded.recovery_point, loaded.log_end, &metadata, options.now_ms),
+lifecycle: Lifecycle::default(),
+integrity: Integrity::new(loaded.damages, compacted),
+tier: TierState::new(is_tiered, first_base),
+cleaning,
+epochs: Mutex::new(loaded.epochs),
+recent: Mutex::new(RecentBatches::default()),
+spool_copy: Mutex::default(),
+may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
+last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
         }))
     }
@@ -201,169 +178,6 @@ impl<'a> Loader<'a> {
 
     pub(crate) fn io(&self, action: &'static str, base_offset: i64, source: std::io::Error) -> StorageError {
         StorageError::Io { action, path: self.place(base_offset).path(LOG_SUFFIX), source }
-    }
-
-    fn load(&self) -> Result<Loaded, StorageError> {
-        let disk = self.shared.handles.disk();
-        let dir = &self.options.dir;
-        let listed = files::list(disk, dir);
-        let is_new = matches!(&listed, Err(error) if error.kind() == std::io::ErrorKind::NotFound);
-        let files = if is_new {
-            let _no_reserve = ReserveGuard::none();
-            // Do not create missing parents: the log directory may be on a disk that is gone.
-            disk.create_dir(dir).context("create", dir)?;
-            Files::default()
-        } else {
-            files::take_stock(disk, dir, listed.context("list", dir)?)?
-        };
-        let is_new = is_new || files.segments.is_empty();
-        // A new log must not use the reserve, because it would keep the space and frees none.
-        let _no_reserve = is_new.then(ReserveGuard::none);
-        let topic_id_unsynced = match self.options.topic_id {
-            // A crash may have happened before `partition.metadata` was first synced.
-            Some(topic_id) => {
-                partition_metadata::ensure(disk, dir, topic_id, is_new)?
-                    || (!self.options.clean && self.options.recovery_point <= 0)
-            }
-            None => false,
-        };
-        let mut segments = Vec::with_capacity(files.segments.len().max(1));
-        for base_offset in &files.segments {
-            let path = self.place(*base_offset).path(LOG_SUFFIX);
-            let length = disk.length(&path).context("stat", &path)?;
-            segments.push(Arc::new(Segment::existing(*base_offset, length, self.segment_account.add())));
-        }
-        let mut window = vec![0; LOOKUP_WINDOW_BYTES];
-        self.set_given_up_rolls_aside(&mut segments, &mut window)?;
-        let mut snapshots = files.snapshots;
-        let mut epochs = self.load_epochs(&segments)?;
-        let mut touched = is_new;
-        let mut clean = self.options.clean;
-        let mut recovery_point = self.options.recovery_point.max(0);
-        let mut damages = Vec::new();
-
-        let mut end = None;
-        if clean && let Some(active) = segments.last() {
-            match self.find_end(active, &mut window) {
-                Ok(found) => {
-                    if recovery_point > found.next_offset {
-                        count(&self.shared.counters.gaps_found, 1);
-                        tracing::error!(
-                            partition = %self.name(),
-                            expected_end = recovery_point,
-                            found_end = found.next_offset,
-                            "records at the end of the log are missing"
-                        );
-                    }
-                    end = Some((found.next_offset, self.resume_index(active, found)?));
-                }
-                Err(FindError::Io(error)) => return Err(self.io("read", active.base_offset, error)),
-                Err(error) => {
-                    tracing::warn!(
-                        partition = %self.name(),
-                        ?error,
-                        "the active segment does not match the clean shutdown, recovering it"
-                    );
-                    clean = false;
-                    recovery_point = recovery_point.max(active.base_offset);
-                }
-            }
-        }
-        let flushed = if clean {
-            segments.len().saturating_sub(1)
-        } else {
-            segments.partition_point(|segment| segment.base_offset <= recovery_point).saturating_sub(1)
-        };
-        self.look_for_gaps(&segments, flushed, &mut window)?;
-        let mut checked_from = i64::MAX;
-        if !clean && !segments.is_empty() {
-            count(&self.shared.counters.logs_recovered, 1);
-            window.resize(SCAN_WINDOW_BYTES, 0);
-            checked_from = segments.get(flushed).map_or(0, |segment| segment.base_offset).max(recovery_point);
-            end = Some(self.check_tail(
-                &mut segments,
-                flushed,
-                recovery_point,
-                &mut epochs,
-                &mut damages,
-                &mut window,
-            )?);
-            touched = true;
-            if let Some(active) = segments.last() {
-                self.release_preallocation(active);
-            }
-        }
-        drop(window);
-
-        let checkpointed_start = self.options.log_start_offset.max(0);
-        let mut start_floor = checkpointed_start;
-        if let Some((log_end, _)) = end
-            && checkpointed_start > log_end
-        {
-            if clean {
-                tracing::warn!(
-                    partition = %self.name(),
-                    checkpointed_start,
-                    log_end,
-                    "the checkpointed log start offset is beyond the log end offset, ignoring it"
-                );
-                count(&self.shared.counters.files_rebuilt, 1);
-                start_floor = 0;
-            } else {
-                tracing::warn!(
-                    partition = %self.name(),
-                    checkpointed_start,
-                    log_end,
-                    "all records of the log were deleted before the crash, removing its segments"
-                );
-                for segment in segments.drain(..) {
-                    files::set_aside(disk, self.place(segment.base_offset))?;
-                }
-                epochs.clear();
-                end = None;
-            }
-        }
-        if segments.is_empty() {
-            let base_offset = start_floor;
-            let segment = Segment::create(self.place(base_offset), self.segment_account.add())
-                .map_err(|error| self.io("create", base_offset, error))?;
-            segments.push(Arc::new(segment));
-            end = Some((base_offset, IndexBuilder::new()));
-            touched = true;
-        }
-        let (log_end, index) = end.unwrap_or((start_floor, IndexBuilder::new()));
-        if let Some(active) = segments.last() {
-            active.set_max_timestamp(index.largest);
-        }
-        let first_base = segments.first().map_or(0, |segment| segment.base_offset);
-        let log_start = if self.is_tiered { start_floor } else { start_floor.max(first_base) }.min(log_end);
-        epochs.truncate_from_end(log_end);
-        epochs.truncate_from_start(log_start);
-        epochs.write_if_missing(disk, dir)?;
-
-        files::remove_snapshots_above(disk, dir, &mut snapshots, log_end)?;
-        let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
-        let found_aborted =
-            self.load_producers(&mut producers, &mut snapshots, &segments, log_end, checked_from)?;
-        files::remove_stray_snapshots(disk, dir, &mut snapshots, &segments)?;
-        for segment in &segments {
-            segment.close_handles();
-        }
-        Ok(Loaded {
-            segments,
-            snapshots,
-            epochs,
-            producers,
-            index,
-            log_start,
-            log_end,
-            recovery_point: if clean { log_end } else { recovery_point.min(log_end) },
-            touched,
-            is_new,
-            topic_id_unsynced,
-            may_have_aborted: files.has_transactions || found_aborted,
-            damages,
-        })
     }
 
     /// Releases the preallocated space that a crash has left. A failure is harmless.

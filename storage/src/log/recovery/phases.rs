@@ -1,0 +1,226 @@
+//! The phases in which a log is loaded, in their order.
+
+use std::sync::Arc;
+
+use super::files::{self, Files};
+use super::{Loaded, Loader};
+use crate::counters::count;
+use crate::dir::partition_metadata;
+use crate::error::{IoContext, StorageError};
+use crate::fs::reserve::ReserveGuard;
+use crate::log::Damage;
+use crate::log::leader_epoch::LeaderEpochs;
+use crate::producer::state::ProducerState;
+use crate::segment::scan::{LOOKUP_WINDOW_BYTES, SCAN_WINDOW_BYTES};
+use crate::segment::{FindError, IndexBuilder, LOG_SUFFIX, Segment};
+
+/// What the phases have learned about the log so far.
+struct Recovery {
+    segments: Vec<Arc<Segment>>,
+    epochs: LeaderEpochs,
+    damages: Vec<Damage>,
+    /// The log end offset and the state of the active segment's indexes, once they are known.
+    end: Option<(i64, IndexBuilder)>,
+    /// The shutdown was clean, and the active segment does not contradict that.
+    is_clean: bool,
+    recovery_point: i64,
+    /// The offset from which batches were checked, or `i64::MAX` if none were.
+    checked_from: i64,
+    /// Files may have been created or changed.
+    touched: bool,
+}
+
+impl Loader<'_> {
+    pub(super) fn load(&self) -> Result<Loaded, StorageError> {
+        let (disk, dir) = (self.shared.handles.disk(), &self.options.dir);
+        let files = self.open_directory()?;
+        let is_new = files.segments.is_empty();
+        // A new log must not use the reserve, because it would keep the space and frees none.
+        let _no_reserve = is_new.then(ReserveGuard::none);
+        let topic_id_unsynced = self.ensure_topic_id(is_new)?;
+        let mut log = self.recover_segments(&files.segments)?;
+
+        let start_floor = self.apply_checkpointed_start(&mut log)?;
+        self.ensure_active_segment(&mut log, start_floor)?;
+        let Recovery { segments, mut epochs, end, .. } = log;
+        let (log_end, index) = end.unwrap_or((start_floor, IndexBuilder::new()));
+        if let Some(active) = segments.last() {
+            active.set_max_timestamp(index.largest);
+        }
+        let first_base = segments.first().map_or(0, |segment| segment.base_offset);
+        let log_start = if self.is_tiered { start_floor } else { start_floor.max(first_base) }.min(log_end);
+        epochs.truncate_from_end(log_end);
+        epochs.truncate_from_start(log_start);
+        epochs.write_if_missing(disk, dir)?;
+
+        let mut snapshots = files.snapshots;
+        files::remove_snapshots_above(disk, dir, &mut snapshots, log_end)?;
+        let mut producers = ProducerState::new(Arc::clone(&self.shared.producer_ids));
+        let found_aborted =
+            self.load_producers(&mut producers, &mut snapshots, &segments, log_end, log.checked_from)?;
+        files::remove_stray_snapshots(disk, dir, &mut snapshots, &segments)?;
+        for segment in &segments {
+            segment.close_handles();
+        }
+        Ok(Loaded {
+            segments,
+            snapshots,
+            epochs,
+            producers,
+            index,
+            log_start,
+            log_end,
+            recovery_point: if log.is_clean { log_end } else { log.recovery_point.min(log_end) },
+            touched: log.touched,
+            is_new,
+            topic_id_unsynced,
+            may_have_aborted: files.has_transactions || found_aborted,
+            damages: log.damages,
+        })
+    }
+
+    /// Lists the partition's directory and removes leftover files from it, or creates the directory.
+    fn open_directory(&self) -> Result<Files, StorageError> {
+        let (disk, dir) = (self.shared.handles.disk(), &self.options.dir);
+        match files::list(disk, dir) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let _no_reserve = ReserveGuard::none();
+                // Do not create missing parents: the log directory may be on a disk that is gone.
+                disk.create_dir(dir).context("create", dir)?;
+                Ok(Files::default())
+            }
+            listed => files::take_stock(disk, dir, listed.context("list", dir)?),
+        }
+    }
+
+    /// Checks or writes `partition.metadata`, and returns whether the file still has to be synced.
+    fn ensure_topic_id(&self, is_new: bool) -> Result<bool, StorageError> {
+        let Some(topic_id) = self.options.topic_id else { return Ok(false) };
+        let is_written = partition_metadata::ensure(self.shared.handles.disk(), &self.options.dir, topic_id, is_new)?;
+        // A crash may have happened before the file was first synced.
+        Ok(is_written || (!self.options.clean && self.options.recovery_point <= 0))
+    }
+
+    /// Opens the segments and the leader epochs, and finds the end of the log. After a crash it checks the unflushed tail.
+    fn recover_segments(&self, base_offsets: &[i64]) -> Result<Recovery, StorageError> {
+        let disk = self.shared.handles.disk();
+        let mut segments = Vec::with_capacity(base_offsets.len().max(1));
+        for base_offset in base_offsets {
+            let path = self.place(*base_offset).path(LOG_SUFFIX);
+            let length = disk.length(&path).context("stat", &path)?;
+            segments.push(Arc::new(Segment::existing(*base_offset, length, self.segment_account.add())));
+        }
+        let mut window = vec![0; LOOKUP_WINDOW_BYTES];
+        self.set_given_up_rolls_aside(&mut segments, &mut window)?;
+        let mut log = Recovery {
+            epochs: self.load_epochs(&segments)?,
+            segments,
+            damages: Vec::new(),
+            end: None,
+            is_clean: self.options.clean,
+            recovery_point: self.options.recovery_point.max(0),
+            checked_from: i64::MAX,
+            touched: base_offsets.is_empty(),
+        };
+        if log.is_clean {
+            self.verify_clean_end(&mut log, &mut window)?;
+        }
+        let flushed = if log.is_clean {
+            log.segments.len().saturating_sub(1)
+        } else {
+            log.segments.partition_point(|segment| segment.base_offset <= log.recovery_point).saturating_sub(1)
+        };
+        self.look_for_gaps(&log.segments, flushed, &mut window)?;
+        if !log.is_clean && !log.segments.is_empty() {
+            window.resize(SCAN_WINDOW_BYTES, 0);
+            self.recover_tail(&mut log, flushed, &mut window)?;
+        }
+        Ok(log)
+    }
+
+    /// Finds the log end after a clean shutdown. If the active segment's index does not lead to it, the shutdown counts as unclean.
+    fn verify_clean_end(&self, log: &mut Recovery, window: &mut [u8]) -> Result<(), StorageError> {
+        let Some(active) = log.segments.last() else { return Ok(()) };
+            match self.find_end(active, window) {
+                Ok(found) => {
+                    if log.recovery_point > found.next_offset {
+                        count(&self.shared.counters.gaps_found, 1);
+                        tracing::error!(
+                            partition = %self.name(),
+                            expected_end = log.recovery_point,
+                            found_end = found.next_offset,
+                            "records at the end of the log are missing"
+                        );
+                    }
+                    log.end = Some((found.next_offset, self.resume_index(active, found)?));
+                }
+                Err(FindError::Io(error)) => return Err(self.io("read", active.base_offset, error)),
+                Err(error) => {
+                    tracing::warn!(
+                        partition = %self.name(),
+                        ?error,
+                        "the active segment does not match the clean shutdown, recovering it"
+                    );
+                    log.is_clean = false;
+                    log.recovery_point = log.recovery_point.max(active.base_offset);
+                }
+            }
+        Ok(())
+    }
+
+    /// Checks the batches from the recovery point on, which is in segment number `flushed`, and truncates the log at the first bad one.
+    fn recover_tail(&self, log: &mut Recovery, flushed: usize, window: &mut [u8]) -> Result<(), StorageError> {
+        count(&self.shared.counters.logs_recovered, 1);
+        log.checked_from = log.segments.get(flushed).map_or(0, |segment| segment.base_offset).max(log.recovery_point);
+        log.end = Some(self.check_tail(&mut log.segments, flushed, log.recovery_point, &mut log.epochs, &mut log.damages, window)?);
+        log.touched = true;
+        if let Some(active) = log.segments.last() {
+            self.release_preallocation(active);
+        }
+        Ok(())
+    }
+
+    /// Returns the offset below which the log cannot start. A checkpointed start beyond the log end is ignored after a clean
+    /// shutdown, and empties the log after a crash.
+    fn apply_checkpointed_start(&self, log: &mut Recovery) -> Result<i64, StorageError> {
+        let checkpointed_start = self.options.log_start_offset.max(0);
+        let log_end = match log.end {
+            Some((log_end, _)) if checkpointed_start > log_end => log_end,
+            _ => return Ok(checkpointed_start),
+        };
+        if log.is_clean {
+            tracing::warn!(
+                partition = %self.name(),
+                checkpointed_start,
+                log_end,
+                "the checkpointed log start offset is beyond the log end offset, ignoring it"
+            );
+            count(&self.shared.counters.files_rebuilt, 1);
+            return Ok(0);
+        }
+        tracing::warn!(
+            partition = %self.name(),
+            checkpointed_start,
+            log_end,
+            "all records of the log were deleted before the crash, removing its segments"
+        );
+        for segment in log.segments.drain(..) {
+            files::set_aside(self.shared.handles.disk(), self.place(segment.base_offset))?;
+        }
+        log.epochs.clear();
+        log.end = None;
+        Ok(checkpointed_start)
+    }
+
+    /// Creates an empty segment at `base_offset` if the log has no segment.
+    fn ensure_active_segment(&self, log: &mut Recovery, base_offset: i64) -> Result<(), StorageError> {
+        if log.segments.is_empty() {
+            let segment = Segment::create(self.place(base_offset), self.segment_account.add())
+                .map_err(|error| self.io("create", base_offset, error))?;
+            log.segments.push(Arc::new(segment));
+            log.end = Some((base_offset, IndexBuilder::new()));
+            log.touched = true;
+        }
+        Ok(())
+    }
+}

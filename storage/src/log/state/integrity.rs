@@ -1,0 +1,114 @@
+//! What is known about a log's corrupt batches and the gaps in its offsets.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::counters::{StorageCounters, count};
+use crate::log::Damage;
+use crate::topic_partition::TopicPartition;
+
+/// The most corrupt ranges that are remembered per log.
+const MAX_CORRUPT_RANGES: usize = 64;
+
+impl Damage {
+    /// Counts the corrupt range, and adds it to `damages` unless it is already there.
+    pub(crate) fn note(self, damages: &mut Vec<Damage>, name: &TopicPartition, counters: &StorageCounters) {
+        count(&counters.corrupt_batches, 1);
+        let known = damages.iter_mut().find(|other| {
+            other.segment_base_offset == self.segment_base_offset && other.position == self.position
+        });
+        if let Some(known) = known {
+            known.first_offset = known.first_offset.min(self.first_offset);
+            known.end_offset = known.end_offset.max(self.end_offset);
+            return;
+        }
+        tracing::error!(
+            partition = %name,
+            segment = self.segment_base_offset,
+            position = self.position,
+            first_offset = self.first_offset,
+            end_offset = self.end_offset,
+            reason = self.reason,
+            "a batch on disk is corrupt"
+        );
+        if damages.len() < MAX_CORRUPT_RANGES {
+            damages.push(self);
+        }
+    }
+}
+
+/// What is known about a log's corrupt batches and the gaps in its offsets.
+///
+/// Invariant: both lists have at most `MAX_CORRUPT_RANGES` entries. Neither flag is ever cleared, so reads of a log that never
+/// had a corrupt batch take no lock here.
+///
+/// No other lock of the log is taken while one of these locks is held.
+#[derive(Debug)]
+pub(in crate::log) struct Integrity {
+    damages: Mutex<Vec<Damage>>,
+    has_corruption: AtomicBool,
+    /// The offsets of gaps that have already been logged as errors.
+    logged_gaps: Mutex<Vec<i64>>,
+    /// The log is or was compacted, so gaps in its offsets are legitimate.
+    is_compacted: AtomicBool,
+    /// The base offset of the last segment that was searched and showed no sign of compaction.
+    uncompacted_segment: AtomicI64,
+}
+
+impl Integrity {
+    pub(in crate::log) fn new(damages: Vec<Damage>, is_compacted: bool) -> Self {
+        Self {
+            has_corruption: AtomicBool::new(!damages.is_empty()),
+            damages: Mutex::new(damages),
+            logged_gaps: Mutex::default(),
+            is_compacted: AtomicBool::new(is_compacted),
+            uncompacted_segment: AtomicI64::new(-1),
+        }
+    }
+
+    pub(in crate::log) fn damages(&self) -> Vec<Damage> {
+        self.damages.lock().clone()
+    }
+
+    /// Locks the corrupt ranges. Returns `None`, without locking, if the log never had one.
+    pub(in crate::log) fn lock_damages(&self) -> Option<MutexGuard<'_, Vec<Damage>>> {
+        self.has_corruption.load(Ordering::Acquire).then(|| self.damages.lock())
+    }
+
+    pub(in crate::log) fn record(&self, damage: Damage, name: &TopicPartition, counters: &StorageCounters) {
+        let mut damages = self.damages.lock();
+        damage.note(&mut damages, name, counters);
+        self.has_corruption.store(true, Ordering::Release);
+    }
+
+    pub(in crate::log) fn retain_damages(&self, keep: impl FnMut(&Damage) -> bool) {
+        self.damages.lock().retain(keep);
+    }
+
+    /// Calls `log` unless the gap at `offset` was logged before, or too many others were.
+    pub(in crate::log) fn log_gap_once(&self, offset: i64, log: impl FnOnce()) {
+        let mut logged = self.logged_gaps.lock();
+        if !logged.contains(&offset) && logged.len() < MAX_CORRUPT_RANGES {
+            logged.push(offset);
+            log();
+        }
+    }
+
+    pub(in crate::log) fn is_compacted(&self) -> bool {
+        self.is_compacted.load(Ordering::Relaxed)
+    }
+
+    /// Makes gaps legitimate, and returns whether they already were.
+    pub(in crate::log) fn mark_compacted(&self) -> bool {
+        self.is_compacted.swap(true, Ordering::Relaxed)
+    }
+
+    pub(in crate::log) fn is_known_uncompacted(&self, base_offset: i64) -> bool {
+        self.uncompacted_segment.load(Ordering::Relaxed) == base_offset
+    }
+
+    pub(in crate::log) fn mark_uncompacted(&self, base_offset: i64) {
+        self.uncompacted_segment.store(base_offset, Ordering::Relaxed);
+    }
+}

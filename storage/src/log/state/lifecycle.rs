@@ -1,0 +1,45 @@
+//! Whether a log is in service, and whether it accepts writes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+/// Whether a log is in service and writable, for threads that must not wait for the writer's lock.
+///
+/// Invariant: a log leaves service once, under the removal lock. A thread that holds that lock and finds the log in service
+/// therefore knows that the log's paths do not belong to a newer topic of the same name.
+///
+/// The removal lock is taken after the truncation lock, and before the cleaner's lock on the files and the writer's lock.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Lifecycle {
+    removal: Mutex<()>,
+    /// The log is closed or abandoned.
+    is_out_of_service: AtomicBool,
+    /// This flag mirrors `Writer::read_only`, and changes under the writer's lock.
+    is_read_only: AtomicBool,
+}
+
+impl Lifecycle {
+    /// Takes the lock under which files are removed or renamed without the writer's lock.
+    pub(in crate::log) fn lock_removal(&self) -> MutexGuard<'_, ()> {
+        self.removal.lock()
+    }
+
+    /// Takes the log out of service, after any removal of files that is in progress.
+    pub(in crate::log) fn end_service(&self) {
+        let _no_removal = self.lock_removal();
+        self.is_out_of_service.store(true, Ordering::Release);
+    }
+
+    pub(in crate::log) fn is_out_of_service(&self) -> bool {
+        self.is_out_of_service.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn set_read_only(&self, is_read_only: bool) {
+        self.is_read_only.store(is_read_only, Ordering::Release);
+    }
+}

@@ -1,0 +1,87 @@
+//! The segments of a log, and what lets a lookup notice that some were removed.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RecursiveRwLock, RwLock, RwLockReadGuard};
+
+use crate::segment::Segment;
+
+/// The segments of a log, oldest first.
+///
+/// Invariant: the list is never empty, and its last segment is the active one. Whenever a segment with records leaves the
+/// list, the count of removals changes under the list's lock, so a lookup that failed can tell whether to retry.
+///
+/// The truncation lock is taken before the removal lock, the cleaner's lock on the files and the writer's lock. The list's own
+/// lock is taken after all of them.
+#[derive(Debug)]
+pub(in crate::log) struct SegmentList {
+    list: RwLock<Vec<Arc<Segment>>>,
+    removals: AtomicU64,
+    truncations: RecursiveRwLock<u64>,
+    /// Retention has removed these segments from the list, but their files still exist.
+    pending_deletes: Mutex<VecDeque<Arc<Segment>>>,
+}
+
+impl SegmentList {
+    pub(in crate::log) fn new(segments: Vec<Arc<Segment>>) -> Self {
+        Self {
+            list: RwLock::new(segments),
+            removals: AtomicU64::new(0),
+            truncations: RecursiveRwLock::default(),
+            pending_deletes: Mutex::default(),
+        }
+    }
+
+    pub(in crate::log) fn read(&self) -> RwLockReadGuard<'_, Vec<Arc<Segment>>> {
+        self.list.read()
+    }
+
+    /// The lock that counts truncations. Lookups hold it shared, and a truncation holds it exclusively.
+    pub(in crate::log) fn truncations(&self) -> &RecursiveRwLock<u64> {
+        &self.truncations
+    }
+
+    /// The number of calls that have removed segments.
+    pub(in crate::log) fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Acquire)
+    }
+
+    /// Makes `new` the active segment. It replaces the `old` active segment if that is empty.
+    pub(in crate::log) fn roll(&self, old: &Segment, new: Arc<Segment>) {
+        let mut list = self.list.write();
+        if old.size_bytes() == 0 {
+            list.pop();
+        }
+        list.push(new);
+    }
+
+    /// Lets `take` remove or replace segments, and returns the segments that it took. The caller deletes their files.
+    pub(in crate::log) fn remove(&self, take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>) -> Vec<Arc<Segment>> {
+        let mut list = self.list.write();
+        self.removals.fetch_add(1, Ordering::AcqRel);
+        let taken = take(&mut list);
+        list.shrink_to_fit();
+        taken
+    }
+
+    /// Removes the `count` oldest segments from the list, and queues them for the deletion of their files.
+    pub(in crate::log) fn queue_oldest_for_deletion(&self, count: usize) {
+        let taken = self.remove(|list| list.drain(..count).collect());
+        self.pending_deletes.lock().extend(taken);
+    }
+
+    pub(in crate::log) fn pop_pending_delete(&self) -> Option<Arc<Segment>> {
+        self.pending_deletes.lock().pop_front()
+    }
+
+    /// Returns a segment whose files could not be deleted to the front of the queue.
+    pub(in crate::log) fn requeue_pending_delete(&self, segment: Arc<Segment>) {
+        self.pending_deletes.lock().push_front(segment);
+    }
+
+    pub(in crate::log) fn shrink_pending_deletes(&self) {
+        self.pending_deletes.lock().shrink_to_fit();
+    }
+}

@@ -1,0 +1,167 @@
+//! What a log has not yet made durable, and the turns in which threads sync it.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::error::StorageError;
+
+/// What a log has not yet made durable.
+///
+/// Invariant: every record below the recovery point is on the disk. The recovery point moves down only in a truncation, and
+/// a failed sync of metadata leaves that metadata marked as unsynced.
+///
+/// A thread takes its sync turn before the writer's lock, and does not hold the writer's lock during an ordinary sync.
+#[derive(Debug)]
+pub(in crate::log) struct Unsynced {
+    recovery_point: AtomicI64,
+    last_flush_ms: AtomicI64,
+    turns: Turns,
+    /// A segment was rolled or recovered, so periodic maintenance must flush the log.
+    is_flush_requested: AtomicBool,
+    /// The entries of the partition's directory are not synced.
+    dir: AtomicBool,
+    /// The partition directory's entry in the log directory is not synced.
+    parent: AtomicBool,
+    /// `partition.metadata` is not synced.
+    topic_id: AtomicBool,
+}
+
+/// The metadata that is not synced when a log has been opened. The fields mean the same as in [`Unsynced`].
+#[derive(Debug)]
+pub(in crate::log) struct UnsyncedMetadata {
+    pub(in crate::log) dir: bool,
+    pub(in crate::log) parent: bool,
+    pub(in crate::log) topic_id: bool,
+}
+
+impl Unsynced {
+    pub(in crate::log) fn new(recovery_point: i64, log_end: i64, metadata: &UnsyncedMetadata, now_ms: i64) -> Self {
+        Self {
+            recovery_point: AtomicI64::new(recovery_point),
+            last_flush_ms: AtomicI64::new(now_ms),
+            turns: Turns::default(),
+            // What a crash left unflushed is flushed soon, or a server that crashes repeatedly would recheck it each time.
+            is_flush_requested: AtomicBool::new(recovery_point < log_end),
+            dir: AtomicBool::new(metadata.dir),
+            parent: AtomicBool::new(metadata.parent),
+            topic_id: AtomicBool::new(metadata.topic_id),
+        }
+    }
+
+    /// Waits until no other thread syncs. Returns `None` if `is_done` becomes true first.
+    pub(in crate::log) fn take_turn(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
+        self.turns.take(is_done)
+    }
+
+    pub(in crate::log) fn recovery_point(&self) -> i64 {
+        self.recovery_point.load(Ordering::Acquire)
+    }
+
+    /// The number of records between the recovery point and `log_end`.
+    pub(in crate::log) fn records(&self, log_end: i64) -> i64 {
+        log_end - self.recovery_point.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::log) fn last_flush_ms(&self) -> i64 {
+        self.last_flush_ms.load(Ordering::Relaxed)
+    }
+
+    /// Notes that everything below `offset` is on the disk.
+    pub(in crate::log) fn mark_flushed(&self, offset: i64, now_ms: i64) {
+        self.recovery_point.fetch_max(offset, Ordering::AcqRel);
+        self.last_flush_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Lowers the recovery point to `offset`, and returns its previous value.
+    pub(in crate::log) fn lower_recovery_point(&self, offset: i64) -> i64 {
+        self.recovery_point.fetch_min(offset, Ordering::AcqRel)
+    }
+
+    /// Sets the recovery point of a log that is empty and starts at `offset`.
+    pub(in crate::log) fn restart_at(&self, offset: i64) {
+        self.recovery_point.store(offset, Ordering::Release);
+    }
+
+    pub(in crate::log) fn is_flush_requested(&self) -> bool {
+        self.is_flush_requested.load(Ordering::Acquire)
+    }
+
+    pub(in crate::log) fn clear_flush_request(&self) {
+        self.is_flush_requested.store(false, Ordering::Release);
+    }
+
+    /// Notes that a segment was rolled, which changes the directory and requests a flush.
+    pub(in crate::log) fn mark_rolled(&self) {
+        self.mark_dir_changed();
+        self.is_flush_requested.store(true, Ordering::Release);
+    }
+
+    pub(in crate::log) fn mark_dir_changed(&self) {
+        self.dir.store(true, Ordering::Relaxed);
+    }
+
+    /// Calls `sync` if the partition's directory is not synced.
+    pub(in crate::log) fn sync_dir(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+        sync_entries(&self.dir, sync)
+    }
+
+    /// Calls `sync` if the partition's entry in the log directory is not synced.
+    pub(in crate::log) fn sync_parent(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+        sync_entries(&self.parent, sync)
+    }
+
+    /// Calls `sync` if `partition.metadata` is not synced.
+    pub(in crate::log) fn sync_topic_id(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+        if self.topic_id.load(Ordering::Acquire) {
+            sync()?;
+            self.topic_id.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+/// Syncs a directory if `are_unsynced` is set. After a failure the flag stays set, because a file whose directory entry is
+/// lost loses its data too.
+fn sync_entries(are_unsynced: &AtomicBool, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    if !are_unsynced.swap(false, Ordering::Relaxed) {
+        return Ok(());
+    }
+    sync().inspect_err(|_| are_unsynced.store(true, Ordering::Relaxed))
+}
+
+/// A lock for group commit. When a turn ends, all waiters wake and check whether they still need a turn. A fair lock would wake
+/// only the next waiter, and an unfair one would let newcomers overtake waiters whose work is already done.
+#[derive(Debug, Default)]
+struct Turns {
+    taken: Mutex<bool>,
+    ended: Condvar,
+}
+
+impl Turns {
+    /// Waits for a turn. Returns `None` if `is_done` becomes true first.
+    fn take(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
+        let mut taken = self.taken.lock();
+        loop {
+            if is_done() {
+                return None;
+            }
+            if !*taken {
+                *taken = true;
+                return Some(Turn(self));
+            }
+            self.ended.wait(&mut taken);
+        }
+    }
+}
+
+/// A guard that ends the turn when it is dropped.
+#[derive(Debug)]
+pub(in crate::log) struct Turn<'a>(&'a Turns);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        *self.0.taken.lock() = false;
+        self.0.ended.notify_all();
+    }
+}
