@@ -36,7 +36,7 @@ pub struct ConnectionState {
     /// While the connection waits for its peer, the bytes that must arrive to count as progress; otherwise 0.
     awaited: AtomicU32,
     /// Set once the read side is shut down, so that only bytes that have already arrived are read.
-    given_up: AtomicBool,
+    is_read_shut_down: AtomicBool,
     /// The authenticated principal. `AssertUnwindSafe` is sound because the value is only ever replaced
     /// whole.
     principal: AssertUnwindSafe<Mutex<Principal>>,
@@ -56,7 +56,7 @@ impl ConnectionState {
             waited_us: AtomicU32::new(0),
             socket: OnceLock::new(),
             awaited: AtomicU32::new(0),
-            given_up: AtomicBool::new(false),
+            is_read_shut_down: AtomicBool::new(false),
             principal: AssertUnwindSafe(Mutex::new(Principal::ANONYMOUS)),
         }
     }
@@ -138,7 +138,7 @@ impl ConnectionState {
 
     /// Whether the read side was shut down, so that only bytes that have already arrived are read.
     pub fn is_given_up(&self) -> bool {
-        self.given_up.load(Ordering::Relaxed)
+        self.is_read_shut_down.load(Ordering::Relaxed)
     }
 
     /// Whether the connection waits for bytes from its peer.
@@ -179,7 +179,7 @@ impl ConnectionState {
             return false;
         }
         let Some(socket) = self.transport() else { return false };
-        self.given_up.store(true, Ordering::Relaxed);
+        self.is_read_shut_down.store(true, Ordering::Relaxed);
         socket.shutdown(rustix::net::Shutdown::Read).is_ok()
     }
 
@@ -216,7 +216,7 @@ impl Awaited {
     }
 
     /// Notes that `count` more bytes were read; a complete portion is progress.
-    pub(crate) fn came(&mut self, count: usize) {
+    pub(crate) fn record_read(&mut self, count: usize) {
         if count >= self.portion {
             // Record progress before awaiting the next portion, so that the reaper never sees the new portion
             // with the old timestamp.

@@ -144,7 +144,7 @@ impl Receiver {
             // This is also pending when the task's cooperative budget is used up, so a peer that never pauses
             // cannot starve other tasks.
             if self.transport.poll_readable(context)?.is_pending() {
-                self.put_window_back();
+                self.release_window_if_idle();
                 return Poll::Pending;
             }
             self.prepare_buffer();
@@ -164,7 +164,7 @@ impl Receiver {
     /// Puts a buffer with free space in place: a window if there is one now, else the small one.
     fn prepare_buffer(&mut self) {
         if self.is_draining {
-            self.put_window_back();
+            self.release_window_if_idle();
         }
         let pending = self.end - self.start;
         if let Storage::None | Storage::Small(_) = self.storage
@@ -191,7 +191,7 @@ impl Receiver {
 
     /// Releases the window before a wait, if the unread bytes fit in the small buffer. Without unread bytes,
     /// no buffer is kept.
-    fn put_window_back(&mut self) {
+    fn release_window_if_idle(&mut self) {
         let pending = self.end - self.start;
         if pending == 0 {
             self.storage = Storage::None;
@@ -223,7 +223,7 @@ impl Receiver {
     /// Gives the window back before a long pause. Returns false if more than [`SMALL_BYTES`] of it are unread; no more is then
     /// read into a window until a call returns true.
     pub fn release_window(&mut self) -> bool {
-        self.put_window_back();
+        self.release_window_if_idle();
         self.is_draining = matches!(self.storage, Storage::Window(..));
         !self.is_draining
     }
@@ -249,14 +249,14 @@ impl Receiver {
         }
         let mut awaited = self.state.awaits(chain.missing());
         while chain.missing() > 0 {
-            self.put_window_back();
+            self.release_window_if_idle();
             let transport = &self.transport;
             let before = chain.len();
             let read = chain.fill_with(READ_WINDOW_BYTES, |slices| transport.try_read_vectored(slices));
             match read {
                 Ok(0) => return Err(ReceiveError::Closed),
                 Ok(_) => {
-                    awaited.came(chain.len() - before);
+                    awaited.record_read(chain.len() - before);
                     on_bytes(chain);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -274,7 +274,7 @@ impl Receiver {
         if missing == 0 {
             return;
         }
-        self.put_window_back();
+        self.release_window_if_idle();
         if !matches!(self.storage, Storage::Window(..)) {
             let _awaited = self.state.awaits(missing);
             self.transport.await_arrival(missing.min(READ_WINDOW_BYTES), ARRIVAL_TIMEOUT).await;
@@ -331,7 +331,7 @@ impl Receiver {
             }
             out.extend_from_slice(&self.storage.bytes()[self.start..self.start + part]);
             self.consume(part);
-            awaited.came(part);
+            awaited.record_read(part);
         }
         Ok(())
     }
@@ -350,7 +350,7 @@ impl Receiver {
             let part = count.min(self.end - self.start);
             self.consume(part);
             count -= part;
-            awaited.came(part);
+            awaited.record_read(part);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ mod syntax;
 
 pub(crate) use options::JvmOptions;
 pub use options::jvm_property;
-pub(crate) use pattern::{Pattern, Replacement};
+pub(crate) use pattern::{Pattern, PatternError, Replacement};
 pub(crate) use revocation::Revocation;
 
 /// Java's `String.trim`. Rust's also removes Unicode's white space, and so makes two names one.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::file::read_file;
+use crate::file::{FileError, read_file};
 
 /// The variables that Kafka's scripts and the JVM take options from, in the order in which they reach the JVM.
 pub(super) const VARIABLES: [&str; 11] = [
@@ -25,7 +25,7 @@ pub(super) const MAX_FILE_BYTES: usize = 256 * 1024;
 pub(crate) struct JvmOptions {
     options: Vec<(&'static str, String)>,
     /// The first argument file that could not be read: the variable that names it, and the reason.
-    pub(super) unread: Option<(&'static str, String)>,
+    pub(super) unread: Option<(&'static str, FileError)>,
 }
 
 impl JvmOptions {

@@ -17,6 +17,27 @@ const MAX_RESULT_BYTES: usize = 64 * 1024;
 const ANYWHERE: PatternID = PatternID::ZERO;
 const WHOLE: PatternID = PatternID::new_unchecked(1);
 
+/// Why a pattern or a replacement cannot be used, or cannot be applied to a text.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("the pattern {pattern:?} is not supported: {reason}")]
+    Unsupported { pattern: String, reason: String },
+    #[error(
+        "the replacement is not supported: group {0} is in a repeated part that can match nothing, as in (a*)*"
+    )]
+    UncertainGroup(usize),
+    #[error(
+        "the replacement {0:?} has a $ that is no reference to a group of the pattern; write \\$ for the sign"
+    )]
+    NoSuchGroup(String),
+    #[error("the replacement {0:?} ends with a backslash")]
+    TrailingBackslash(String),
+    #[error("{0}")]
+    UncertainText(&'static str),
+    #[error("the name would be longer than 64 KiB")]
+    ResultTooLong,
+}
+
 #[derive(Debug)]
 pub(crate) struct Pattern {
     engine: PikeVM,
@@ -37,8 +58,9 @@ pub(crate) struct Replacement(Vec<Piece>);
 
 impl Pattern {
     /// Compiles a pattern in Java's syntax. Input is untrusted.
-    pub(crate) fn compile(java: &str) -> Result<Self, String> {
-        let refuse = |why: &str| format!("the pattern {java:?} is not supported: {why}");
+    pub(crate) fn compile(java: &str) -> Result<Self, PatternError> {
+        let refuse =
+            |why: &str| PatternError::Unsupported { pattern: java.to_owned(), reason: why.to_owned() };
         let too_large = || refuse("it exceeds the size limit of 1 MiB when compiled");
         let (own, caveats) = syntax::translate(java).map_err(refuse)?;
         let config = thompson::Config::new().nfa_size_limit(Some(MAX_BYTES));
@@ -73,8 +95,8 @@ impl Pattern {
     }
 
     /// Java's `Matcher.matches`. Fails for a text on which Java could give another result.
-    pub(crate) fn matches(&self, text: &str) -> Result<bool, &'static str> {
-        self.caveats.check(text)?;
+    pub(crate) fn matches(&self, text: &str) -> Result<bool, PatternError> {
+        self.caveats.check(text).map_err(PatternError::UncertainText)?;
         let input = Input::new(text).anchored(Anchored::Pattern(WHOLE));
         Ok(self.engine.is_match(&mut self.cache(), input))
     }
@@ -86,8 +108,8 @@ impl Pattern {
         text: &str,
         with: &Replacement,
         is_all: bool,
-    ) -> Result<String, &'static str> {
-        self.caveats.check(text)?;
+    ) -> Result<String, PatternError> {
+        self.caveats.check(text).map_err(PatternError::UncertainText)?;
         let (mut cache, mut found) =
             (self.cache(), Captures::all(self.engine.get_nfa().group_info().clone()));
         let (mut result, mut copied, mut from) = (String::new(), 0, 0);
@@ -102,7 +124,7 @@ impl Pattern {
                     Piece::Group(number) => result += found.get_group(*number).map_or("", |it| &text[it]),
                 }
                 if result.len() > MAX_RESULT_BYTES {
-                    return Err("the name would be longer than 64 KiB");
+                    return Err(PatternError::ResultTooLong);
                 }
             }
             // Unlike Rust, Java also finds an empty match right after another match.
@@ -116,25 +138,25 @@ impl Pattern {
     }
 
     /// Refuses a replacement that could give another text than in Java.
-    pub(crate) fn check_captures(&self, replacement: &Replacement) -> Result<(), String> {
+    pub(crate) fn check_captures(&self, replacement: &Replacement) -> Result<(), PatternError> {
         replacement.0.iter().try_for_each(|piece| match piece {
-            Piece::Group(number) if self.caveats.uncertain_groups.contains(number) => Err(format!(
-                "the replacement is not supported: group {number} is in a repeated part that can match nothing, as in (a*)*"
-            )),
+            Piece::Group(number) if self.caveats.uncertain_groups.contains(number) => {
+                Err(PatternError::UncertainGroup(*number))
+            }
             _ => Ok(()),
         })
     }
 
     /// Parses a replacement in Java's syntax. Fails where Java would throw an exception when using it. Input
     /// is untrusted.
-    pub(crate) fn replacement(&self, java: &str) -> Result<Replacement, String> {
-        let refuse = |why: &str| format!("the replacement {java:?} {why}");
-        let no_group =
-            || refuse("has a $ that is no reference to a group of the pattern; write \\$ for the sign");
+    pub(crate) fn replacement(&self, java: &str) -> Result<Replacement, PatternError> {
+        let no_group = || PatternError::NoSuchGroup(java.to_owned());
         let (mut pieces, mut chars) = (Vec::new(), java.chars().peekable());
         while let Some(c) = chars.next() {
             pieces.push(match c {
-                '\\' => Piece::Text(chars.next().ok_or_else(|| refuse("ends with a backslash"))?),
+                '\\' => {
+                    Piece::Text(chars.next().ok_or_else(|| PatternError::TrailingBackslash(java.to_owned()))?)
+                }
                 '$' if chars.next_if_eq(&'{').is_some() => {
                     let name: String =
                         std::iter::from_fn(|| chars.next_if(char::is_ascii_alphanumeric)).collect();

@@ -3,10 +3,27 @@
 use std::path::Path;
 
 use super::options::{JvmOptions, MAX_FILE_BYTES, variable};
-use crate::file::read_file;
+use crate::file::{FileError, read_file};
 
 const CHECKS: &str = "com.sun.net.ssl.checkRevocation";
 const OCSP: &str = "ocsp.enable";
+
+/// Why the settings may check less for revocation than the JVM would. The messages are about `ssl.crl.location`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RevocationError {
+    #[error("cannot tell which revocation checks {variable} asks for: {error}")]
+    Unknown { variable: &'static str, error: FileError },
+    #[error(
+        "{variable} asks for certificate revocation checks (-D{CHECKS}=true) with OCSP ({OCSP} in {origin}), which weir does not \
+         support; check a file of CRLs, and remove {OCSP}"
+    )]
+    Ocsp { variable: &'static str, origin: String },
+    #[error(
+        "it is not set, but {variable} asks for certificate revocation checks (-D{CHECKS}=true), and weir downloads no CRLs; name a \
+         file with the authorities' CRLs, or remove the option to accept revoked certificates"
+    )]
+    NoCrls { variable: &'static str },
+}
 
 /// The JVM would check certificates for revocation.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,14 +37,14 @@ pub(crate) struct Revocation {
 impl Revocation {
     /// Reads the JVM options and the files that they name. Returns `None` if the JVM would not check for
     /// revocation.
-    pub(crate) fn of_environment() -> Result<Option<Self>, String> {
+    pub(crate) fn of_environment() -> Result<Option<Self>, RevocationError> {
         Self::of(variable)
     }
 
-    fn of(environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
-        let options = JvmOptions::of(&environment);
-        if let Some((variable, reason)) = &options.unread {
-            return Err(unknown(variable, reason));
+    fn of(environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, RevocationError> {
+        let mut options = JvmOptions::of(&environment);
+        if let Some((variable, error)) = options.unread.take() {
+            return Err(RevocationError::Unknown { variable, error });
         }
         let Some(variable) = options.enabled_by(CHECKS) else { return Ok(None) };
         // It is a security property, but an operator who passes it with -D expects OCSP too.
@@ -45,28 +62,20 @@ impl Revocation {
         Ok(Some(Revocation { variable, ocsp }))
     }
 
-    /// Refuses settings that check less than the JVM would. The error is about `ssl.crl.location`.
-    pub(crate) fn check(&self, has_crls: bool) -> Result<(), String> {
-        let asks = format!("{} asks for certificate revocation checks (-D{CHECKS}=true)", self.variable);
+    /// Refuses settings that check less than the JVM would.
+    pub(crate) fn check(&self, has_crls: bool) -> Result<(), RevocationError> {
+        let variable = self.variable;
         match &self.ocsp {
-            Some(source) => Err(format!(
-                "{asks} with OCSP ({OCSP} in {source}), which weir does not support; check a file of CRLs, and remove {OCSP}"
-            )),
+            Some(origin) => Err(RevocationError::Ocsp { variable, origin: origin.clone() }),
             None if has_crls => Ok(()),
-            None => Err(format!(
-                "it is not set, but {asks}, and weir downloads no CRLs; name a file with the authorities' CRLs, or remove \
-                 the option to accept revoked certificates"
-            )),
+            None => Err(RevocationError::NoCrls { variable }),
         }
     }
 }
 
-fn unknown(variable: &str, reason: &str) -> String {
-    format!("cannot tell which revocation checks {variable} asks for: {reason}")
-}
-
-fn text_of(variable: &str, path: &str) -> Result<String, String> {
-    let bytes = read_file(Path::new(path), MAX_FILE_BYTES).map_err(|reason| unknown(variable, &reason))?;
+fn text_of(variable: &'static str, path: &str) -> Result<String, RevocationError> {
+    let bytes = read_file(Path::new(path), MAX_FILE_BYTES)
+        .map_err(|error| RevocationError::Unknown { variable, error })?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -86,7 +95,7 @@ mod tests {
     const ON: &str = "-Xmx1g -Dcom.sun.net.ssl.checkRevocation=True";
     const OFF: &str = "-Dcom.sun.net.ssl.checkRevocation=false";
 
-    fn check(variables: &[(&str, &str)], has_crls: bool) -> Result<(), String> {
+    fn check(variables: &[(&str, &str)], has_crls: bool) -> Result<(), RevocationError> {
         let get = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
         Revocation::of(get)?.map_or(Ok(()), |it| it.check(has_crls))
     }
@@ -94,7 +103,7 @@ mod tests {
     #[test]
     fn checks_that_any_variable_asks_for_need_a_file_of_crls() {
         for variable in VARIABLES {
-            assert!(check(&[(variable, ON)], false).unwrap_err().contains(variable));
+            assert!(check(&[(variable, ON)], false).unwrap_err().to_string().contains(variable));
             assert_eq!(check(&[(variable, ON)], true), Ok(()));
         }
         assert!(
@@ -116,7 +125,9 @@ mod tests {
         write("off", "ocsp.enable=false");
         write("large", &" ".repeat(MAX_FILE_BYTES + 1));
         for start in ["@", "-XX:VMOptionsFile="] {
-            let error = |name| check(&[("KAFKA_OPTS", &format!("{start}{home}/{name}"))], false).unwrap_err();
+            let error = |name| {
+                check(&[("KAFKA_OPTS", &format!("{start}{home}/{name}"))], false).unwrap_err().to_string()
+            };
             assert!(error("options").contains("downloads no CRLs"));
             assert!(error("absent").contains("cannot read") && error("large").contains("larger than"));
         }
@@ -127,7 +138,7 @@ mod tests {
             &[("KAFKA_OPTS", &added("conf/security/java.security"))],
             &[("KAFKA_OPTS", ON), ("JDK_JAVA_OPTIONS", "-Docsp.enable=true")],
         ] {
-            assert!(check(variables, true).unwrap_err().contains("OCSP"), "{variables:?}");
+            assert!(check(variables, true).unwrap_err().to_string().contains("OCSP"), "{variables:?}");
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::error::{ConfigError, ExchangeError};
 use super::gssapi::{self, Initiator};
 use super::jaas::{self, Module};
 use super::oauthbearer::{self, TokenSource};
-use super::{Mechanism, Secret, check_class, plain, scram};
+use super::{Mechanism, Secret, plain, require_built_in, scram};
 
 /// Properties that are read, under Java's and librdkafka's names.
 const PROPERTIES: [&str; 20] = [
@@ -78,26 +79,22 @@ impl Settings {
     }
 
     /// The module of `sasl.jaas.config` or, as in Java, of the first of `sections` that the JAAS file has.
-    fn module(&self, mechanism: Mechanism, sections: &[&str]) -> Result<Option<Module>, String> {
+    fn module(&self, mechanism: Mechanism, sections: &[&str]) -> Result<Option<Module>, ConfigError> {
         let modules = match self.get("sasl.jaas.config") {
             Some(text) => {
-                vec![jaas::parse_module(text).map_err(|error| format!("sasl.jaas.config, {error}"))?]
+                vec![jaas::module_of(text).map_err(ConfigError::JaasProperty)?]
             }
             None if self.has_credentials() && sections == CLIENT_SECTIONS => return Ok(None),
-            None => jaas::load(self.get("sasl.jaas.config.file"))?
+            None => jaas::read_sections(self.get("sasl.jaas.config.file"))?
                 .and_then(|mut it| sections.iter().find_map(|name| it.remove(*name)))
                 .unwrap_or_default(),
         };
-        modules.iter().try_for_each(Module::check)?;
+        modules.iter().try_for_each(Module::require_built_in)?;
         // Java takes a name and a password from either module.
         let has_password = |it: Mechanism| matches!(it, Mechanism::Plain | Mechanism::Scram(_));
         let fits = |module: &&Module| has_password(mechanism) && module.option("username").is_some();
         match modules.iter().find(|module| module.is_for(mechanism)).or_else(|| modules.iter().find(fits)) {
-            None if !modules.is_empty() => Err(format!(
-                "sasl.mechanism is {}, which needs {}",
-                mechanism.name(),
-                mechanism.login_module()
-            )),
+            None if !modules.is_empty() => Err(ConfigError::WrongModule(mechanism)),
             module => Ok(module.cloned()),
         }
     }
@@ -111,6 +108,12 @@ pub struct LoginError {
     pub reason: String,
     /// Whether a retry may succeed, because a token endpoint or a KDC could not be reached.
     pub is_retriable: bool,
+}
+
+impl LoginError {
+    pub(super) fn fatal(error: impl std::fmt::Display) -> Self {
+        error.to_string().into()
+    }
 }
 
 impl From<String> for LoginError {
@@ -141,23 +144,24 @@ impl Login {
 
     /// Like [`Login::new`], with other sections of the JAAS file: a broker logs in with those of its listener.
     pub fn with_sections(settings: &Settings, sections: &[&str]) -> Result<Self, String> {
+        Self::configure(settings, sections).map_err(|error| error.to_string())
+    }
+
+    fn configure(settings: &Settings, sections: &[&str]) -> Result<Self, ConfigError> {
         for name in settings.0.keys().filter(|name| name.ends_with(".class")) {
-            settings.get(name).map(check_class).transpose().map_err(|error| format!("{name}: {error}"))?;
+            settings.get(name).map(require_built_in).transpose().map_err(|error| error.of(name))?;
         }
-        let mechanism: Mechanism = settings
-            .get("sasl.mechanism")
-            .unwrap_or("GSSAPI")
-            .parse()
-            .map_err(|error| format!("sasl.mechanism: {error}"))?;
+        let mechanism = Mechanism::parse(settings.get("sasl.mechanism").unwrap_or("GSSAPI"))
+            .map_err(|error| error.of("sasl.mechanism"))?;
         let module = settings.module(mechanism, sections)?;
         let module = module.as_ref();
         let value =
             |property, option| settings.get(property).or_else(|| module?.option(option)).map(str::to_owned);
         let credentials = match mechanism {
             Mechanism::Plain | Mechanism::Scram(_) => {
-                let (name, password) = value("sasl.username", "username").zip(value("sasl.password", "password")).ok_or_else(|| {
-                    format!("{} needs username and password in sasl.jaas.config, or sasl.username and sasl.password", mechanism.name())
-                })?;
+                let (name, password) = value("sasl.username", "username")
+                    .zip(value("sasl.password", "password"))
+                    .ok_or(ConfigError::NoPassword(mechanism))?;
                 Credentials::Password {
                     name,
                     password: password.into(),
@@ -170,7 +174,7 @@ impl Login {
             },
             Mechanism::Gssapi => Credentials::Kerberos(Initiator {
                 service: value("sasl.kerberos.service.name", "serviceName")
-                    .ok_or("sasl.mechanism is GSSAPI, the default, which needs sasl.kerberos.service.name")?,
+                    .ok_or(ConfigError::NoServiceName)?,
                 principal: value("sasl.kerberos.principal", "principal"),
                 keytab: value("sasl.kerberos.keytab", "keyTab")
                     .filter(|_| module.is_none_or(|it| it.is_set("useKeyTab"))),
@@ -189,8 +193,13 @@ impl Login {
     pub async fn start(&self, host: &str, now_ms: i64) -> Result<(Exchange, Vec<u8>), LoginError> {
         let (state, first) = match (&self.credentials, self.mechanism) {
             (Credentials::Password { name, password, is_token }, Mechanism::Scram(hash)) => {
-                let (client, first) =
-                    scram::Client::start(hash, name, password.clone(), *is_token, scram::random_text()?);
+                let (client, first) = scram::Client::start(
+                    hash,
+                    name,
+                    password.clone(),
+                    *is_token,
+                    scram::random_nonce().map_err(LoginError::fatal)?,
+                );
                 (State::Scram(client), first)
             }
             (Credentials::Password { name, password, .. }, _) => {
@@ -202,8 +211,9 @@ impl Login {
             (Credentials::Kerberos(initiator), _) => {
                 let (initiator, host) = (initiator.clone(), host.to_owned());
                 let started = tokio::task::spawn_blocking(move || initiator.start(&host)).await;
-                let (client, first) = started.map_err(|error| error.to_string())?.map_err(|reason| {
-                    LoginError { is_retriable: reason.contains("Cannot contact any KDC"), reason }
+                let (client, first) = started.map_err(LoginError::fatal)?.map_err(|error| LoginError {
+                    is_retriable: error.is_kdc_unreachable(),
+                    reason: error.to_string(),
                 })?;
                 (State::Kerberos(client), first)
             }
@@ -212,7 +222,7 @@ impl Login {
     }
 }
 
-fn extensions(settings: &Settings, module: Option<&Module>) -> Result<Vec<(String, Secret)>, String> {
+fn extensions(settings: &Settings, module: Option<&Module>) -> Result<Vec<(String, Secret)>, ConfigError> {
     let listed = settings.get("sasl.oauthbearer.extensions").into_iter().flat_map(|list| list.split(','));
     let options = module
         .into_iter()
@@ -222,9 +232,7 @@ fn extensions(settings: &Settings, module: Option<&Module>) -> Result<Vec<(Strin
             name != "auth" && !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         match is_name && !value.is_empty() && !value.contains('\x01') {
             true => Ok((name.to_owned(), value.into())),
-            false => {
-                Err("an OAUTHBEARER extension needs a value and a name of letters other than auth".to_owned())
-            }
+            false => Err(ConfigError::InvalidExtension),
         }
     };
     listed.map(|pair| pair.trim().split_once('=').unwrap_or_default()).chain(options).map(check).collect()
@@ -247,6 +255,10 @@ enum State {
 impl Exchange {
     /// Takes the server's response. Returns the next message, or `None` when the client is authenticated. Input is untrusted.
     pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        self.advance(response).map_err(|error| error.to_string())
+    }
+
+    fn advance(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, ExchangeError> {
         match &mut self.0 {
             State::Scram(client) => {
                 let (message, verifier) = client.respond(response)?;
@@ -254,9 +266,9 @@ impl Exchange {
                 Ok(Some(message))
             }
             State::ScramVerifier(verifier) => scram::check_verifier(verifier, response).map(|()| None),
-            State::Bearer if !response.is_empty() => {
-                Err(format!("the token was refused: {:.200}", String::from_utf8_lossy(response)))
-            }
+            State::Bearer if !response.is_empty() => Err(ExchangeError::TokenRefused(
+                String::from_utf8_lossy(response).chars().take(200).collect(),
+            )),
             State::Kerberos(client) => {
                 let (message, is_last) = client.step(response)?;
                 if is_last {

@@ -14,10 +14,17 @@ use super::scram::{Credential, Hash, ITERATIONS};
 /// log in with one token.
 const CACHED_CREDENTIALS: usize = 64;
 
+/// A cached SCRAM credential that was derived from a token's password.
+struct Derived {
+    token_id: String,
+    hash: Hash,
+    credential: Credential,
+}
+
 /// `delegation.token.secret.key`.
 pub struct TokenKey {
     key: hmac::Key,
-    derived: Mutex<VecDeque<(String, Hash, Credential)>>,
+    derived: Mutex<VecDeque<Derived>>,
     /// Other readings of the same secret, under which tokens may have been issued.
     older: Vec<TokenKey>,
 }
@@ -62,8 +69,9 @@ impl TokenKey {
     /// The SCRAM credential whose password is the token's HMAC in Base64. Unless it is cached, it takes a few milliseconds.
     pub fn credential(&self, token_id: &str, hash: Hash, salt: &[u8]) -> Credential {
         let derived = || self.derived.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((.., known)) =
-            derived().iter().find(|it| it.0 == token_id && it.1 == hash && it.2.salt == salt)
+        if let Some(Derived { credential: known, .. }) = derived()
+            .iter()
+            .find(|it| it.token_id == token_id && it.hash == hash && it.credential.salt == salt)
         {
             return known.clone();
         }
@@ -73,7 +81,7 @@ impl TokenKey {
         let (credential, mut derived) =
             (Credential { salt: salt.to_vec(), iterations, stored_key, server_key }, derived());
         derived.truncate(CACHED_CREDENTIALS - 1);
-        derived.push_front((token_id.to_owned(), hash, credential.clone()));
+        derived.push_front(Derived { token_id: token_id.to_owned(), hash, credential: credential.clone() });
         credential
     }
 }

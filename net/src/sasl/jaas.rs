@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::error::{ConfigError, SyntaxError};
 use super::{Mechanism, Secret};
 use crate::file::read_file;
 use crate::java::JvmOptions;
@@ -26,14 +27,14 @@ impl Module {
 
     /// Refuses a module other than those of Kafka's mechanisms.
     pub fn check(&self) -> Result<(), String> {
+        self.require_built_in().map_err(|error| error.to_string())
+    }
+
+    pub(super) fn require_built_in(&self) -> Result<(), ConfigError> {
         if Mechanism::ALL.into_iter().any(|mechanism| self.is_for(mechanism)) {
             return Ok(());
         }
-        Err(format!(
-            "weir cannot run the login module {:?}; it has Kafka's PlainLoginModule, ScramLoginModule and \
-             OAuthBearerLoginModule, and Krb5LoginModule",
-            self.class
-        ))
+        Err(ConfigError::UnsupportedModule(self.class.clone()))
     }
 
     /// The value of an option.
@@ -59,6 +60,10 @@ pub type Sections = BTreeMap<String, Vec<Module>>;
 
 /// Parses the value of `sasl.jaas.config`: exactly one module. Input is untrusted.
 pub fn parse_module(text: &str) -> Result<Module, String> {
+    module_of(text).map_err(|error| error.to_string())
+}
+
+pub(super) fn module_of(text: &str) -> Result<Module, SyntaxError> {
     let mut parser = Parser { text, rest: text };
     let module = parser.module()?;
     if !parser.is_at_end()? {
@@ -69,13 +74,17 @@ pub fn parse_module(text: &str) -> Result<Module, String> {
 
 /// Parses the text of a JAAS file. Input is untrusted.
 pub fn parse_sections(text: &str) -> Result<Sections, String> {
+    sections_of(text).map_err(|error| error.to_string())
+}
+
+fn sections_of(text: &str) -> Result<Sections, SyntaxError> {
     let mut parser = Parser { text, rest: text.trim_start_matches('\u{feff}') };
     let mut sections = Sections::new();
     while !parser.is_at_end()? {
         let name = parser.value("a section name")?;
         parser.expect('{')?;
         let mut modules = Vec::new();
-        while !parser.takes('}')? {
+        while !parser.consume('}')? {
             let module = parser.module()?;
             if module.options.values().any(|value| value.expose().contains("${")) {
                 return Err(parser.expected("values without ${...}: Java system properties are not expanded"));
@@ -93,6 +102,10 @@ pub fn parse_sections(text: &str) -> Result<Sections, String> {
 /// Reads the file at `path` or, without one, the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`
 /// or another variable with JVM options.
 pub fn load(path: Option<&str>) -> Result<Option<Sections>, String> {
+    read_sections(path).map_err(|error| error.to_string())
+}
+
+pub(super) fn read_sections(path: Option<&str>) -> Result<Option<Sections>, ConfigError> {
     let options = JvmOptions::of_environment();
     // Java allows a second equals sign, and a URL.
     let named = options
@@ -100,8 +113,10 @@ pub fn load(path: Option<&str>) -> Result<Option<Sections>, String> {
         .map(|(_, path)| path.trim_start_matches('=').trim_start_matches("file:"));
     let Some(path) = path.or(named) else { return Ok(None) };
     let text = String::from_utf8(read_file(Path::new(path), MAX_FILE_BYTES)?);
-    let text = Secret::from(text.map_err(|_| format!("the JAAS file {path:?} is not UTF-8"))?);
-    parse_sections(text.expose()).map(Some).map_err(|error| format!("the JAAS file {path:?}, {error}"))
+    let text = Secret::from(text.map_err(|_| ConfigError::JaasFileNotUtf8(path.to_owned()))?);
+    sections_of(text.expose())
+        .map(Some)
+        .map_err(|error| ConfigError::JaasFile { path: path.to_owned(), error })
 }
 
 struct Parser<'a> {
@@ -110,7 +125,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn module(&mut self) -> Result<Module, String> {
+    fn module(&mut self) -> Result<Module, SyntaxError> {
         let class = self.value("a login module's class")?;
         let flags = "required, requisite, sufficient or optional";
         let flag = self.value(flags)?.to_ascii_lowercase();
@@ -118,7 +133,7 @@ impl Parser<'_> {
             return Err(self.expected(flags));
         }
         let mut options = BTreeMap::new();
-        while !self.takes(';')? {
+        while !self.consume(';')? {
             let name = self.value("an option or ';'")?;
             self.expect('=')?;
             options.insert(name, self.value("a value in quotes")?.into());
@@ -127,7 +142,7 @@ impl Parser<'_> {
     }
 
     /// A word or a quoted string, as `java.io.StreamTokenizer` reads them.
-    fn value(&mut self, what: &str) -> Result<String, String> {
+    fn value(&mut self, what: &str) -> Result<String, SyntaxError> {
         self.skip()?;
         if let Some(quote) = self.rest.chars().next().filter(|c| matches!(c, '"' | '\'')) {
             return self.quoted(quote);
@@ -141,7 +156,7 @@ impl Parser<'_> {
         Ok(word.to_owned())
     }
 
-    fn quoted(&mut self, quote: char) -> Result<String, String> {
+    fn quoted(&mut self, quote: char) -> Result<String, SyntaxError> {
         let mut chars = self.rest[1..].chars();
         let mut value = String::new();
         loop {
@@ -156,21 +171,21 @@ impl Parser<'_> {
         Ok(value)
     }
 
-    fn takes(&mut self, mark: char) -> Result<bool, String> {
+    fn consume(&mut self, mark: char) -> Result<bool, SyntaxError> {
         self.skip()?;
         Ok(self.rest.strip_prefix(mark).map(|rest| self.rest = rest).is_some())
     }
 
-    fn expect(&mut self, mark: char) -> Result<(), String> {
-        if self.takes(mark)? { Ok(()) } else { Err(self.expected(&format!("'{mark}'"))) }
+    fn expect(&mut self, mark: char) -> Result<(), SyntaxError> {
+        if self.consume(mark)? { Ok(()) } else { Err(self.expected(&format!("'{mark}'"))) }
     }
 
-    fn is_at_end(&mut self) -> Result<bool, String> {
+    fn is_at_end(&mut self) -> Result<bool, SyntaxError> {
         self.skip().map(|()| self.rest.is_empty())
     }
 
     /// Skips white space and comments.
-    fn skip(&mut self) -> Result<(), String> {
+    fn skip(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.rest = self.rest.trim_start_matches(|c| c <= ' ');
             if let Some(comment) = self.rest.strip_prefix("/*") {
@@ -183,9 +198,9 @@ impl Parser<'_> {
         }
     }
 
-    fn expected(&self, what: &str) -> String {
+    fn expected(&self, what: &str) -> SyntaxError {
         let line = 1 + self.text[..self.text.len() - self.rest.len()].matches('\n').count();
-        format!("line {line}: expected {what}")
+        SyntaxError { line, expected: what.to_owned() }
     }
 }
 

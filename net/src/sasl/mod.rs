@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod delegation;
+mod error;
 pub mod fuzz;
 pub mod gssapi;
 pub mod jaas;
@@ -15,6 +16,8 @@ pub mod scram;
 use std::fmt;
 
 use zeroize::Zeroizing;
+
+use self::error::ConfigError;
 
 /// The longest user name, in bytes.
 pub const MAX_NAME_BYTES: usize = 1024;
@@ -40,6 +43,11 @@ impl Mechanism {
         Self::OAuthBearer,
         Self::Gssapi,
     ];
+
+    fn parse(name: &str) -> Result<Self, ConfigError> {
+        let found = Self::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name.trim()));
+        found.ok_or_else(|| ConfigError::UnknownMechanism(name.to_owned()))
+    }
 
     /// The registered name.
     pub fn name(self) -> &'static str {
@@ -67,8 +75,7 @@ impl std::str::FromStr for Mechanism {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name.trim()));
-        found.ok_or_else(|| format!("{name:?} is not one of {}", Self::ALL.map(Self::name).join(", ")))
+        Self::parse(name).map_err(|error| error.to_string())
     }
 }
 
@@ -137,6 +144,10 @@ impl Refusal {
 /// Refuses a Java class other than Kafka's own callback handlers, logins, token retrievers and validators, whose work is
 /// built in.
 pub fn check_class(class: &str) -> Result<(), String> {
+    require_built_in(class).map_err(|error| error.to_string())
+}
+
+fn require_built_in(class: &str) -> Result<(), ConfigError> {
     const BUILT_IN: [&str; 20] = [
         "authenticator.DefaultLogin",
         "authenticator.SaslClientCallbackHandler",
@@ -161,7 +172,7 @@ pub fn check_class(class: &str) -> Result<(), String> {
     ];
     match class.strip_prefix("org.apache.kafka.common.security.") {
         Some(name) if BUILT_IN.contains(&name) => Ok(()),
-        _ => Err(format!("weir cannot run the Java class {class:?}; use one of Kafka's built-in mechanisms")),
+        _ => Err(ConfigError::UnsupportedClass(class.to_owned())),
     }
 }
 

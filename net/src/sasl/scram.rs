@@ -10,6 +10,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
+use super::error::ExchangeError;
 use super::{Identity, Refusal, Secret, Step};
 
 /// The iteration counts that Kafka allows.
@@ -74,8 +75,12 @@ impl Hash {
 
 /// A nonce or a salt from the system's secure random source.
 pub fn random_text() -> Result<String, String> {
+    random_nonce().map_err(|error| error.to_string())
+}
+
+pub(super) fn random_nonce() -> Result<String, ExchangeError> {
     let mut bytes = [0; RANDOM_CHARACTERS];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system's random source failed")?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| ExchangeError::RandomSource)?;
     Ok(base36(&bytes))
 }
 
@@ -249,21 +254,23 @@ impl Client {
     }
 
     /// The final message, and the server's only valid response to it. Input is untrusted.
-    pub(super) fn respond(&self, message: &[u8]) -> Result<(Vec<u8>, Secret), String> {
-        let malformed = "the server's first SCRAM message is malformed";
-        let first = text(message).ok_or(malformed)?;
+    pub(super) fn respond(&self, message: &[u8]) -> Result<(Vec<u8>, Secret), ExchangeError> {
+        let first = text(message).ok_or(ExchangeError::MalformedChallenge)?;
         let mut fields = first.split(',');
-        let nonce = field(&mut fields, "r=").filter(|nonce| is_nonce(nonce)).ok_or(malformed)?;
-        let salt = field(&mut fields, "s=").and_then(|salt| BASE64.decode(salt).ok()).ok_or(malformed)?;
-        let iterations: u32 =
-            field(&mut fields, "i=").and_then(|count| count.parse().ok()).ok_or(malformed)?;
+        let nonce = field(&mut fields, "r=")
+            .filter(|nonce| is_nonce(nonce))
+            .ok_or(ExchangeError::MalformedChallenge)?;
+        let salt = field(&mut fields, "s=")
+            .and_then(|salt| BASE64.decode(salt).ok())
+            .ok_or(ExchangeError::MalformedChallenge)?;
+        let iterations: u32 = field(&mut fields, "i=")
+            .and_then(|count| count.parse().ok())
+            .ok_or(ExchangeError::MalformedChallenge)?;
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
-            return Err("the server's SCRAM nonce does not extend the client's".to_owned());
+            return Err(ExchangeError::WrongNonce);
         }
         if !ITERATIONS.contains(&iterations) {
-            return Err(format!(
-                "the server asks for {iterations} SCRAM iterations, outside of {ITERATIONS:?}"
-            ));
+            return Err(ExchangeError::Iterations { iterations, allowed: ITERATIONS });
         }
         let hash = self.hash;
         let salted = hash.salted_password(self.password.expose().as_bytes(), &salt, iterations);
@@ -277,13 +284,9 @@ impl Client {
 }
 
 /// Checks that the server knows the password too. Input is untrusted.
-pub(super) fn check_verifier(expected: &Secret, message: &[u8]) -> Result<(), String> {
+pub(super) fn check_verifier(expected: &Secret, message: &[u8]) -> Result<(), ExchangeError> {
     let given = message.split(|byte| *byte == b',').next().unwrap_or_default();
-    if given.ct_eq(expected.expose().as_bytes()).into() {
-        Ok(())
-    } else {
-        Err("the server's SCRAM signature is wrong: it does not know this user's credential".to_owned())
-    }
+    if given.ct_eq(expected.expose().as_bytes()).into() { Ok(()) } else { Err(ExchangeError::WrongSignature) }
 }
 
 fn text(message: &[u8]) -> Option<&str> {

@@ -70,12 +70,12 @@ struct Entry {
 
 /// Lets one new handshake at a time try to lease memory.
 #[derive(Debug, Default)]
-struct Entrance {
+struct AdmissionQueue {
     holder: Option<u64>,
     waiting: BTreeMap<u64, Waker>,
 }
 
-impl Entrance {
+impl AdmissionQueue {
     fn poll_enter(&mut self, id: u64, waker: &Waker) -> Poll<()> {
         if self.holder.is_some() || self.waiting.last_key_value().is_some_and(|(newest, _)| *newest > id) {
             self.waiting.insert(id, waker.clone());
@@ -102,7 +102,7 @@ pub struct Acceptor {
     limits: HandshakeLimits,
     /// The handshakes in progress by connection id, so the oldest comes first.
     pending: Mutex<BTreeMap<u64, Entry>>,
-    entrance: Mutex<Entrance>,
+    admission_queue: Mutex<AdmissionQueue>,
     turns: Semaphore,
 }
 
@@ -118,8 +118,8 @@ struct Ticket<'a> {
 impl Acceptor {
     /// Handshakes are leased from `budget`, which needs 1 MiB for the largest one.
     pub fn new(memory: TlsMemory, budget: Budget, limits: HandshakeLimits) -> Self {
-        let (entrance, turns) = (Mutex::default(), Semaphore::new(limits.threads.max(1)));
-        Acceptor { memory, budget, limits, pending: Mutex::default(), entrance, turns }
+        let (admission_queue, turns) = (Mutex::default(), Semaphore::new(limits.threads.max(1)));
+        Acceptor { memory, budget, limits, pending: Mutex::default(), admission_queue, turns }
     }
 
     /// The number of handshakes in progress.
@@ -132,8 +132,8 @@ impl Acceptor {
         self.evict(2, false);
     }
 
-    fn leave_entrance(&self, id: u64) {
-        let next = self.entrance.lock().leave(id);
+    fn leave_admission_queue(&self, id: u64) {
+        let next = self.admission_queue.lock().leave(id);
         if let Some(waker) = next {
             waker.wake();
         }
@@ -168,7 +168,7 @@ impl Acceptor {
             Ticket { acceptor: self, id, base_bytes: BASE_BYTES + 2 * tls.flight_bytes, lease: None };
         let outcome = timeout(self.limits.timeout, async {
             ticket.admit(receiver).await?;
-            Box::pin(ticket.shake_hands(tls, receiver)).await
+            Box::pin(ticket.run_handshake(tls, receiver)).await
         })
         .await;
         match (outcome, self.pending.lock().remove(&id)) {
@@ -187,12 +187,12 @@ impl Ticket<'_> {
         }
         drop(awaited);
         let (acceptor, began) = (self.acceptor, Instant::now());
-        poll_fn(|context| acceptor.entrance.lock().poll_enter(self.id, context.waker())).await;
+        poll_fn(|context| acceptor.admission_queue.lock().poll_enter(self.id, context.waker())).await;
         let grace = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
         // Newcomers enter no faster than they can be processed, so admitted handshakes never queue behind many of them.
         drop(acceptor.turns.acquire().await);
         while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
-            || self.cover(self.base_bytes).is_err()
+            || self.reserve(self.base_bytes).is_err()
         {
             acceptor.evict(EVICTED_AT_ONCE, true);
             sleep(RETRY_EVERY).await;
@@ -200,11 +200,11 @@ impl Ticket<'_> {
         if let Some(entry) = acceptor.pending.lock().get_mut(&self.id) {
             (entry.stalls_at, entry.is_admitted) = (Instant::now() + grace, true);
         }
-        acceptor.leave_entrance(self.id);
+        acceptor.leave_admission_queue(self.id);
         Ok(())
     }
 
-    async fn shake_hands(&mut self, tls: &ServerTls, receiver: &Receiver) -> Result<Principal, TlsError> {
+    async fn run_handshake(&mut self, tls: &ServerTls, receiver: &Receiver) -> Result<Principal, TlsError> {
         let mut engine = Box::new(Engine::Server(UnbufferedServerConnection::new(Arc::clone(&tls.config))?));
         if let Err(error) = handshake::run(&mut engine, receiver, self).await {
             if matches!(error, TlsError::Rejected(_)) && receiver.transport.shutdown(Shutdown::Write).is_ok()
@@ -220,15 +220,15 @@ impl Ticket<'_> {
         principal
     }
 
-    fn cover(&mut self, bytes: u64) -> Result<(), BudgetError> {
+    fn reserve(&mut self, bytes: u64) -> Result<(), BudgetError> {
         let holder = Holder::new("tls handshake", self.id);
         self.lease.get_or_insert_with(|| self.acceptor.budget.empty_lease(holder)).try_cover(bytes)
     }
 
-    async fn cover_or_evict(&mut self, bytes: u64) -> Result<(), BudgetError> {
+    async fn reserve_or_evict(&mut self, bytes: u64) -> Result<(), BudgetError> {
         let began = Instant::now();
         loop {
-            match self.cover(bytes) {
+            match self.reserve(bytes) {
                 Err(error) if error.is_retriable() && began.elapsed() < GROWTH_TIMEOUT => {}
                 done => return done,
             }
@@ -243,7 +243,7 @@ impl Throttle for Ticket<'_> {
     const MAX_RECEIVED_BYTES: usize = 32 * 1024;
 
     async fn grow(&mut self, received: usize) -> Result<(), TlsError> {
-        Ok(self.cover_or_evict(self.base_bytes + KEPT_PER_BYTE * received as u64).await?)
+        Ok(self.reserve_or_evict(self.base_bytes + KEPT_PER_BYTE * received as u64).await?)
     }
 
     async fn compute<T>(&mut self, input: usize, work: impl FnOnce() -> T + Send) -> Result<T, TlsError> {
@@ -251,11 +251,11 @@ impl Throttle for Ticket<'_> {
         let needed = kept + self.base_bytes + COMPUTE_BYTES + PARSED_PER_BYTE * input as u64;
         let _turn = loop {
             let turn = acceptor.turns.acquire().await;
-            if self.cover(needed).is_ok() {
+            if self.reserve(needed).is_ok() {
                 break turn;
             }
             drop(turn);
-            self.cover_or_evict(needed).await?;
+            self.reserve_or_evict(needed).await?;
         };
         // Yield while holding the permit, so that at most `threads` handshakes are ever ahead of another
         // ready task.
@@ -271,7 +271,7 @@ impl Throttle for Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.acceptor.pending.lock().remove(&self.id);
-        self.acceptor.leave_entrance(self.id);
+        self.acceptor.leave_admission_queue(self.id);
     }
 }
 

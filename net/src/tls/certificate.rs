@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use x509_parser::der_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::oid_registry::OID_X509_COMMON_NAME as COMMON_NAME;
-use x509_parser::prelude::{ASN1Time, AttributeTypeAndValue, X509Certificate, X509Name};
+use x509_parser::prelude::{ASN1Time, AttributeTypeAndValue, X509Certificate, X509Error, X509Name};
 
 /// The attribute types that RFC 2253 has keywords for.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -18,6 +18,19 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
+
+/// Why a certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CertificateError {
+    #[error("invalid certificate: {0}")]
+    Malformed(x509_parser::nom::Err<X509Error>),
+    #[error("invalid certificate: {0}")]
+    MalformedNames(X509Error),
+    #[error("the certificate {subject:?} expired on {}", date(*.not_after))]
+    Expired { subject: String, not_after: i64 },
+    #[error("the certificate {subject:?} is not valid before {}", date(*.not_before))]
+    NotYetValid { subject: String, not_before: i64 },
+}
 
 /// A certificate's names and validity.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,14 +49,13 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    pub(super) fn parse(der: &[u8]) -> Result<Self, String> {
-        let (_, it) = x509_parser::parse_x509_certificate(der)
-            .map_err(|error| format!("invalid certificate: {error}"))?;
+    pub(super) fn parse(der: &[u8]) -> Result<Self, CertificateError> {
+        let (_, it) = x509_parser::parse_x509_certificate(der).map_err(CertificateError::Malformed)?;
         Self::of(&it)
     }
 
-    pub(super) fn of(it: &X509Certificate<'_>) -> Result<Self, String> {
-        let names = it.subject_alternative_name().map_err(|error| format!("invalid certificate: {error}"))?;
+    pub(super) fn of(it: &X509Certificate<'_>) -> Result<Self, CertificateError> {
+        let names = it.subject_alternative_name().map_err(CertificateError::MalformedNames)?;
         let names = names.map_or(&[][..], |names| &names.value.general_names[..]);
         let part =
             it.subject().iter().filter_map(|part| part.iter().find(|it| *it.attr_type() == COMMON_NAME));
@@ -64,16 +76,15 @@ impl Certificate {
     }
 
     /// Checks that the certificate is valid at `now`, in seconds since 1970.
-    pub(super) fn check_validity(&self, now: i64) -> Result<(), String> {
+    pub(super) fn check_validity(&self, now: i64) -> Result<(), CertificateError> {
         match now {
             _ if now > self.not_after => {
-                Err(format!("the certificate {:?} expired on {}", self.subject, self.expiry()))
+                Err(CertificateError::Expired { subject: self.subject.clone(), not_after: self.not_after })
             }
-            _ if now < self.not_before => Err(format!(
-                "the certificate {:?} is not valid before {}",
-                self.subject,
-                date(self.not_before)
-            )),
+            _ if now < self.not_before => Err(CertificateError::NotYetValid {
+                subject: self.subject.clone(),
+                not_before: self.not_before,
+            }),
             _ => Ok(()),
         }
     }

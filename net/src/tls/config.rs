@@ -181,7 +181,8 @@ impl ServerTls {
     }
 
     pub(super) fn principal_of(&self, leaf: &[u8]) -> Result<Principal, TlsError> {
-        let subject = Certificate::parse(leaf).map_err(TlsError::Rejected)?.subject;
+        let subject =
+            Certificate::parse(leaf).map_err(|error| TlsError::Rejected(error.to_string()))?.subject;
         match self.rules.apply(&subject) {
             Ok(Some(name)) => Ok(Principal::user(&name)),
             Ok(None) => {
@@ -356,8 +357,8 @@ fn certified_key(
     provider: &CryptoProvider,
 ) -> Result<(CertifiedKey, Certificate), TlsConfigError> {
     let error = |reason: String| settings.error(property, reason);
-    let certificate = Certificate::parse(&chain[0]).map_err(error)?;
-    certificate.check_validity(now_seconds()).map_err(error)?;
+    let certificate = Certificate::parse(&chain[0]).map_err(|reason| settings.error(property, reason))?;
+    certificate.check_validity(now_seconds()).map_err(|reason| settings.error(property, reason))?;
     let key = keys::load(&key, provider).ok_or_else(|| {
         error(
             "the key is not supported; use RSA with 2048 to 4096 bits (not RSASSA-PSS), ECDSA with P-256, P-384 or P-521, or \

@@ -11,13 +11,13 @@ use super::certificate::{date, rfc2253};
 use super::der::{CONTEXT, INTEGER, Outline, SEQUENCE, Signed, Value, Values};
 use super::error::Refusal;
 use super::link::{Link, extension, id};
+use super::stores::StoreError;
 use super::{names, signatures};
 
 /// The JDK's tolerance for the dates of a CRL.
 const CLOCK_SKEW_SECONDS: i64 = 15 * 60;
 const DELTA_OID: &[u8] = b"\x55\x1d\x1b";
 const SCOPE_OID: &[u8] = b"\x55\x1d\x1c";
-const MALFORMED: &str = "is malformed";
 
 /// The loaded revocation lists, of which there is at least one.
 #[derive(Debug)]
@@ -47,11 +47,12 @@ struct Scope {
 }
 
 impl Crls {
-    pub(super) fn parse(lists: Vec<Vec<u8>>) -> Result<Self, String> {
+    pub(super) fn parse(lists: Vec<Vec<u8>>) -> Result<Self, StoreError> {
         if lists.is_empty() {
-            return Err("it holds no CRL; use PEM or DER".to_owned());
+            return Err(StoreError::NoCrl);
         }
-        let parse = |(index, der)| Crl::parse(der).map_err(|what| format!("CRL {} {what}", index + 1));
+        let parse =
+            |(index, der)| Crl::parse(der).map_err(|error| StoreError::Crl { number: index + 1, error });
         lists.into_iter().enumerate().map(parse).collect::<Result<_, _>>().map(Crls)
     }
 
@@ -137,41 +138,56 @@ impl Crls {
     }
 }
 
+/// Why a CRL cannot be used. The message completes a sentence about the list.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CrlError {
+    #[error("is malformed")]
+    Malformed,
+    #[error("has no nextUpdate")]
+    NoNextUpdate,
+    #[error(transparent)]
+    Algorithm(#[from] signatures::Unsupported),
+    #[error("is a delta CRL, which is not supported; use complete ones")]
+    Delta,
+    #[error("is indirect or covers only some reasons, which is not supported")]
+    Partial,
+    #[error("has the critical extension {0}, which is not supported")]
+    CriticalExtension(String),
+}
+
 impl Crl {
-    /// Parses a CRL. The error completes a sentence about the list.
-    fn parse(der: Vec<u8>) -> Result<Self, String> {
-        let signed = Signed::parse(&der).ok_or(MALFORMED)?;
+    fn parse(der: Vec<u8>) -> Result<Self, CrlError> {
+        let signed = Signed::parse(&der).ok_or(CrlError::Malformed)?;
         let mut fields = Values(signed.body.content);
         let _version = fields.tagged(INTEGER);
-        fields.tagged(SEQUENCE).filter(|it| it.content == signed.algorithm).ok_or(MALFORMED)?;
-        let issuer = fields.tagged(SEQUENCE).ok_or(MALFORMED)?.position_in(&der);
+        fields.tagged(SEQUENCE).filter(|it| it.content == signed.algorithm).ok_or(CrlError::Malformed)?;
+        let issuer = fields.tagged(SEQUENCE).ok_or(CrlError::Malformed)?.position_in(&der);
         let mut time = || Some(ASN1Time::from_der(fields.next()?.encoded).ok()?.1.timestamp());
-        let (this_update, next_update) = (time().ok_or(MALFORMED)?, time().ok_or("has no nextUpdate")?);
+        let (this_update, next_update) =
+            (time().ok_or(CrlError::Malformed)?, time().ok_or(CrlError::NoNextUpdate)?);
         signatures::check_algorithm(&signed)?;
-        let entries =
-            Values(fields.tagged(SEQUENCE).map_or(&[][..], |it| it.content)).checked().ok_or(MALFORMED)?;
+        let entries = Values(fields.tagged(SEQUENCE).map_or(&[][..], |it| it.content))
+            .checked()
+            .ok_or(CrlError::Malformed)?;
         let serials =
             entries.map(|entry| Some(Values(entry.content).tagged(INTEGER)?.position_in(&der).start));
-        let mut serials: Vec<_> = serials.collect::<Option<_>>().ok_or(MALFORMED)?;
+        let mut serials: Vec<_> = serials.collect::<Option<_>>().ok_or(CrlError::Malformed)?;
         serials.sort_unstable_by_key(|start| serial_at(&der, *start));
         let extensions =
             fields.tagged(CONTEXT).map_or(Some(Values(&[])), |it| Values::of_sequence(it.content));
         let mut scope = Scope::default();
-        for extension in fields.end().and(extensions).and_then(Values::checked).ok_or(MALFORMED)? {
-            let (_, extension) = X509Extension::from_der(extension.encoded).map_err(|_| MALFORMED)?;
+        for extension in fields.end().and(extensions).and_then(Values::checked).ok_or(CrlError::Malformed)? {
+            let (_, extension) =
+                X509Extension::from_der(extension.encoded).map_err(|_| CrlError::Malformed)?;
             match extension.oid.as_bytes() {
                 DELTA_OID => {
-                    return Err("is a delta CRL, which is not supported; use complete ones".to_owned());
+                    return Err(CrlError::Delta);
                 }
                 SCOPE_OID => {
-                    scope = Scope::parse(extension.value)
-                        .ok_or("is indirect or covers only some reasons, which is not supported")?;
+                    scope = Scope::parse(extension.value).ok_or(CrlError::Partial)?;
                 }
                 _ if extension.critical => {
-                    return Err(format!(
-                        "has the critical extension {}, which is not supported",
-                        extension.oid
-                    ));
+                    return Err(CrlError::CriticalExtension(extension.oid.to_string()));
                 }
                 _ => {}
             }

@@ -32,7 +32,8 @@ pub fn fuzz_store(bytes: &[u8]) {
 
 /// The user name that `ssl.principal.mapping.rules` give a subject, for comparison with Kafka. The outer error is about the rules.
 pub fn map_subject(rules: &str, subject: &str) -> Result<Result<Option<String>, String>, String> {
-    Rules::parse(rules).map(|rules| rules.apply(subject))
+    let rules = Rules::parse(rules).map_err(|error| error.to_string())?;
+    Ok(rules.apply(subject).map_err(|error| error.to_string()))
 }
 
 /// Parses the first line as `ssl.principal.mapping.rules`, and applies the rules to the rest as a subject.

@@ -137,7 +137,7 @@ impl<'a> Link<'a> {
         if is_leaf && now > self.summary.not_after {
             return Err(Refusal::Expired(self.summary.not_after));
         }
-        self.summary.check_validity(now).map_err(Refusal::Because)
+        self.summary.check_validity(now).map_err(|error| Refusal::Because(error.to_string()))
     }
 
     /// Refuses a certificate with an unsupported critical extension or a malformed known one, or with neither a subject nor a

@@ -1,8 +1,15 @@
 //! `ssl.principal.mapping.rules`: from a certificate's subject to a user name, as Kafka's `SslPrincipalMapper` does it.
 
-use crate::java::{Pattern, Replacement};
+use crate::java::{Pattern, PatternError, Replacement};
 
-const SYNTAX: &str = "expected DEFAULT or RULE:pattern/replacement/[LU], separated by commas";
+/// Why the rules cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RulesError {
+    #[error("expected DEFAULT or RULE:pattern/replacement/[LU], separated by commas")]
+    Syntax,
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+}
 
 #[derive(Debug)]
 enum Rule {
@@ -11,7 +18,7 @@ enum Rule {
     /// that match its pattern are refused.
     Replace {
         pattern: Box<Pattern>,
-        replacement: Result<Replacement, String>,
+        replacement: Result<Replacement, PatternError>,
         case: Option<char>,
     },
 }
@@ -22,7 +29,7 @@ pub(super) struct Rules(Vec<Rule>);
 
 impl Rules {
     /// Parses the value of `ssl.principal.mapping.rules`. Input is untrusted.
-    pub(super) fn parse(mut text: &str) -> Result<Self, String> {
+    pub(super) fn parse(mut text: &str) -> Result<Self, RulesError> {
         let mut rules = Vec::new();
         loop {
             text = text.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
@@ -34,8 +41,9 @@ impl Rules {
                 rest
             } else {
                 let parts = text.strip_prefix("RULE:").and_then(until_slash);
-                let (pattern, (replacement, rest)) =
-                    parts.and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?))).ok_or(SYNTAX)?;
+                let (pattern, (replacement, rest)) = parts
+                    .and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?)))
+                    .ok_or(RulesError::Syntax)?;
                 let pattern = Box::new(Pattern::compile(pattern)?);
                 let replacement = pattern.replacement(&escape_missing_groups(replacement, pattern.groups()));
                 replacement.iter().try_for_each(|it| pattern.check_captures(it))?;
@@ -45,20 +53,20 @@ impl Rules {
                 &rest[rest.find(',').unwrap_or(rest.len())..]
             };
             if text.trim_start().chars().next().is_some_and(|c| c != ',') {
-                return Err(SYNTAX.to_owned());
+                return Err(RulesError::Syntax);
             }
         }
     }
 
     /// Maps a subject to a user name; `None` if no rule matches. After an error no later rule is tried: it
     /// could give a name that Kafka does not.
-    pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, String> {
+    pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, PatternError> {
         for rule in &self.0 {
             let Rule::Replace { pattern, replacement, case } = rule else {
                 return Ok(Some(subject.to_owned()));
             };
             if pattern.matches(subject)? {
-                let name = pattern.replace(subject, replacement.as_ref()?, true)?;
+                let name = pattern.replace(subject, replacement.as_ref().map_err(Clone::clone)?, true)?;
                 return Ok(Some(match case {
                     Some('L') => name.to_lowercase(),
                     Some(_) => name.to_uppercase(),
@@ -70,7 +78,7 @@ impl Rules {
     }
 
     /// The errors of the rules whose replacement is invalid.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn warnings(&self) -> impl Iterator<Item = &PatternError> {
         self.0.iter().filter_map(|rule| match rule {
             Rule::Default => None,
             Rule::Replace { replacement, .. } => replacement.as_ref().err(),
@@ -136,12 +144,17 @@ mod tests {
         {
             assert!(Rules::parse(text).is_err(), "{text}");
         }
-        assert!(Rules::parse("RULE:(?=a)/b/").unwrap_err().contains("look-around"));
+        assert!(Rules::parse("RULE:(?=a)/b/").unwrap_err().to_string().contains("look-around"));
         let deep = format!("RULE:{}a{}/b/", "(".repeat(33), ")".repeat(33));
-        assert!(Rules::parse(&deep).unwrap_err().contains("32 levels"));
-        assert!(Rules::parse(&format!("RULE:{}/b/", "(.)".repeat(100))).unwrap_err().contains("size limit"));
+        assert!(Rules::parse(&deep).unwrap_err().to_string().contains("32 levels"));
+        assert!(
+            Rules::parse(&format!("RULE:{}/b/", "(.)".repeat(100)))
+                .unwrap_err()
+                .to_string()
+                .contains("size limit")
+        );
         let long = Rules::parse("RULE:.*/$0$0$0/").unwrap().apply(&"a".repeat(22_000));
-        assert!(long.unwrap_err().contains("64 KiB"));
-        assert!(Rules::parse("RULE:(.{900}){900}/b/").unwrap_err().contains("size limit"));
+        assert!(long.unwrap_err().to_string().contains("64 KiB"));
+        assert!(Rules::parse("RULE:(.{900}){900}/b/").unwrap_err().to_string().contains("size limit"));
     }
 }

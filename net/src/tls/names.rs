@@ -30,6 +30,17 @@ const MAX_TEXT_BYTES: usize = 256;
 /// The comparisons of a name with a constraint that one handshake may cost.
 const MAX_COMPARISONS: usize = 250_000;
 
+/// Why a certificate's names fail an authority's name constraints. The message completes a sentence about the certificate.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConstraintError {
+    #[error("is subject to name constraints that are malformed or have a distance")]
+    Malformed,
+    #[error("needs more than {MAX_COMPARISONS} comparisons with name constraints")]
+    TooManyComparisons,
+    #[error("violates an authority's name constraints with {0}")]
+    Violated(String),
+}
+
 /// Whether two distinguished names are equal.
 pub(super) fn is_same(a: Value<'_>, b: Value<'_>) -> bool {
     a == b || after_prefix(a.content, b.content, false).is_some_and(|rest| rest.end().is_some())
@@ -124,17 +135,15 @@ impl<'a> Names<'a> {
     }
 
     /// Checks these names against the value of a nameConstraints extension. With `is_implied`, the subject's
-    /// common name and email addresses stand for the alternative names that are missing. The error completes
-    /// a sentence about the certificate. Each pair of a name and a constraint is added to `comparisons`, the
-    /// count of a handshake.
+    /// common name and email addresses stand for the alternative names that are missing. Each pair of a name
+    /// and a constraint is added to `comparisons`, the count of a handshake.
     pub(super) fn check_constraints(
         &self,
         constraints: &[u8],
         is_implied: bool,
         comparisons: &mut usize,
-    ) -> Result<(), String> {
-        let (permitted, excluded) = subtrees(constraints)
-            .ok_or("is subject to name constraints that are malformed or have a distance")?;
+    ) -> Result<(), ConstraintError> {
+        let (permitted, excluded) = subtrees(constraints).ok_or(ConstraintError::Malformed)?;
         let address = self.common_name.and_then(address_literal).map(|address| match address {
             IpAddr::V4(it) => it.octets().to_vec(),
             IpAddr::V6(it) => it.octets().to_vec(),
@@ -160,14 +169,14 @@ impl<'a> Names<'a> {
         *comparisons =
             comparisons.saturating_add(names.len().saturating_mul(permitted.len() + excluded.len()));
         if *comparisons > MAX_COMPARISONS {
-            return Err(format!("needs more than {MAX_COMPARISONS} comparisons with name constraints"));
+            return Err(ConstraintError::TooManyComparisons);
         }
         for (tag, name) in names {
             let mut permitted = permitted.iter().filter(|base| base.tag == tag).peekable();
             let is_permitted =
                 permitted.peek().is_none() || permitted.any(|base| is_within(name, *base, false));
             if !is_permitted || excluded.iter().any(|base| base.tag == tag && is_within(name, *base, true)) {
-                return Err(format!("violates an authority's name constraints with {}", show(tag, name)));
+                return Err(ConstraintError::Violated(show(tag, name)));
             }
         }
         Ok(())

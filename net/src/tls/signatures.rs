@@ -130,20 +130,26 @@ pub(super) fn verify(key: PublicKey<'_>, signed: &Signed<'_>) -> bool {
         .is_some_and(|it| it.verify_signature(key.bits, signed.body.encoded, signed.signature).is_ok())
 }
 
-/// Checks that the signature algorithm is supported. The error completes a sentence about a certificate or a
-/// CRL.
-pub(super) fn check_algorithm(signed: &Signed<'_>) -> Result<(), String> {
+/// An algorithm that is not supported. The message completes a sentence about a certificate or a CRL.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unsupported {
+    #[error("is signed with {0}, which is not supported; sign it again with SHA-256, SHA-384 or SHA-512")]
+    Signature(String),
+    #[error("has a key that is not supported ({0}); {USE_KEYS}")]
+    Key(String),
+}
+
+/// Checks that the signature algorithm is supported.
+pub(super) fn check_algorithm(signed: &Signed<'_>) -> Result<(), Unsupported> {
     if ALL.iter().any(|it| *it.signature_alg_id() == *signed.algorithm) {
         return Ok(());
     }
     let name = name_of(signed.algorithm).replace("PSS", "PSS and unusual parameters");
-    Err(format!(
-        "is signed with {name}, which is not supported; sign it again with SHA-256, SHA-384 or SHA-512"
-    ))
+    Err(Unsupported::Signature(name))
 }
 
-/// Checks that the key's type and size are supported. The error completes a sentence about a certificate.
-pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), String> {
+/// Checks that the key's type and size are supported.
+pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), Unsupported> {
     let kind = if *key.algorithm == *alg_id::RSA_ENCRYPTION {
         let modulus = Values::of_sequence(key.bits).and_then(|mut it| it.tagged(INTEGER));
         let modulus = modulus.map_or(&[][..], |it| it.content);
@@ -156,7 +162,7 @@ pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), String> {
     } else {
         name_of(key.algorithm)
     };
-    Err(format!("has a key that is not supported ({kind}); {USE_KEYS}"))
+    Err(Unsupported::Key(kind))
 }
 
 fn name_of(algorithm: &[u8]) -> String {

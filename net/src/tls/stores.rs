@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY as SHA1};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
-use super::crl::Crls;
+use super::crl::{CrlError, Crls};
 use super::der::{SEQUENCE, Values};
 use super::error::TlsConfigError;
 use super::settings::TlsSettings;
@@ -21,8 +21,58 @@ const MAX_STORE_BYTES: u64 = 1 << 20;
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// What the JDK puts between the password and the content in the checksum of a JKS store.
 const JKS_SALT: &[u8] = b"Mighty Aphrodite";
-const NONE_TRUSTED: &str = "none of its certificates is marked as trusted, so Java trusts none; use them as a PEM file, or \
-                            add them with keytool -importcert";
+const CONVERT_KEY: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+
+/// Why the content of a store or a file of CRLs cannot be used. The message follows the property's name and the path.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error("it is not PEM, PKCS12 or JKS; convert other stores with keytool -importkeystore")]
+    UnknownFormat,
+    #[error("a PEM block has no END line")]
+    PemWithoutEnd,
+    #[error("a PEM block is not Base64")]
+    PemNotBase64,
+    #[error("it is a truncated or corrupt JKS store")]
+    CorruptJks,
+    #[error("it is a truncated or corrupt CRL")]
+    CorruptCrl,
+    #[error("cannot decrypt the key: ssl.key.password is wrong or missing")]
+    WrongJksKeyPassword,
+    #[error("the key is encrypted, and ssl.key.password is not set")]
+    NoKeyPassword,
+    #[error("the key is not RSA, ECDSA or Ed25519")]
+    UnsupportedKey,
+    #[error("the key has OpenSSL's traditional encryption, which is not supported; {CONVERT_KEY}")]
+    TraditionalEncryption,
+    #[error("cannot decrypt the key: ssl.key.password is wrong; if it is right, {CONVERT_KEY}")]
+    WrongPemKeyPassword,
+    #[error("{0} is not set")]
+    NoPassword(&'static str),
+    #[error("{0} is wrong or missing")]
+    WrongPkcs12Password(&'static str),
+    #[error("{0} is wrong, or the file is corrupt")]
+    WrongJksChecksum(&'static str),
+    #[error(
+        "cannot read it as PKCS12 with {property} for both the store and its key: {error}; if it is encrypted with RC4 or 128-bit \
+         RC2, convert it with keytool -importkeystore"
+    )]
+    Pkcs12 { property: &'static str, error: Box<p12_keystore::error::Error> },
+    #[error("cannot read it as JKS: {0}")]
+    Jks(jks::KeyStoreError),
+    #[error("it holds no private key; is it a trust store?")]
+    NoPrivateKey,
+    #[error("it holds no valid certificate")]
+    NoValidCertificate,
+    #[error(
+        "none of its certificates is marked as trusted, so Java trusts none; use them as a PEM file, or add them with keytool \
+         -importcert"
+    )]
+    NoneTrusted,
+    #[error("it holds no CRL; use PEM or DER")]
+    NoCrl,
+    #[error("CRL {number} {error}")]
+    Crl { number: usize, error: CrlError },
+}
 
 pub(super) type Certificates = Vec<CertificateDer<'static>>;
 
@@ -74,7 +124,7 @@ pub(super) fn trusted(
             Err(settings.error(property, "it holds no certificate"))
         }
         Ok(certificates) => Ok(Some((property, certificates))),
-        Err(reason) if reason == NONE_TRUSTED && !verifies_peers => Ok(None),
+        Err(StoreError::NoneTrusted) if !verifies_peers => Ok(None),
         Err(reason) => Err(settings.error(property, reason)),
     }
 }
@@ -86,10 +136,10 @@ pub(super) fn crls(settings: &TlsSettings) -> Result<Option<Crls>, TlsConfigErro
 }
 
 /// Parses any number of revocation lists, as PEM or as DER.
-pub(super) fn crl_file(bytes: &[u8]) -> Result<Crls, String> {
+pub(super) fn crl_file(bytes: &[u8]) -> Result<Crls, StoreError> {
     Crls::parse(match bytes {
         [SEQUENCE, 0x80..=0x84, ..] => {
-            let lists = Values(bytes).checked().ok_or("it is a truncated or corrupt CRL")?;
+            let lists = Values(bytes).checked().ok_or(StoreError::CorruptCrl)?;
             lists.map(|it| it.encoded.to_vec()).collect()
         }
         _ => {
@@ -127,14 +177,12 @@ enum Format {
     Jks,
 }
 
-fn format_of(bytes: &[u8]) -> Result<Format, String> {
+fn format_of(bytes: &[u8]) -> Result<Format, StoreError> {
     match bytes {
         _ if bytes.starts_with(&JKS_MAGIC) => Ok(Format::Jks),
         [SEQUENCE, 0x80..=0x84, ..] => Ok(Format::Pkcs12),
         _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => Ok(Format::Pem),
-        _ => {
-            Err("it is not PEM, PKCS12 or JKS; convert other stores with keytool -importkeystore".to_owned())
-        }
+        _ => Err(StoreError::UnknownFormat),
     }
 }
 
@@ -143,26 +191,30 @@ pub(super) fn key_store(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
-) -> Result<(PrivateKeyDer<'static>, Certificates), String> {
-    const NO_KEY: &str = "it holds no private key; is it a trust store?";
+) -> Result<(PrivateKeyDer<'static>, Certificates), StoreError> {
     const PASSWORD: &str = "ssl.keystore.password";
     match format_of(bytes)? {
-        Format::Pem => Ok((pem_key(bytes, key_password)?.ok_or(NO_KEY)?, pem_certificates(bytes)?)),
+        Format::Pem => {
+            Ok((pem_key(bytes, key_password)?.ok_or(StoreError::NoPrivateKey)?, pem_certificates(bytes)?))
+        }
         Format::Pkcs12 => {
             let password = password.or(key_password).unwrap_or_default();
             let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict)
-                .map_err(|error| pkcs12_error(&error, PASSWORD))?;
-            let (_, entry) = store.private_key_chain().ok_or(NO_KEY)?;
+                .map_err(|error| pkcs12_error(error, PASSWORD))?;
+            let (_, entry) = store.private_key_chain().ok_or(StoreError::NoPrivateKey)?;
             let chain = entry.certs().iter().map(|it| it.as_der().to_vec().into()).collect();
             Ok((PrivateKeyDer::Pkcs8(entry.key().as_der().to_vec().into()), chain))
         }
         Format::Jks => {
-            let password = password.ok_or_else(|| format!("{PASSWORD} is not set"))?;
+            let password = password.ok_or(StoreError::NoPassword(PASSWORD))?;
             let store = jks(bytes, Some(password), PASSWORD)?;
             let alias = store.aliases().into_iter().filter(|alias| store.is_private_key_entry(alias)).min();
             let entry = store
-                .get_private_key_entry(&alias.ok_or(NO_KEY)?, &utf16(key_password.unwrap_or(password)))
-                .map_err(|_| "cannot decrypt the key: ssl.key.password is wrong or missing")?;
+                .get_private_key_entry(
+                    &alias.ok_or(StoreError::NoPrivateKey)?,
+                    &utf16(key_password.unwrap_or(password)),
+                )
+                .map_err(|_| StoreError::WrongJksKeyPassword)?;
             let chain = entry.certificate_chain.into_iter().map(|it| it.content.into()).collect();
             Ok((PrivateKeyDer::Pkcs8(entry.private_key.into()), chain))
         }
@@ -171,20 +223,20 @@ pub(super) fn key_store(
 
 /// Parses a trust store. As in Java, a key's entry makes its own certificate trusted, but not the rest of its
 /// chain.
-pub(super) fn trust_store(bytes: &[u8], password: Option<&str>) -> Result<Certificates, String> {
+pub(super) fn trust_store(bytes: &[u8], password: Option<&str>) -> Result<Certificates, StoreError> {
     const PASSWORD: &str = "ssl.truststore.password";
     match format_of(bytes)? {
         Format::Pem => pem_certificates(bytes),
         Format::Pkcs12 => {
             let Pkcs12Archive { keys, certs, .. } =
                 Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default())
-                    .map_err(|error| pkcs12_error(&error, PASSWORD))?;
+                    .map_err(|error| pkcs12_error(error, PASSWORD))?;
             let mut trusted = certs
                 .iter()
                 .filter(|bag| bag.trusted || bag.local_key_id.is_some() && !keys.is_empty())
                 .peekable();
             if trusted.peek().is_none() && !certs.is_empty() {
-                return Err(NONE_TRUSTED.to_owned());
+                return Err(StoreError::NoneTrusted);
             }
             Ok(trusted.map(|bag| bag.cert.as_der().to_vec().into()).collect())
         }
@@ -199,33 +251,30 @@ pub(super) fn trust_store(bytes: &[u8], password: Option<&str>) -> Result<Certif
     }
 }
 
-fn pkcs12_error(error: &p12_keystore::error::Error, password: &str) -> String {
+fn pkcs12_error(error: p12_keystore::error::Error, property: &'static str) -> StoreError {
     match error {
-        p12_keystore::error::Error::MacError(_) => format!("{password} is wrong or missing"),
-        error => format!(
-            "cannot read it as PKCS12 with {password} for both the store and its key: {error}; if it is encrypted with RC4 \
-             or 128-bit RC2, convert it with keytool -importkeystore"
-        ),
+        p12_keystore::error::Error::MacError(_) => StoreError::WrongPkcs12Password(property),
+        error => StoreError::Pkcs12 { property, error: Box::new(error) },
     }
 }
 
 /// Parses a JKS store. Without a password its integrity is not checked, as in Java.
-fn jks(bytes: &[u8], password: Option<&str>, property: &str) -> Result<jks::KeyStore, String> {
-    check_jks_lengths(bytes).ok_or("it is a truncated or corrupt JKS store")?;
+fn jks(bytes: &[u8], password: Option<&str>, property: &'static str) -> Result<jks::KeyStore, StoreError> {
+    check_jks_lengths(bytes).ok_or(StoreError::CorruptJks)?;
     // The crate's own check of the store knows only passwords in ISO 8859-1.
     if let Some(password) = password {
         let (content, checksum) = bytes.split_at(bytes.len().saturating_sub(SHA1.output_len()));
         let mut digest = Context::new(&SHA1);
         [&utf16(password), JKS_SALT, content].into_iter().for_each(|part| digest.update(part));
         if digest.finish().as_ref() != checksum {
-            return Err(format!("{property} is wrong, or the file is corrupt"));
+            return Err(StoreError::WrongJksChecksum(property));
         }
     }
     let options = jks::KeyStoreOptions { password_bytes: <[u8]>::to_vec, ..Default::default() };
     let mut store = jks::KeyStore::with_options(options);
     match store.load(bytes, &[]) {
         Ok(()) | Err(jks::KeyStoreError::InvalidDigest) => Ok(store),
-        Err(error) => Err(format!("cannot read it as JKS: {error}")),
+        Err(error) => Err(StoreError::Jks(error)),
     }
 }
 
@@ -259,36 +308,33 @@ fn utf16(password: &str) -> Zeroizing<Vec<u8>> {
 }
 
 /// The label and the text of each block. A property's value may have spaces for line ends, which PEM parsers reject.
-fn pem_blocks(bytes: &[u8]) -> Result<Vec<(&str, &str)>, String> {
+fn pem_blocks(bytes: &[u8]) -> Result<Vec<(&str, &str)>, StoreError> {
     let blocks =
         bytes.utf8_chunks().flat_map(|chunk| chunk.valid().split("-----BEGIN ").skip(1)).map(|block| {
             let (label, rest) = block.split_once("-----")?;
             Some((label, rest.split_once("-----END ")?.0))
         });
-    blocks.collect::<Option<_>>().ok_or_else(|| "a PEM block has no END line".to_owned())
+    blocks.collect::<Option<_>>().ok_or(StoreError::PemWithoutEnd)
 }
 
-fn decode(text: &str) -> Result<Vec<u8>, String> {
+fn decode(text: &str) -> Result<Vec<u8>, StoreError> {
     let text = Zeroizing::new(text.split_whitespace().collect::<String>());
-    STANDARD.decode(text.as_bytes()).map_err(|_| "a PEM block is not Base64".to_owned())
+    STANDARD.decode(text.as_bytes()).map_err(|_| StoreError::PemNotBase64)
 }
 
-fn pem_certificates(bytes: &[u8]) -> Result<Certificates, String> {
+fn pem_certificates(bytes: &[u8]) -> Result<Certificates, StoreError> {
     let blocks = pem_blocks(bytes)?.into_iter().filter(|(label, _)| *label == "CERTIFICATE");
     blocks.map(|(_, text)| Ok(decode(text)?.into())).collect()
 }
 
-fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<'static>>, String> {
-    const CONVERT: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<'static>>, StoreError> {
     let Some((label, text)) =
         pem_blocks(bytes)?.into_iter().find(|(label, _)| label.ends_with("PRIVATE KEY"))
     else {
         return Ok(None);
     };
     if text.contains("Proc-Type") {
-        return Err(format!(
-            "the key has OpenSSL's traditional encryption, which is not supported; {CONVERT}"
-        ));
+        return Err(StoreError::TraditionalEncryption);
     }
     let der = decode(text)?;
     Ok(Some(match label {
@@ -296,14 +342,14 @@ fn pem_key(bytes: &[u8], password: Option<&str>) -> Result<Option<PrivateKeyDer<
         "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(der.into()),
         "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.into()),
         "ENCRYPTED PRIVATE KEY" => {
-            let password = password.ok_or("the key is encrypted, and ssl.key.password is not set")?;
+            let password = password.ok_or(StoreError::NoKeyPassword)?;
             let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(&der), password).ok();
-            let bag = archive.and_then(|archive| archive.keys.into_iter().next()).ok_or_else(|| {
-                format!("cannot decrypt the key: ssl.key.password is wrong; if it is right, {CONVERT}")
-            })?;
+            let bag = archive
+                .and_then(|archive| archive.keys.into_iter().next())
+                .ok_or(StoreError::WrongPemKeyPassword)?;
             PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())
         }
-        _ => return Err("the key is not RSA, ECDSA or Ed25519".to_owned()),
+        _ => return Err(StoreError::UnsupportedKey),
     }))
 }
 

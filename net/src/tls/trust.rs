@@ -11,7 +11,7 @@ use super::crl::Crls;
 use super::der::{Outline, Value, Values};
 use super::error::Refusal;
 use super::link::{Link, Role};
-use super::stores::Certificates;
+use super::stores::{Certificates, StoreError};
 use super::{names, path, signatures};
 
 /// The longest accepted chain, as in the JDK. It bounds memory, because a session keeps its peer's chain.
@@ -36,7 +36,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    pub(super) fn new(certificates: Certificates, crls: Option<Crls>) -> Result<Self, String> {
+    pub(super) fn new(certificates: Certificates, crls: Option<Crls>) -> Result<Self, StoreError> {
         // Bundles of public authorities contain a few that cannot be parsed.
         let entry = |der: CertificateDer<'static>| {
             let subject = Link::parse(Outline::parse(&der)?).ok()?.outline.subject.position_in(&der);
@@ -44,7 +44,7 @@ impl Trust {
         };
         let entries: Vec<_> = certificates.into_iter().filter_map(entry).collect();
         if entries.is_empty() {
-            return Err("it holds no valid certificate".to_owned());
+            return Err(StoreError::NoValidCertificate);
         }
         Ok(Trust { entries, crls })
     }
@@ -105,7 +105,7 @@ impl Trust {
             let what = match (signatures::check_key(link.outline.key), is_authority) {
                 (Err(what), _) => format!("cannot be used: it {what}"),
                 (_, Err(what)) if link.is_ca() => what.to_owned(),
-                (_, Err(_)) => return link.summary.check_validity(now).err(),
+                (_, Err(_)) => return link.summary.check_validity(now).err().map(|error| error.to_string()),
                 _ if lacks_crl.is_some() => return lacks_crl,
                 _ if !link.is_version_3() => {
                     "is self-signed X.509 version 1, so its key can issue certificates for any name, as in Kafka"

@@ -1,6 +1,7 @@
 //! Takes the place of the Kerberos library in a build without the feature `gssapi`: no context can be made.
 
 use super::Initiator;
+use crate::sasl::error::KerberosError;
 
 const ABSENT: &str = "this build of weir lacks the Cargo feature gssapi";
 
@@ -8,17 +9,17 @@ const ABSENT: &str = "this build of weir lacks the Cargo feature gssapi";
 pub(super) enum Context {}
 
 impl Context {
-    pub(super) fn acceptor(_: &str, _: Option<&str>) -> Result<Self, String> {
-        Err(ABSENT.to_owned())
+    pub(super) fn acceptor(_: &str, _: Option<&str>) -> Result<Self, KerberosError> {
+        Err(KerberosError::Unavailable(ABSENT.to_owned()))
     }
 
-    pub(super) fn initiator(initiator: &Initiator, _: &str) -> Result<Self, String> {
+    pub(super) fn initiator(initiator: &Initiator, _: &str) -> Result<Self, KerberosError> {
         let Initiator { service: _service, principal: _principal, keytab: _keytab, ticket_cache: _cache } =
             initiator;
-        Err(ABSENT.to_owned())
+        Err(KerberosError::Unavailable(ABSENT.to_owned()))
     }
 
-    pub(super) fn step(&mut self, _: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub(super) fn step(&mut self, _: &[u8]) -> Result<(Vec<u8>, bool), KerberosError> {
         match *self {}
     }
 
@@ -26,11 +27,11 @@ impl Context {
         match *self {}
     }
 
-    pub(super) fn wrap(&self, _: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn wrap(&self, _: &[u8]) -> Result<Vec<u8>, KerberosError> {
         match *self {}
     }
 
-    pub(super) fn unwrap(&self, _: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn unwrap(&self, _: &[u8]) -> Result<Vec<u8>, KerberosError> {
         match *self {}
     }
 }

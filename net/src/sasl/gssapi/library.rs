@@ -11,6 +11,7 @@ use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
 use super::Initiator;
+use crate::sasl::error::KerberosError;
 
 const FILE: &str = "libgssapi_krb5.so.2";
 const COMPLETE: u32 = 0;
@@ -47,10 +48,10 @@ macro_rules! functions {
             _loaded: libloading::Library,
         }
 
-        static LIBRARY: LazyLock<Result<Library, String>> = LazyLock::new(|| {
+        static LIBRARY: LazyLock<Result<Library, KerberosError>> = LazyLock::new(|| {
             let failed = |error: libloading::Error| {
                 let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-                format!("GSSAPI needs {FILE} (package libgssapi-krb5-2 or krb5-libs): {cause}")
+                KerberosError::Unavailable(format!("GSSAPI needs {FILE} (package libgssapi-krb5-2 or krb5-libs): {cause}"))
             };
             // SAFETY: see the module. The library's initializers have no preconditions.
             unsafe {
@@ -80,7 +81,7 @@ functions! {
     krb5_free_context(Raw);
 }
 
-fn library() -> Result<&'static Library, String> {
+fn library() -> Result<&'static Library, KerberosError> {
     LIBRARY.as_ref().map_err(Clone::clone)
 }
 
@@ -92,37 +93,48 @@ fn list<T>(items: &[T]) -> List<T> {
     List(items.len() as u32, items.as_ptr())
 }
 
+/// The buffer and the status codes that a call returned.
+struct CallResult {
+    bytes: Vec<u8>,
+    major: u32,
+    minor: u32,
+}
+
 impl Library {
-    /// Makes a call that takes a minor status and fills a buffer. Returns the buffer and both statuses.
-    fn raw_call(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> (Vec<u8>, u32, u32) {
+    /// Makes a call that takes a minor status and fills a buffer.
+    fn raw_call(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> CallResult {
         let (mut minor, mut output) = (0, Buffer(0, null()));
         let major = call(&mut minor, &mut output);
         if output.1.is_null() {
-            return (Vec::new(), major, minor);
+            return CallResult { bytes: Vec::new(), major, minor };
         }
         // SAFETY: the library has allocated that many bytes, and they are copied before their release.
         let bytes = unsafe { std::slice::from_raw_parts(output.1, output.0) }.to_vec();
         // SAFETY: see the module.
         unsafe { (self.gss_release_buffer)(&mut 0, &mut output) };
-        (bytes, major, minor)
+        CallResult { bytes, major, minor }
     }
 
     /// Returns the buffer and whether the call completed. A status such as "duplicate token" is an error.
-    fn call(&self, call: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> Result<(Vec<u8>, bool), String> {
-        let (bytes, major, minor) = self.raw_call(call);
+    fn call(
+        &self,
+        call: impl FnOnce(&mut u32, &mut Buffer) -> u32,
+    ) -> Result<(Vec<u8>, bool), KerberosError> {
+        let CallResult { bytes, major, minor } = self.raw_call(call);
         if matches!(major, COMPLETE | CONTINUE_NEEDED) {
             return Ok((bytes, major == COMPLETE));
         }
         let (code, kind) = if minor == 0 { (major, 1) } else { (minor, 2) };
         // SAFETY: see the module.
-        let (text, ..) = self.raw_call(|minor, out| unsafe {
+        let CallResult { bytes: text, .. } = self.raw_call(|minor, out| unsafe {
             (self.gss_display_status)(minor, code, kind, null_mut(), &mut 0, out)
         });
         // The text can repeat names from the peer's ticket.
-        Err(format!("Kerberos: {:.300}", String::from_utf8_lossy(&text).replace(char::is_control, " ")))
+        let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
+        Err(KerberosError::Library(text.chars().take(300).collect()))
     }
 
-    fn name(&self, text: &str, kind: &[u8]) -> Result<Handle, String> {
+    fn name(&self, text: &str, kind: &[u8]) -> Result<Handle, KerberosError> {
         let mut name = Handle(null_mut(), self.gss_release_name);
         // SAFETY: see the module.
         self.call(|minor, _| unsafe {
@@ -136,14 +148,14 @@ impl Library {
         principal: Option<&str>,
         usage: c_int,
         store: &[(&CStr, Option<&str>)],
-    ) -> Result<Handle, String> {
+    ) -> Result<Handle, KerberosError> {
         let name = principal.map(|principal| self.name(principal, PRINCIPAL_NAME)).transpose()?;
         let name = name.as_ref().map_or(null_mut(), |name| name.0);
         let values: Result<Vec<_>, _> = store
             .iter()
             .filter_map(|(key, value)| Some(CString::new((*value)?).map(|value| (*key, value))))
             .collect();
-        let values = values.map_err(|_| "a Kerberos path contains a null character")?;
+        let values = values.map_err(|_| KerberosError::NullInPath)?;
         let pairs: Vec<_> = values.iter().map(|(key, value)| [key.as_ptr(), value.as_ptr()]).collect();
         let (store, kerberos) = (list(&pairs), list(KERBEROS));
         let store: *const _ = if pairs.is_empty() { null() } else { &store };
@@ -193,13 +205,13 @@ pub(super) struct Context {
 unsafe impl Send for Context {}
 
 impl Context {
-    pub(super) fn acceptor(principal: &str, keytab: Option<&str>) -> Result<Self, String> {
+    pub(super) fn acceptor(principal: &str, keytab: Option<&str>) -> Result<Self, KerberosError> {
         let library = library()?;
         let credential = library.credential(Some(principal), ACCEPT, &[(c"keytab", keytab)])?;
         Ok(Self { library, context: null_mut(), credential, target: None, peer: String::new() })
     }
 
-    pub(super) fn initiator(initiator: &Initiator, host: &str) -> Result<Self, String> {
+    pub(super) fn initiator(initiator: &Initiator, host: &str) -> Result<Self, KerberosError> {
         let library = library()?;
         let Initiator { service, principal, keytab, ticket_cache } = initiator;
         // The library keeps a key tab's tickets in this cache of the process, and renews them.
@@ -214,7 +226,7 @@ impl Context {
     }
 
     /// Takes the peer's token. Returns the next one, and whether the context is established. Input is untrusted.
-    pub(super) fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub(super) fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, bool), KerberosError> {
         let (library, credential, token) = (self.library, self.credential.0, input(token));
         let (context, mut flags) = (&mut self.context, 0);
         if let Some(target) = &self.target {
@@ -257,12 +269,12 @@ impl Context {
         })?;
         if is_established {
             if flags & ANONYMOUS_FLAG != 0 {
-                return Err("the Kerberos ticket is anonymous".to_owned());
+                return Err(KerberosError::AnonymousTicket);
             }
             // SAFETY: see the module.
             let (name, _) = library
                 .call(|minor, out| unsafe { (library.gss_display_name)(minor, peer.0, out, null_mut()) })?;
-            self.peer = String::from_utf8(name).map_err(|_| "the Kerberos principal is not UTF-8")?;
+            self.peer = String::from_utf8(name).map_err(|_| KerberosError::PrincipalNotUtf8)?;
         }
         Ok((response, is_established))
     }
@@ -273,7 +285,7 @@ impl Context {
     }
 
     /// Protects the integrity of a message.
-    pub(super) fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, KerberosError> {
         let Self { library, context, .. } = *self;
         // SAFETY: see the module.
         Ok(library
@@ -284,7 +296,7 @@ impl Context {
     }
 
     /// Checks the integrity of a message and returns its content. Input is untrusted.
-    pub(super) fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, KerberosError> {
         let Self { library, context, .. } = *self;
         // SAFETY: see the module.
         Ok(library

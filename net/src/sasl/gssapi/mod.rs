@@ -11,6 +11,7 @@ mod rules;
 
 use self::library::Context;
 pub use self::rules::Rules;
+use super::error::{ConfigError, KerberosError};
 use super::jaas::Module;
 use super::{Identity, Refusal, Step};
 use crate::java::JvmOptions;
@@ -32,8 +33,12 @@ pub struct Acceptor {
 impl Acceptor {
     /// Reads a `Krb5LoginModule`, and checks that the library loads and that the key tab has the principal's keys.
     pub fn new(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, String> {
+        Self::configure(module, service_name, rules).map_err(|error| error.to_string())
+    }
+
+    fn configure(module: &Module, service_name: Option<&str>, rules: Rules) -> Result<Self, ConfigError> {
         check_configuration_file()?;
-        let principal = module.option("principal").ok_or("Krb5LoginModule needs the option principal")?;
+        let principal = module.option("principal").ok_or(ConfigError::NoPrincipal)?;
         let service = principal.split(['/', '@']).next();
         if let Some(name) = service_name.or(module.option("serviceName")).filter(|name| service != Some(name))
         {
@@ -43,24 +48,23 @@ impl Acceptor {
         }
         let keytab = module.option("keyTab").map(str::to_owned);
         Context::acceptor(principal, keytab.as_deref())
-            .map_err(|error| format!("cannot accept Kerberos logins as {principal:?}: {error}"))?;
+            .map_err(|error| ConfigError::Acceptor { principal: principal.to_owned(), error })?;
         Ok(Self { principal: principal.to_owned(), keytab, default_realm: library::default_realm(), rules })
     }
 
     /// Begins an exchange. The key tab is read each time, so that keys can be rotated.
     pub fn start(&self) -> Result<Server, Refusal> {
-        let context = Context::acceptor(&self.principal, self.keytab.as_deref()).map_err(Refusal::new)?;
+        let context = Context::acceptor(&self.principal, self.keytab.as_deref())
+            .map_err(|error| Refusal::new(error.to_string()))?;
         Ok(Server { context, phase: Phase::Context })
     }
 }
 
 /// The library reads `KRB5_CONFIG` or `/etc/krb5.conf`. Another file would mean another default realm, and so other users.
-fn check_configuration_file() -> Result<(), String> {
+fn check_configuration_file() -> Result<(), KerberosError> {
     match JvmOptions::of_environment().property("java.security.krb5.conf") {
         Some((variable, path)) if path != "/etc/krb5.conf" && std::env::var_os("KRB5_CONFIG").is_none() => {
-            Err(format!(
-                "{variable} names the Kerberos configuration {path:?}: set KRB5_CONFIG to that path too"
-            ))
+            Err(KerberosError::OtherConfiguration { variable, path: path.to_owned() })
         }
         _ => Ok(()),
     }
@@ -86,7 +90,8 @@ impl Server {
     pub fn step(&mut self, acceptor: &Acceptor, message: &[u8]) -> Result<Step, Refusal> {
         match self.phase {
             Phase::Context => {
-                let (token, is_established) = self.context.step(message).map_err(Refusal::new)?;
+                let (token, is_established) =
+                    self.context.step(message).map_err(|error| Refusal::new(error.to_string()))?;
                 if is_established && token.is_empty() {
                     return self.offer_layer();
                 }
@@ -96,7 +101,10 @@ impl Server {
             Phase::Confirmation => self.offer_layer(),
             Phase::Layer => {
                 let principal = self.context.peer();
-                let choice = self.context.unwrap(message).map_err(|reason| Refusal::of(principal, reason))?;
+                let choice = self
+                    .context
+                    .unwrap(message)
+                    .map_err(|error| Refusal::of(principal, error.to_string()))?;
                 // An authorization id may follow. Kafka ignores it too.
                 if choice.len() < NO_LAYER.len() || choice[0] != NO_LAYER[0] {
                     return Err(Refusal::of(
@@ -117,7 +125,7 @@ impl Server {
 
     fn offer_layer(&mut self) -> Result<Step, Refusal> {
         self.phase = Phase::Layer;
-        self.context.wrap(&NO_LAYER).map(Step::Challenge).map_err(Refusal::new)
+        self.context.wrap(&NO_LAYER).map(Step::Challenge).map_err(|error| Refusal::new(error.to_string()))
     }
 }
 
@@ -132,7 +140,7 @@ pub(super) struct Initiator {
 
 impl Initiator {
     /// Begins an exchange with `host`, and returns the client and its first message.
-    pub(super) fn start(&self, host: &str) -> Result<(Client, Vec<u8>), String> {
+    pub(super) fn start(&self, host: &str) -> Result<(Client, Vec<u8>), KerberosError> {
         check_configuration_file()?;
         let mut context = Context::initiator(self, host)?;
         let (token, is_established) = context.step(&[])?;
@@ -149,7 +157,7 @@ pub(super) struct Client {
 
 impl Client {
     /// The next message, and whether it is the last. Input is untrusted.
-    pub(super) fn step(&mut self, message: &[u8]) -> Result<(Vec<u8>, bool), String> {
+    pub(super) fn step(&mut self, message: &[u8]) -> Result<(Vec<u8>, bool), KerberosError> {
         if !self.is_established {
             let token;
             (token, self.is_established) = self.context.step(message)?;
@@ -157,7 +165,7 @@ impl Client {
         }
         match self.context.unwrap(message)?.as_slice() {
             [layers, _, _, _] if layers & NO_LAYER[0] != 0 => Ok((self.context.wrap(&NO_LAYER)?, true)),
-            _ => Err("the server requires a SASL security layer".to_owned()),
+            _ => Err(KerberosError::LayerRequired),
         }
     }
 }

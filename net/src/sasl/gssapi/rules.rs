@@ -2,9 +2,22 @@
 
 use regex::{Captures, Regex};
 
-use crate::java::{self, Pattern, Replacement};
+use crate::java::{self, Pattern, PatternError, Replacement};
 
 const GRAMMAR: &str = r"^RULE:\[([0-9]):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?$";
+
+/// Why a list of rules cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+enum RulesError {
+    #[error(transparent)]
+    Grammar(#[from] regex::Error),
+    #[error("{0:?} is neither DEFAULT nor RULE:[n:format](regex)s/pattern/replacement/")]
+    Syntax(String),
+    #[error("{rule:?}: its format has a $ that refers to no component")]
+    Format { rule: String },
+    #[error("{rule:?}: {error}")]
+    Pattern { rule: String, error: PatternError },
+}
 
 /// A list of rules. The first one that applies gives the user name.
 #[derive(Debug)]
@@ -16,21 +29,30 @@ struct Rule {
     components: usize,
     format: String,
     filter: Option<Pattern>,
-    /// The pattern, the replacement, and whether all matches are replaced.
-    substitution: Option<(Pattern, Replacement, bool)>,
+    substitution: Option<Substitution>,
     case: Option<fn(&str) -> String>,
+}
+
+/// The part `s/pattern/replacement/g` of a rule.
+#[derive(Debug)]
+struct Substitution {
+    pattern: Pattern,
+    replacement: Replacement,
+    is_all: bool,
 }
 
 impl Rules {
     /// Parses a comma-separated list of `DEFAULT` and `RULE:[n:format](regex)s/pattern/replacement/g/L`. Input is untrusted.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let grammar = Regex::new(GRAMMAR).map_err(|error| error.to_string())?;
+        Self::compile(text).map_err(|error| error.to_string())
+    }
+
+    fn compile(text: &str) -> Result<Self, RulesError> {
+        let grammar = Regex::new(GRAMMAR)?;
         let parse = |rule: &str| match grammar.captures(rule) {
             _ if rule == "DEFAULT" => Ok(None),
-            Some(parts) => Rule::of(&parts).map(Some).map_err(|why| format!("{rule:?}: {why}")),
-            None => {
-                Err(format!("{rule:?} is neither DEFAULT nor RULE:[n:format](regex)s/pattern/replacement/"))
-            }
+            Some(parts) => Rule::of(rule, &parts).map(Some),
+            None => Err(RulesError::Syntax(rule.to_owned())),
         };
         text.split(',')
             .map(java::trim)
@@ -59,18 +81,20 @@ impl Rules {
 }
 
 impl Rule {
-    fn of(parts: &Captures<'_>) -> Result<Self, String> {
+    fn of(rule: &str, parts: &Captures<'_>) -> Result<Self, RulesError> {
+        let invalid = |error| RulesError::Pattern { rule: rule.to_owned(), error };
         let part = |index| parts.get(index).map(|found| found.as_str());
         let (components, format) =
             (part(1).and_then(|it| it.parse().ok()).unwrap_or(0), part(2).unwrap_or_default());
-        expand(format, &vec![""; components + 1]).ok_or("its format has a $ that refers to no component")?;
-        let filter = part(3).map(Pattern::compile).transpose()?;
+        expand(format, &vec![""; components + 1])
+            .ok_or_else(|| RulesError::Format { rule: rule.to_owned() })?;
+        let filter = part(3).map(Pattern::compile).transpose().map_err(invalid)?;
         let substitution = match part(4).zip(part(5)) {
             Some((pattern, replacement)) => {
-                let pattern = Pattern::compile(pattern)?;
-                let replacement = pattern.replacement(replacement)?;
-                pattern.check_captures(&replacement)?;
-                Some((pattern, replacement, part(6).is_some()))
+                let pattern = Pattern::compile(pattern).map_err(invalid)?;
+                let replacement = pattern.replacement(replacement).map_err(invalid)?;
+                pattern.check_captures(&replacement).map_err(invalid)?;
+                Some(Substitution { pattern, replacement, is_all: part(6).is_some() })
             }
             None => None,
         };
@@ -81,7 +105,7 @@ impl Rule {
     }
 
     /// Applies the rule to `parts`, the principal's realm followed by its components.
-    fn apply(&self, parts: &[&str]) -> Result<Option<String>, &'static str> {
+    fn apply(&self, parts: &[&str]) -> Result<Option<String>, PatternError> {
         let Some(mut name) = expand(&self.format, parts).filter(|_| parts.len() == self.components + 1)
         else {
             return Ok(None);
@@ -89,7 +113,7 @@ impl Rule {
         if !self.filter.as_ref().map_or(Ok(true), |filter| filter.matches(&name))? {
             return Ok(None);
         }
-        if let Some((pattern, replacement, is_all)) = &self.substitution {
+        if let Some(Substitution { pattern, replacement, is_all }) = &self.substitution {
             name = pattern.replace(&name, replacement, *is_all)?;
         }
         Ok(Some(self.case.map(|convert| convert(&name)).unwrap_or(name)))

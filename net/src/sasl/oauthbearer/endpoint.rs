@@ -11,7 +11,8 @@ use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 
-use crate::file::read_file;
+use crate::file::{FileError, read_file};
+use crate::sasl::error::ConfigError;
 use crate::sasl::jaas::Module;
 use crate::tls::{ClientTls, TlsSettings};
 
@@ -42,27 +43,53 @@ enum Tls {
     PerRequest(Arc<TlsSettings>),
 }
 
-/// Why an endpoint gave no document.
-#[derive(Debug)]
-pub(in crate::sasl) struct Failure {
-    pub(in crate::sasl) reason: String,
-    /// The endpoint has refused the request, so that repeating it is useless.
-    pub(in crate::sasl) is_final: bool,
+/// Why an endpoint gave no document. `url` has no query, because a query may hold a secret.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::sasl) enum FetchError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{url}: HTTP status {status}")]
+    Status { url: String, status: StatusCode },
+    #[error("{url}: {cause}")]
+    Connection { url: String, cause: String },
+    #[error("{url}: no response within {} ms", .timeout.as_millis())]
+    TimedOut { url: String, timeout: Duration },
+}
+
+impl FetchError {
+    /// Whether repeating the request may succeed.
+    pub(super) fn is_retriable(&self) -> bool {
+        match self {
+            Self::File(_) => false,
+            Self::Status { status, .. } => {
+                status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
+            }
+            Self::Connection { .. } | Self::TimedOut { .. } => true,
+        }
+    }
 }
 
 impl Endpoint {
     /// Checks the revocation settings of a broker's endpoint that was created with `module`. See
     /// [`TlsSettings::check_jvm_revocation`].
     pub fn check_jvm_revocation(&self, module: Option<&Module>) -> Result<(), String> {
+        self.check_revocation(module).map_err(|error| error.to_string())
+    }
+
+    fn check_revocation(&self, module: Option<&Module>) -> Result<(), ConfigError> {
         if !matches!(&self.place, Place::Http(uri, _) if uri.scheme_str() == Some("https")) {
             return Ok(());
         }
         let settings = module.map(settings_of).transpose()?.unwrap_or_default();
-        settings.check_jvm_revocation().map_err(|error| format!("the JAAS option {error}"))
+        settings.check_jvm_revocation().map_err(ConfigError::Revocation)
     }
 
     /// Parses a URL. As in Kafka, the `ssl.*` options of `module` apply to `https:`. `timeout` covers a whole request.
     pub fn new(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, String> {
+        Self::parse(url, module, timeout).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn parse(url: &str, module: Option<&Module>, timeout: Duration) -> Result<Self, ConfigError> {
         if let Some(path) = url.strip_prefix("file:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             return Ok(Self { place: Place::File(path.into()), timeout });
@@ -71,11 +98,7 @@ impl Endpoint {
             matches!(uri.scheme_str(), Some("http" | "https"))
                 && uri.authority().is_some_and(|it| !it.as_str().contains('@'))
         };
-        let uri = url
-            .parse()
-            .ok()
-            .filter(is_valid)
-            .ok_or("expected a file:, http: or https: URL without a user name")?;
+        let uri = url.parse().ok().filter(is_valid).ok_or(ConfigError::InvalidUrl)?;
         let tls = module.filter(|_| uri.scheme_str() == Some("https")).map(tls_of).transpose()?.flatten();
         Ok(Self { place: Place::Http(uri, tls), timeout })
     }
@@ -87,32 +110,29 @@ impl Endpoint {
 
     /// Reads the document.
     pub async fn get(&self) -> Result<Vec<u8>, String> {
-        self.request(None).await.map_err(|failure| failure.reason)
+        self.request(None).await.map_err(|error| error.to_string())
     }
 
     /// Reads the document, or posts a form with an `Authorization` header.
-    pub(super) async fn request(&self, post: Option<(&str, &str)>) -> Result<Vec<u8>, Failure> {
+    pub(super) async fn request(&self, post: Option<(&str, &str)>) -> Result<Vec<u8>, FetchError> {
         let (uri, tls) = match &self.place {
             Place::File(path) => {
-                return read_file(path, MAX_DOCUMENT_BYTES)
-                    .map_err(|reason| Failure { reason, is_final: true });
+                return Ok(read_file(path, MAX_DOCUMENT_BYTES)?);
             }
             Place::Http(uri, tls) => (uri, tls.as_ref()),
         };
-        let (reason, is_final) = match tokio::time::timeout(self.timeout, exchange(uri, tls, post)).await {
-            Ok(Ok((status, body))) if status.is_success() => return Ok(body),
-            Ok(Ok((status, _))) => {
-                let is_passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                (format!("HTTP status {status}"), !is_passing)
-            }
+        let url = || format!("{self:?}");
+        match tokio::time::timeout(self.timeout, exchange(uri, tls, post)).await {
+            Ok(Ok((status, body))) if status.is_success() => Ok(body),
+            Ok(Ok((status, _))) => Err(FetchError::Status { url: url(), status }),
             Ok(Err(error)) => {
                 let causes =
                     std::iter::successors(Some(&*error as &dyn std::error::Error), |error| error.source());
-                (causes.last().map(ToString::to_string).unwrap_or_default(), false)
+                let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+                Err(FetchError::Connection { url: url(), cause })
             }
-            Err(_) => (format!("no response within {} ms", self.timeout.as_millis()), false),
-        };
-        Err(Failure { reason: format!("{self:?}: {reason}"), is_final })
+            Err(_) => Err(FetchError::TimedOut { url: url(), timeout: self.timeout }),
+        }
     }
 }
 
@@ -127,23 +147,23 @@ impl fmt::Debug for Endpoint {
 }
 
 /// The `ssl.*` options of `module`.
-fn settings_of(module: &Module) -> Result<TlsSettings, String> {
+fn settings_of(module: &Module) -> Result<TlsSettings, ConfigError> {
     let mut settings = TlsSettings::default();
     for (name, value) in module.prefixed("ssl.") {
         let name = format!("ssl.{name}");
         if !settings.set(&name, &name, value) {
-            return Err(format!("the JAAS option {name} is not supported"));
+            return Err(ConfigError::UnsupportedOption(name));
         }
     }
     Ok(settings)
 }
 
 /// The TLS configuration from the `ssl.*` options of `module`; `None` if it has none.
-fn tls_of(module: &Module) -> Result<Option<Tls>, String> {
+fn tls_of(module: &Module) -> Result<Option<Tls>, ConfigError> {
     let settings = settings_of(module)?;
     let tls = settings.first().map(|_| ClientTls::load(&settings)).transpose();
     let has_crls = module.option(TlsSettings::CRL_LOCATION).is_some();
-    let tls = tls.map_err(|error| error.to_string())?;
+    let tls = tls.map_err(ConfigError::Tls)?;
     Ok(tls.map(|tls| if has_crls { Tls::PerRequest(Arc::new(settings)) } else { Tls::Loaded(tls.config) }))
 }
 

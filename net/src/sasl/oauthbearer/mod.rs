@@ -8,7 +8,7 @@ mod token;
 pub use self::endpoint::{Endpoint, FETCH_BYTES};
 pub use self::jwks::KeySet;
 pub use self::jwt::{Invalid, Validator, validation_bytes};
-pub(super) use self::token::TokenSource;
+pub(super) use self::token::{TOKEN_URL, TokenSource};
 use super::{Refusal, scram};
 
 /// The challenge that tells a client that its token was refused.

@@ -10,9 +10,10 @@ use tokio::sync::Mutex;
 use super::{Endpoint, json_object, jwt};
 use crate::sasl::Secret;
 use crate::sasl::client::{LoginError, Settings};
+use crate::sasl::error::ConfigError;
 use crate::sasl::jaas::Module;
 
-const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(in crate::sasl) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 #[derive(Debug)]
 pub(in crate::sasl) enum TokenSource {
@@ -32,24 +33,24 @@ pub(in crate::sasl) enum TokenSource {
 }
 
 impl TokenSource {
-    pub(in crate::sasl) fn new(settings: &Settings, module: Option<&Module>) -> Result<Self, String> {
-        let Some(url) = settings.get(URL) else {
+    pub(in crate::sasl) fn new(settings: &Settings, module: Option<&Module>) -> Result<Self, ConfigError> {
+        let Some(url) = settings.get(TOKEN_URL) else {
             let is_secured =
                 settings.get("sasl.login.callback.handler.class").is_some_and(|it| !it.contains("Unsecured"));
             return match module.filter(|_| !is_secured) {
                 Some(module) => Self::unsecured(module),
-                None => Err(format!("OAUTHBEARER needs {URL}")),
+                None => Err(ConfigError::NoTokenUrl),
             };
         };
         let timeout_ms = |name| {
-            settings.get(name).map_or(Ok(5000), |text| {
-                text.parse::<u32>().map_err(|_| format!("{name} is not a whole number of milliseconds"))
-            })
+            settings
+                .get(name)
+                .map_or(Ok(5000), |text| text.parse::<u32>().map_err(|_| ConfigError::InvalidTimeout(name)))
         };
         let timeout_ms = u64::from(timeout_ms("sasl.login.connect.timeout.ms")?)
             + u64::from(timeout_ms("sasl.login.read.timeout.ms")?);
-        let endpoint = Endpoint::new(url, module, Duration::from_millis(timeout_ms))
-            .map_err(|error| format!("{URL}: {error}"))?;
+        let endpoint = Endpoint::parse(url, module, Duration::from_millis(timeout_ms))
+            .map_err(|error| error.of(TOKEN_URL))?;
         if endpoint.is_file() {
             return Ok(Self::File(endpoint));
         }
@@ -59,11 +60,11 @@ impl TokenSource {
             let value =
                 settings.get(&property).or_else(|| settings.get(&format!("sasl.oauthbearer.client.{name}")));
             let value =
-                value.or_else(|| module?.option(option)).ok_or_else(|| format!("{URL} needs {property}"))?;
+                value.or_else(|| module?.option(option)).ok_or(ConfigError::NoClientCredential(property))?;
             let is_encoded = settings
                 .get("sasl.oauthbearer.header.urlencode")
                 .is_some_and(|it| it.eq_ignore_ascii_case("true"));
-            Ok::<_, String>(if is_encoded { form_encode(value) } else { value.to_owned() })
+            Ok::<_, ConfigError>(if is_encoded { form_encode(value) } else { value.to_owned() })
         };
         let pair = [credential("id", "clientId")?, credential("secret", "clientSecret")?].join(":");
         let scope = settings.get("sasl.oauthbearer.scope").or_else(|| module?.option("scope"));
@@ -76,13 +77,13 @@ impl TokenSource {
         })
     }
 
-    fn unsecured(module: &Module) -> Result<Self, String> {
+    fn unsecured(module: &Module) -> Result<Self, ConfigError> {
         let mut claims = Map::new();
         for (name, value) in module.prefixed("unsecuredLoginStringClaim_") {
             claims.insert(name.to_owned(), value.into());
         }
         for (name, value) in module.prefixed("unsecuredLoginNumberClaim_") {
-            let number = value.parse().map_err(|_| format!("the claim {name:?} is not a number"))?;
+            let number = value.parse().map_err(|_| ConfigError::InvalidClaim(name.to_owned()))?;
             claims.insert(name.to_owned(), Value::Number(number));
         }
         for (name, value) in module.prefixed("unsecuredLoginListClaim_") {
@@ -93,20 +94,17 @@ impl TokenSource {
         }
         let subject = module.option("unsecuredLoginPrincipalClaimName").unwrap_or("sub");
         if !claims.contains_key(subject) {
-            return Err(format!(
-                "OAUTHBEARER needs {URL}, or the JAAS option unsecuredLoginStringClaim_{subject}"
-            ));
+            return Err(ConfigError::NoSubjectClaim(subject.to_owned()));
         }
         let lifetime_s = module.option("unsecuredLoginLifetimeSeconds").unwrap_or("3600").parse();
-        Ok(Self::Unsecured {
-            claims,
-            lifetime_s: lifetime_s.map_err(|_| "unsecuredLoginLifetimeSeconds is not a whole number")?,
-        })
+        Ok(Self::Unsecured { claims, lifetime_s: lifetime_s.map_err(|_| ConfigError::InvalidLifetime)? })
     }
 
     pub(in crate::sasl) async fn token(&self, now_ms: i64) -> Result<Secret, LoginError> {
         match self {
-            Self::File(endpoint) => checked(&String::from_utf8_lossy(&endpoint.get().await?)),
+            Self::File(endpoint) => {
+                checked(&String::from_utf8_lossy(&endpoint.request(None).await.map_err(LoginError::fatal)?))
+            }
             Self::Unsecured { claims, lifetime_s } => {
                 let (mut claims, now_s) = (claims.clone(), now_ms / 1000);
                 claims.insert("iat".to_owned(), now_s.into());
@@ -120,9 +118,9 @@ impl TokenSource {
                     return Ok(token.clone());
                 }
                 let body = endpoint.request(Some((authorization.expose(), form.expose()))).await.map_err(
-                    |failure| {
-                        let reason = format!("cannot get a token from {}", failure.reason);
-                        LoginError { reason, is_retriable: !failure.is_final }
+                    |error| LoginError {
+                        reason: format!("cannot get a token from {error}"),
+                        is_retriable: error.is_retriable(),
                     },
                 )?;
                 let response = json_object(&body, 1 << 20).unwrap_or_default();
@@ -143,7 +141,7 @@ impl TokenSource {
 fn checked(token: &str) -> Result<Secret, LoginError> {
     let token = token.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("{URL} gave an empty or malformed token").into());
+        return Err(format!("{TOKEN_URL} gave an empty or malformed token").into());
     }
     Ok(token.into())
 }
