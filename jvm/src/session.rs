@@ -18,7 +18,7 @@ pub struct Session {
     writing: Mutex<()>,
     calls: Mutex<Calls>,
     /// The reason why weir ended the child.
-    pub(crate) verdict: OnceLock<String>,
+    pub(crate) kill_reason: OnceLock<String>,
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ struct Calls {
 
 impl Session {
     pub(crate) fn new(socket: UnixStream) -> Self {
-        Self { socket, writing: Mutex::default(), calls: Mutex::default(), verdict: OnceLock::new() }
+        Self { socket, writing: Mutex::default(), calls: Mutex::default(), kill_reason: OnceLock::new() }
     }
 
     /// Sends a request and waits until the child has responded or exited, so that no part of the call is
@@ -57,7 +57,7 @@ impl Session {
 
     /// Has the child killed and restarted. `reason` continues a sentence that begins with the child's name.
     pub fn restart(&self, reason: String) {
-        self.verdict.get_or_init(|| reason);
+        self.kill_reason.get_or_init(|| reason);
         self.close();
     }
 

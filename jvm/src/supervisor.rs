@@ -195,10 +195,11 @@ impl Shared {
             .spawn()?;
         let session = Arc::new(Session::new(socket));
         self.state.send_modify(|state| state.session = Some(Arc::clone(&session)));
-        let verdict = self.serve(&session, &child, jar_dir).err().or_else(|| session.verdict.get().cloned());
-        let status = self.end(&mut child, verdict.is_some())?;
+        let kill_reason =
+            self.serve(&session, &child, jar_dir).err().or_else(|| session.kill_reason.get().cloned());
+        let status = self.end(&mut child, kill_reason.is_some())?;
         wait_until(EXIT_TIMEOUT, || forwarder.is_finished());
-        Ok(verdict.unwrap_or_else(|| self.explain_exit(status, &last_line.lock())))
+        Ok(kill_reason.unwrap_or_else(|| self.explain_exit(status, &last_line.lock())))
     }
 
     fn count_memory_failure(&self) {

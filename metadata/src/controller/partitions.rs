@@ -278,11 +278,11 @@ impl Controller<'_> {
                 format!("Broker {added} cannot host a replica: this server is a single node."),
             ));
         }
-        self.settle(topic.id(), partition, replicas).map(Some)
+        self.shrink_replicas(topic.id(), partition, replicas).map(Some)
     }
 
     /// The change that reduces a partition to `replicas`, all of which are current replicas.
-    fn settle(
+    fn shrink_replicas(
         &self,
         topic_id: Uuid,
         partition: &Partition,
@@ -317,7 +317,7 @@ impl Controller<'_> {
     ) -> Result<MetadataRecord, ApiError> {
         let stays = |broker: &&i32| !partition.adding_replicas.contains(broker);
         let replicas: Vec<i32> = partition.replicas.iter().filter(stays).copied().collect();
-        self.settle(topic.id(), partition, &replicas)
+        self.shrink_replicas(topic.id(), partition, &replicas)
     }
 
     /// Handles ListPartitionReassignments: the reassignments in progress, for the named partitions or for

@@ -48,8 +48,13 @@ impl Default for Ceilings {
     }
 }
 
-/// The budget of a running server in bytes, and a function for the most that it can be raised to.
-pub(super) type RunningBudget = (u64, fn() -> u64);
+/// The memory budget of a running server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RunningBudget {
+    pub(super) bytes: u64,
+    /// Returns the most that the budget can be raised to.
+    pub(super) ceiling_bytes: fn() -> u64,
+}
 
 type Check = dyn Fn(&BrokerConfig, &BrokerConfig) -> Result<(), String> + Send + Sync;
 
@@ -244,7 +249,10 @@ impl BrokerConfig {
     /// lie between that and what `ceiling_bytes` returns when the value is checked.
     pub fn with_running_budget(&self, bytes: u64, ceiling_bytes: fn() -> u64) -> Self {
         Self {
-            inner: Arc::new(Inner { running_budget: Some((bytes, ceiling_bytes)), ..(*self.inner).clone() }),
+            inner: Arc::new(Inner {
+                running_budget: Some(RunningBudget { bytes, ceiling_bytes }),
+                ..(*self.inner).clone()
+            }),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::MetadataError;
 
 /// Runs the checks that involve more than one property's type and range.
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
-    not_served(config, errors);
+    check_unsupported(config, errors);
     zookeeper(config, errors, notes);
     if config.is_cluster_member() {
         super::cluster::check(config, errors);
@@ -44,7 +44,7 @@ fn standalone_notes(config: &BrokerConfig, notes: &mut Vec<Note>) {
     }
 }
 
-fn not_served(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
+fn check_unsupported(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     let mut refuse = |name: &str, what: &str, remedy: &str| {
         errors.push(MetadataError::NotServed {
             name: name.to_owned(),
@@ -94,7 +94,7 @@ fn same_ids(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
     let broker_id = config.get(keys::BROKER_ID);
     if config.written().get(keys::BROKER_ID.name).is_some()
         && broker_id != config.node_id()
-        && !errors.iter().any(is_about_the_id)
+        && !errors.iter().any(is_node_id_error)
     {
         errors.push(MetadataError::Conflict(format!(
             "node.id={} and broker.id={broker_id} are synonyms and must be equal",
@@ -104,7 +104,7 @@ fn same_ids(config: &BrokerConfig, errors: &mut Vec<MetadataError>) {
 }
 
 /// Whether an error is about the value of `node.id` or of its older name.
-pub(super) fn is_about_the_id(error: &MetadataError) -> bool {
+pub(super) fn is_node_id_error(error: &MetadataError) -> bool {
     matches!(error, MetadataError::InvalidValue { name, .. }
         if name == keys::NODE_ID.name || name == keys::BROKER_ID.name)
 }

@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 
 use super::ConfigMap;
+use super::broker_config::RunningBudget;
 use super::broker_config::{BrokerConfig, check_admits_clients};
 use super::group_config::group_value;
 use super::keys;
@@ -136,7 +137,9 @@ pub(super) fn check_ceilings(broker: &BrokerConfig, name: &str, value: &Value) -
 
 /// Refuses a new budget that the running server cannot apply.
 fn check_budget(broker: &BrokerConfig, name: &str, value: &Value) -> Result<(), MetadataError> {
-    let (Some((running, ceiling)), Value::Long(wanted)) = (broker.running_budget(), value) else {
+    let (Some(RunningBudget { bytes: running, ceiling_bytes: ceiling }), Value::Long(wanted)) =
+        (broker.running_budget(), value)
+    else {
         return Ok(());
     };
     let (wanted, ceiling) = (wanted.unsigned_abs(), ceiling());

@@ -96,7 +96,7 @@ impl Layer {
         let mut layer = Self { stored: stored.clone(), ..Self::default() };
         let is_known = |name: &str| row_of(name).is_some() || THROTTLE_RATES.contains(&name);
         for (name, text) in stored.iter().filter(|(name, _)| is_known(name)) {
-            if let Some(reason) = why_not_applied(name, is_of_all_brokers, context.ignored) {
+            if let Some(reason) = ignored_reason(name, is_of_all_brokers, context.ignored) {
                 layer.skip(name, reason, notes);
                 continue;
             }
@@ -184,7 +184,7 @@ impl Layer {
 
 /// Why a stored dynamic config is not applied, if it is not. A request to a broker cannot store such a
 /// config, but a request to Kafka's controller or to an older release could.
-fn why_not_applied(name: &str, is_of_all_brokers: bool, ignored: &[String]) -> Option<String> {
+fn ignored_reason(name: &str, is_of_all_brokers: bool, ignored: &[String]) -> Option<String> {
     let reason = if lookup(Scope::Broker, name).is_some_and(Property::is_read_only) {
         "only a restart can change it"
     } else if ignored.iter().any(|it| it == name) {

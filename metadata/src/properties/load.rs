@@ -79,7 +79,7 @@ impl BrokerConfig {
                 None => notes.push(unknown(name, &setting.value)),
             }
         }
-        if !errors.iter().any(check::is_about_the_id) {
+        if !errors.iter().any(check::is_node_id_error) {
             errors.append(&mut copied_errors);
         }
         let get =

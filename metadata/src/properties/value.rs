@@ -121,17 +121,18 @@ impl Range {
     }
 
     /// The element of a list that breaks the range.
-    fn broken_in(&self, value: &Value) -> Option<String> {
+    fn violating_element(&self, value: &Value) -> Option<String> {
         match (self, value) {
-            (Self::OneOf { .. }, Value::List(texts)) => {
-                texts.iter().find(|text| self.broken_by(&Value::String((*text).clone())).is_some()).cloned()
-            }
+            (Self::OneOf { .. }, Value::List(texts)) => texts
+                .iter()
+                .find(|text| self.violated_limit(&Value::String((*text).clone())).is_some())
+                .cloned(),
             _ => None,
         }
     }
 
     /// The limit that `value` breaks, in Kafka's words.
-    fn broken_by(&self, value: &Value) -> Option<String> {
+    fn violated_limit(&self, value: &Value) -> Option<String> {
         match self {
             Self::Any => None,
             Self::Number { min, max, or } => {
@@ -275,8 +276,8 @@ impl Value {
                 Self::String(trimmed.to_owned())
             }
         };
-        match range.broken_by(&value) {
-            Some(reason) => match range.broken_in(&value) {
+        match range.violated_limit(&value) {
+            Some(reason) => match range.violating_element(&value) {
                 Some(element) => {
                     Err(MetadataError::InvalidValue { name: name.to_owned(), value: element, reason })
                 }

@@ -99,7 +99,7 @@ impl Simulation {
                 self.inject_fault(coverage);
             }
             self.controller.fence_silent_brokers(self.now_ms);
-            for (from, to, message) in self.network.arrivals(self.now_ms) {
+            for network::Envelope { from, to, message } in self.network.arrivals(self.now_ms) {
                 match self.brokers.get_mut(&to) {
                     None => self.ask_controller(from, message, coverage),
                     Some(broker) if broker.is_down => {}

@@ -43,10 +43,17 @@ pub(super) enum Message {
     Altered(u64, Result<Image, ErrorCode>),
 }
 
+#[derive(Debug)]
+pub(super) struct Envelope {
+    pub(super) from: i32,
+    pub(super) to: i32,
+    pub(super) message: Message,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The sender, receiver and content of each message, by arrival time.
-    in_transit: BTreeMap<i64, Vec<(i32, i32, Message)>>,
+    /// The messages by arrival time.
+    in_transit: BTreeMap<i64, Vec<Envelope>>,
     /// Until when nothing passes from one node to another.
     cuts: BTreeMap<(i32, i32), i64>,
     /// The chance of a loss, of a duplicate, and of a long delay.
@@ -64,13 +71,17 @@ impl Network {
             return;
         }
         if is_doubled {
-            self.in_transit.entry(now_ms + rng.i64(1..300)).or_default().push((from, to, message.clone()));
+            self.in_transit.entry(now_ms + rng.i64(1..300)).or_default().push(Envelope {
+                from,
+                to,
+                message: message.clone(),
+            });
         }
         let delay_ms = rng.i64(1..if is_slow { 60 } else { 4 });
-        self.in_transit.entry(now_ms + delay_ms).or_default().push((from, to, message));
+        self.in_transit.entry(now_ms + delay_ms).or_default().push(Envelope { from, to, message });
     }
 
-    pub(super) fn arrivals(&mut self, now_ms: i64) -> Vec<(i32, i32, Message)> {
+    pub(super) fn arrivals(&mut self, now_ms: i64) -> Vec<Envelope> {
         self.in_transit.remove(&now_ms).unwrap_or_default()
     }
 }

@@ -170,7 +170,11 @@ pub fn parse_clean_shutdown(bytes: &[u8]) -> Option<i64> {
 }
 
 /// The lock file of a directory that is in use, and the directory's identity.
-type Lock = (File, (u64, u64));
+#[derive(Debug)]
+struct Lock {
+    file: File,
+    identity: (u64, u64),
+}
 
 /// Identifies a directory, whatever its path.
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
@@ -202,7 +206,7 @@ fn acquire(disk: &Disk, path: &Path) -> Result<Lock, StorageError> {
         }
     });
     match locked {
-        Ok(file) => Ok((file, identity)),
+        Ok(file) => Ok(Lock { file, identity }),
         Err(error) => {
             LOCKED.lock().remove(&identity);
             Err(error)
@@ -277,7 +281,7 @@ impl LogDir {
                 Err(error @ StorageError::DirLocked { .. }) => {
                     let same = identity(path).ok().and_then(|own| {
                         dirs.iter().find(|dir: &&Self| {
-                            dir.lock.lock().as_ref().is_some_and(|(_, other)| *other == own)
+                            dir.lock.lock().as_ref().is_some_and(|lock| lock.identity == own)
                         })
                     });
                     return Err(match same {
@@ -481,11 +485,12 @@ impl LogDir {
 
     /// Marks the directory offline if it has vanished (unmounted, removed, replaced), because writes to its open files would
     /// be lost. Brings it back online if the same directory reappears, unless `stays_offline` is set.
-    pub(crate) fn look_for_it(&self) {
+    pub(crate) fn check_presence(&self) {
         if self.is_hung() {
             return;
         }
-        let locked = self.lock.lock().as_ref().and_then(|(file, dir)| Some((file.metadata().ok()?, *dir)));
+        let locked =
+            self.lock.lock().as_ref().and_then(|lock| Some((lock.file.metadata().ok()?, lock.identity)));
         let Some((file, dir)) = locked else { return };
         let there = match self.is_lock_lent.load(Ordering::Relaxed) {
             // Kafka deletes the lock file when it shuts down.
@@ -679,7 +684,7 @@ impl LogDir {
     /// # Errors
     /// [`StorageError::Io`].
     pub fn lend_lock(&self) -> Result<(), StorageError> {
-        let Some((file, _)) = &*self.lock.lock() else { return Ok(()) };
+        let Some(Lock { file, .. }) = &*self.lock.lock() else { return Ok(()) };
         self.is_lock_lent.store(true, Ordering::Relaxed);
         self.reserve.release_for_child();
         fcntl_lock(file, FlockOperation::Unlock).map_err(io::Error::from).context("unlock", &self.path)
@@ -687,7 +692,7 @@ impl LogDir {
 
     /// Releases the lock. Dropping the `LogDir` does the same.
     pub fn unlock(&self) {
-        if let Some((file, identity)) = self.lock.lock().take() {
+        if let Some(Lock { file, identity }) = self.lock.lock().take() {
             // Closing releases the lock; only then may another part of this process take it.
             drop(file);
             LOCKED.lock().remove(&identity);
@@ -765,7 +770,7 @@ mod tests {
         dir.lend_lock().unwrap();
         for (name, stays_online) in [(LOCK_FILE, true), (META_PROPERTIES, false)] {
             std::fs::remove_file(root.path().join(name)).unwrap();
-            dir.look_for_it();
+            dir.check_presence();
             assert_eq!(dir.is_online(), stays_online, "{name}");
         }
     }

@@ -25,10 +25,19 @@ pub const EIO: i32 = 5;
 /// Too many open files in the process.
 pub const EMFILE: i32 = 24;
 
+/// Makes `ops` fail with `errno` on the paths that end with `suffix`.
+#[derive(Debug)]
+struct Rule {
+    ops: Vec<Op>,
+    suffix: String,
+    errno: i32,
+    /// A write stores this many bytes before it fails.
+    bytes_through: usize,
+}
+
 #[derive(Debug, Default)]
 struct State {
-    /// Operations, end of the path, errno, and for writes how many bytes get through.
-    rules: Vec<(Vec<Op>, String, i32, usize)>,
+    rules: Vec<Rule>,
     short_writes: Option<usize>,
     crash_at: Option<(u64, usize)>,
     crashed: bool,
@@ -52,7 +61,12 @@ impl Faults {
     /// From now on `ops` on files whose path ends with `suffix` fail with `errno`; a write lets `bytes_through` pass
     /// before it fails.
     pub fn fail(&self, ops: &[Op], suffix: &str, errno: i32, bytes_through: usize) {
-        self.state.lock().rules.push((ops.to_vec(), suffix.to_owned(), errno, bytes_through));
+        self.state.lock().rules.push(Rule {
+            ops: ops.to_vec(),
+            suffix: suffix.to_owned(),
+            errno,
+            bytes_through,
+        });
     }
 
     /// Limits each later write to `most_bytes`, causing short writes.
@@ -154,8 +168,8 @@ impl FaultHook for Faults {
         Self::note_lengths(&mut state, attempt);
         let path = attempt.path.to_string_lossy();
         let rule =
-            state.rules.iter().find(|(ops, suffix, ..)| ops.contains(&attempt.op) && path.ends_with(suffix));
-        if let Some((_, _, errno, bytes_through)) = rule {
+            state.rules.iter().find(|rule| rule.ops.contains(&attempt.op) && path.ends_with(&rule.suffix));
+        if let Some(Rule { errno, bytes_through, .. }) = rule {
             return if attempt.op == Op::Write && *bytes_through > 0 {
                 Verdict::Torn(*bytes_through, *errno)
             } else {

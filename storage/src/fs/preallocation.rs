@@ -69,7 +69,7 @@ impl Preallocation {
 
     /// Preallocates if needed. Call it before the bytes from `position` to `end` are written to a segment that may grow to
     /// `most`.
-    pub(crate) fn make(
+    pub(crate) fn allocate_ahead(
         &mut self,
         disk: &Disk,
         (file, path): (&File, &Path),
@@ -83,7 +83,7 @@ impl Preallocation {
         // Advance the end even if nothing is allocated, so that not every append retries.
         self.end = end.saturating_add(position.min(MOST_BYTES)).min(most.max(end));
         let bytes = self.end - position;
-        if is_rather_full(file, self.quota.kept_free_bytes) || !self.quota.take(bytes) {
+        if is_low_on_space(file, self.quota.kept_free_bytes) || !self.quota.take(bytes) {
             return;
         }
         match disk.allocate(file, path, position, bytes) {
@@ -96,7 +96,7 @@ impl Preallocation {
     }
 
     /// Whether the file may have blocks after its end.
-    pub(crate) fn is_made(&self) -> bool {
+    pub(crate) fn is_allocated(&self) -> bool {
         self.taken_bytes > 0
     }
 
@@ -114,11 +114,11 @@ impl Drop for Preallocation {
 }
 
 /// Whether a file of `size` bytes has preallocated blocks, as a crash leaves it.
-pub(crate) fn is_left_in(file: &File, size: u64) -> bool {
+pub(crate) fn has_preallocated_blocks(file: &File, size: u64) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.blocks() * 512 > size + NOTABLE_BYTES)
 }
 
-fn is_rather_full(file: &File, kept_free_bytes: u64) -> bool {
+fn is_low_on_space(file: &File, kept_free_bytes: u64) -> bool {
     rustix::fs::fstatvfs(file).map_or(true, |space| space.f_bavail * space.f_frsize < kept_free_bytes)
 }
 
@@ -136,16 +136,16 @@ mod tests {
         file.set_len(SMALLEST_SEGMENT_BYTES).unwrap();
         let (disk, mib) = (Disk::new(), 1 << 20);
         let mut room = Preallocation::new(&quota);
-        room.make(&disk, (&file, &path), (mib - 1, mib), 10 * mib);
+        room.allocate_ahead(&disk, (&file, &path), (mib - 1, mib), 10 * mib);
         assert_eq!(quota.used_bytes(), 0, "the segment is too small");
 
-        room.make(&disk, (&file, &path), (mib, mib + 10), 10 * mib);
+        room.allocate_ahead(&disk, (&file, &path), (mib, mib + 10), 10 * mib);
         assert_eq!(quota.used_bytes(), mib + 10);
         let mut other = Preallocation::new(&quota);
-        other.make(&disk, (&file, &path), (2 * mib, 2 * mib + 10), 10 * mib);
-        assert!(!other.is_made(), "the quota is used up");
-        other.make(&disk, (&file, &path), (2 * mib, 2 * mib + 10), 2 * mib + 20);
-        assert!(!other.is_made(), "it was refused a moment ago");
+        other.allocate_ahead(&disk, (&file, &path), (2 * mib, 2 * mib + 10), 10 * mib);
+        assert!(!other.is_allocated(), "the quota is used up");
+        other.allocate_ahead(&disk, (&file, &path), (2 * mib, 2 * mib + 10), 2 * mib + 20);
+        assert!(!other.is_allocated(), "it was refused a moment ago");
         drop(other);
         drop(room);
         assert_eq!(quota.used_bytes(), 0);

@@ -241,7 +241,7 @@ impl Log {
         transaction_index::append(self.place(writer.active.base_offset), &aborted).map_err(|error| {
             writer.torn = true;
             // If this fails too, the next append tries again.
-            let _ = self.cut_behind_end(writer);
+            let _ = self.trim_active_segment(writer);
             self.note_failure(writer, "index an aborted transaction of", error, now_ms)
         })
     }
@@ -294,7 +294,7 @@ impl Log {
             self.note_failure(writer, "index", error, now_ms);
         }
         if was_read_only && writer.read_only.is_none() {
-            self.take_writes_again(writer);
+            self.resume_writes(writer);
         }
     }
 
@@ -326,12 +326,12 @@ impl Log {
             .handle(self.place(segment.base_offset), Access::Write)
             .map_err(|error| self.io_error("open", segment.base_offset, error))?;
         if writer.torn {
-            self.cut_behind_end(writer)?;
+            self.trim_active_segment(writer)?;
         }
         let position = segment.size_bytes();
         let end = position + prefix.len() as u64 + body.size_bytes();
         let most = u64::from(config.segment_bytes);
-        writer.preallocation.make(disk, (handle.file(), handle.path()), (position, end), most);
+        writer.preallocation.allocate_ahead(disk, (handle.file(), handle.path()), (position, end), most);
         body.write(disk, &handle, prefix, position).map_err(|error| {
             // Remove any partial write: a later, shorter batch would not overwrite all of it.
             writer.torn = disk.set_length(handle.file(), handle.path(), position).is_err();
@@ -342,8 +342,8 @@ impl Log {
 
     /// Truncates the active segment to its size, dropping a failed write and preallocated blocks. Failing to release
     /// preallocated blocks is not an error.
-    pub(crate) fn cut_behind_end(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        if !writer.torn && !writer.preallocation.is_made() {
+    pub(crate) fn trim_active_segment(&self, writer: &mut Writer) -> Result<(), StorageError> {
+        if !writer.torn && !writer.preallocation.is_allocated() {
             return Ok(());
         }
         let active = &writer.active;
@@ -444,7 +444,7 @@ impl Log {
             Ok(()) => {
                 writer.torn = false;
                 writer.preallocation.forget();
-                self.take_writes_again(&mut writer);
+                self.resume_writes(&mut writer);
                 true
             }
             Err(error) => {
@@ -457,7 +457,7 @@ impl Log {
     }
 
     /// Makes a read-only log writable again.
-    pub(crate) fn take_writes_again(&self, writer: &mut Writer) {
+    pub(crate) fn resume_writes(&self, writer: &mut Writer) {
         writer.read_only = None;
         self.lifecycle.set_read_only(false);
         count(&self.shared.counters.recovered_from_read_only, 1);

@@ -41,8 +41,8 @@ fn has_valid_gap(
             return Ok(batch.header.base_offset > expected
                 && following.is_some_and(|offset| offset > batch.header.last_offset())
                 && next_base.is_none_or(|offset| offset > batch.header.last_offset())
-                && scanner.crc_is_right(&batch)?
-                && previous.map_or(Ok(true), |previous| scanner.crc_is_right(&previous))?);
+                && scanner.has_valid_crc(&batch)?
+                && previous.map_or(Ok(true), |previous| scanner.has_valid_crc(&previous))?);
         }
         (expected, previous) = (batch.header.next_offset(), Some(batch));
     }

@@ -34,9 +34,7 @@ impl Log {
     /// [`StorageError::Closed`] when the log was closed or deleted with something left to flush; [`StorageError::Io`] after
     /// a disk failure: the log becomes read-only, and unsynced data is rewritten before the next append.
     pub fn flush_to(&self, offset: i64, now_ms: i64) -> Result<RecoveryPoint, StorageError> {
-        let is_done = || {
-            self.unsynced.recovery_point() >= offset && !self.unsynced.is_flush_requested()
-        };
+        let is_done = || self.unsynced.recovery_point() >= offset && !self.unsynced.is_flush_requested();
         if is_done() {
             return Ok(self.recovery_point());
         }
@@ -58,7 +56,7 @@ impl Log {
             if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
                 // Retry no more often than appends do: after a failed sync, every waiting flush gets here.
                 self.ensure_writable(&mut writer, now_ms)?;
-                self.take_writes_again(&mut writer);
+                self.resume_writes(&mut writer);
             }
             self.unsynced.clear_flush_request();
             let place = self.place(writer.active.base_offset);
@@ -124,13 +122,13 @@ impl Log {
         self.sync_topic_id()?;
         self.unsynced.sync_dir(|| disk.sync_dir(&self.dir).context("sync", &self.dir))?;
         let parent = self.log_dir.path();
-self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))
+        self.unsynced.sync_parent(|| disk.sync_dir(parent).context("sync", parent))
     }
 
     /// Syncs `partition.metadata` if needed. Without it, the records could be mistaken for those of a later topic with the
     /// same name.
     pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
-self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk(), &self.dir))
+        self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk(), &self.dir))
     }
 
     fn sync_segment(&self, segment: &Segment, is_active: bool) -> io::Result<()> {
@@ -248,7 +246,7 @@ self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk
             scanner.next_batch().map_err(|error| self.lost(segment, recovery_point, error))?
         {
             let lost = |error| self.lost(segment, batch.header.base_offset, error);
-            if batch.header.last_offset() >= recovery_point && !scanner.crc_is_right(&batch).map_err(lost)? {
+            if batch.header.last_offset() >= recovery_point && !scanner.has_valid_crc(&batch).map_err(lost)? {
                 let reason = "its CRC is wrong after a failed write-back".to_owned();
                 return Err(lost(ScanError::Bad { position: batch.position, reason }));
             }
@@ -301,7 +299,7 @@ self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk
             }
             let active = Arc::clone(&writer.active);
             let place = self.place(active.base_offset);
-            self.cut_behind_end(&mut writer)?;
+            self.trim_active_segment(&mut writer)?;
             if writer.touched {
                 active.seal(place).map_err(|error| self.io_error("seal", active.base_offset, error))?;
             }
@@ -347,7 +345,7 @@ self.unsynced.sync_topic_id(|| partition_metadata::sync(self.shared.handles.disk
 
     fn end_service(&self) {
         self.writer.lock().closed = true;
-self.lifecycle.end_service();
+        self.lifecycle.end_service();
     }
 
     /// Refuses writes from here on and closes the files permanently without writing anything: the directory is being

@@ -37,7 +37,7 @@ pub struct LeaderEpochs {
     has_file: bool,
     /// The file's last entry, if that is the only entry missing from memory. Every startup drops an epoch without a batch and
     /// begins it again, which should not cost a write.
-    taken_back: Option<EpochEntry>,
+    removed_last_entry: Option<EpochEntry>,
 }
 
 impl LeaderEpochs {
@@ -75,7 +75,7 @@ impl LeaderEpochs {
         }
         let entry = EpochEntry { epoch, start_offset };
         self.entries.push(entry);
-        if self.taken_back.take() == Some(entry) {
+        if self.removed_last_entry.take() == Some(entry) {
             self.dirty = false;
             return true;
         }
@@ -87,7 +87,7 @@ impl LeaderEpochs {
     fn pop(&mut self) {
         let popped = self.entries.pop();
         if !std::mem::take(&mut self.is_last_unwritten) {
-            self.taken_back = popped.filter(|_| !self.dirty && self.has_file);
+            self.removed_last_entry = popped.filter(|_| !self.dirty && self.has_file);
             self.dirty = true;
         }
     }
@@ -107,7 +107,7 @@ impl LeaderEpochs {
         if older == 0 {
             return;
         }
-        self.taken_back = None;
+        self.removed_last_entry = None;
         self.entries.drain(..older - 1);
         if let Some(first) = self.entries.first_mut()
             && first.start_offset != start_offset
@@ -122,7 +122,7 @@ impl LeaderEpochs {
     pub fn clear(&mut self) {
         self.dirty |= !self.entries.is_empty();
         self.is_last_unwritten = false;
-        self.taken_back = None;
+        self.removed_last_entry = None;
         self.entries.clear();
     }
 
@@ -215,7 +215,7 @@ impl LeaderEpochs {
             let path = dir.join(LEADER_EPOCH_CHECKPOINT);
             disk.replace(&path, &self.format(), false).context("write", &path)?;
             (self.dirty, self.is_last_unwritten, self.has_file) = (false, false, true);
-            self.taken_back = None;
+            self.removed_last_entry = None;
         }
         Ok(())
     }

@@ -117,7 +117,7 @@ impl Log {
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retained, StorageError> {
         let _reserve = self.log_dir.use_reserve();
         let config = self.config();
-        self.learn_ages(&self.local_retention(Arc::clone(&config)), now_ms);
+        self.load_segment_ages(&self.local_retention(Arc::clone(&config)), now_ms);
         let is_active_due = self.take_due_segments(&config, now_ms, false)?;
         let mut retained = Retained::default();
         let mut removed = self.delete_pending_segments(&mut retained);
@@ -162,7 +162,7 @@ impl Log {
         let deletable_end = self.deletable_end().unwrap_or(i64::MAX);
         let idle_ms = now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed));
         if !writer.torn && idle_ms >= PREALLOCATION_IDLE_MS {
-            self.cut_behind_end(&mut writer)?;
+            self.trim_active_segment(&mut writer)?;
         }
         let high_watermark = self.high_watermark().get();
         let log_start = self.log_start_offset().get();
@@ -262,7 +262,7 @@ impl Log {
     }
 
     /// Loads the unknown ages of old segments, rebuilding their time indexes if needed. Must not run under the writer's lock.
-    fn learn_ages(&self, config: &LogConfig, now_ms: i64) {
+    fn load_segment_ages(&self, config: &LogConfig, now_ms: i64) {
         let _no_truncation = self.segments.truncations().read();
         let _no_swap = self.pin_files();
         let segments = self.all_segments();

@@ -22,8 +22,14 @@ const SYNC_EVERY_BYTES: u64 = 32 << 20;
 /// A file that changed more recently may change again within the same tick of the file system's clock.
 const SETTLED_SECONDS: i64 = 2;
 
-/// Inode, length and change time.
-type Stamp = (u64, u64, i64, i64);
+/// The metadata that changes whenever a file's content does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    length: u64,
+    ctime_seconds: i64,
+    ctime_nanos: i64,
+}
 
 /// Called with the bytes copied in each step, and may sleep. Returning false ends the pass with an error.
 pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
@@ -121,7 +127,12 @@ impl Mirror {
         let now_seconds = UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs() as i64);
         let is_settled = length == found.len() && now_seconds - found.ctime() >= SETTLED_SECONDS;
         let version = Version {
-            stamp: is_settled.then_some((found.ino(), length, found.ctime(), found.ctime_nsec())),
+            stamp: is_settled.then_some(Stamp {
+                inode: found.ino(),
+                length,
+                ctime_seconds: found.ctime(),
+                ctime_nanos: found.ctime_nsec(),
+            }),
             segment: segment.map(|it| (Arc::downgrade(&it), *truncations)),
             length,
         };

@@ -17,6 +17,8 @@
 //! 7. the short locks: the list of segments, the epochs, the recent batches, the configuration, and those of `Offsets` and
 //!    `Integrity`
 //!
+//! The one exception is `Log::close`, which takes the removal lock while it has the sync turn.
+//!
 //! A watcher registers before it reads the log end, with a memory fence on each side, or it could miss an append
 //! between the two. A batch is readable before the log end offset has moved past it, so an offset beyond the end is
 //! checked again under the writer's lock.
@@ -47,7 +49,7 @@ mod watermark;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -464,7 +466,7 @@ impl Log {
     /// Runs a lookup that reads the log's bounds and then the list of segments. If it fails while segments are being removed,
     /// it may have seen inconsistent state or a deleted file, so it is retried. If it fails because the log is closed, the
     /// error says so.
-    pub(crate) fn beside_removals<T, E: From<StorageError>>(
+    pub(crate) fn retry_on_removal<T, E: From<StorageError>>(
         &self,
         mut lookup: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {

@@ -131,7 +131,7 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<LogRead, StorageError> {
-        self.beside_removals(|| self.read_once(offset, max_bytes, min_one_batch, isolation))
+        self.retry_on_removal(|| self.read_once(offset, max_bytes, min_one_batch, isolation))
     }
 
     /// [`Self::read`] for a follower, up to the log end. Where a segment or its end is missing, it reports that and continues
@@ -221,13 +221,14 @@ impl Log {
             length -= read.withheld_bytes;
         }
         if isolation == Isolation::Committed && self.may_have_aborted.load(Ordering::Acquire) {
-            let to = self.offset_behind(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
+            let to =
+                self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
             read.aborted = self.aborted_transactions_at_most(found.base_offset, to, MAX_ABORTED)?;
             if read.aborted.len() >= MAX_ABORTED {
                 // Read only the first batch. At most one aborted transaction per producer can overlap it.
                 length = length.min(u32::try_from(found.size_bytes).unwrap_or(u32::MAX));
                 let to =
-                    self.offset_behind(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
+                    self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
                 read.aborted = self.aborted_transactions_at_most(found.base_offset, to, usize::MAX)?;
             }
         }
@@ -267,7 +268,7 @@ impl Log {
     }
 
     /// An offset that no batch before `position` reaches, as near as the index allows. The entry is verified.
-    fn offset_behind(&self, segment: &Segment, position: u64) -> Option<i64> {
+    fn offset_bound_at(&self, segment: &Segment, position: u64) -> Option<i64> {
         let place = self.place(segment.base_offset);
         let entry = segment.offset_index.first_at(place, position).ok().flatten()?;
         let start = u64::from(entry.position);
@@ -350,7 +351,7 @@ impl Log {
         count(&self.shared.counters.gaps_found, 1);
         let path = self.place(segment.base_offset).path(LOG_SUFFIX);
         // Log each gap only once, because readers retry.
-self.integrity.log_gap_once(offset, || {
+        self.integrity.log_gap_once(offset, || {
             tracing::error!(partition = %self.topic_partition, offset, next, path = %path.display(), "records are missing");
         });
         StorageError::SegmentGap { topic_partition: self.topic_partition.clone(), offset, next, path }

@@ -206,7 +206,7 @@ impl Log {
         config: &LogConfig,
     ) -> Result<(), StorageError> {
         let old = Arc::clone(&writer.active);
-        self.cut_behind_end(writer)?;
+        self.trim_active_segment(writer)?;
         old.seal(self.place(old.base_offset))
             .map_err(|error| self.io_error("seal", old.base_offset, error))?;
         writer.producers.set_map_end_offset(base_offset);
@@ -224,7 +224,7 @@ impl Log {
             self.io_error("create", base_offset, error)
         })?;
         let segment = Arc::new(segment);
-self.segments.roll(&old, Arc::clone(&segment));
+        self.segments.roll(&old, Arc::clone(&segment));
         if old.size_bytes() == 0 && old.base_offset != base_offset {
             self.delete_segment_files(&old)?;
         }

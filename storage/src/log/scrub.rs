@@ -61,12 +61,12 @@ struct Cursor {
     /// The offset of an index entry that points to an earlier batch than the one that ends with this offset.
     pending_offset: Option<i64>,
     largest_timestamp: i64,
-    index_is_bad: bool,
+    is_index_corrupt: bool,
     saw_marker: bool,
     /// The log's truncation count when `end` was recorded.
     truncations: u64,
     /// A part of the segment was skipped, so the correct content of its indexes is unknown.
-    stepped_over: bool,
+    has_skipped_bytes: bool,
 }
 
 impl Cursor {
@@ -233,7 +233,7 @@ impl Scrubber {
                     if segment.size_bytes() < size {
                         return Ok(true);
                     }
-                    let resume = segment.batch_behind(place, position, size).map_err(failed)?;
+                    let resume = segment.indexed_batch_after(place, position, size).map_err(failed)?;
                     let end_offset = resume.map_or(i64::MAX, |batch| batch.header.base_offset);
                     log.record_corruption(Damage {
                         segment_base_offset: segment.base_offset,
@@ -243,11 +243,11 @@ impl Scrubber {
                         reason,
                     });
                     let Some(batch) = resume else {
-                        self.cursor.stepped_over = true;
+                        self.cursor.has_skipped_bytes = true;
                         self.cursor.position = size;
                         return Ok(true);
                     };
-                    self.cursor.stepped_over = true;
+                    self.cursor.has_skipped_bytes = true;
                     report.bytes += batch.position - position;
                     self.cursor.position = batch.position;
                     self.cursor.expected = batch.header.base_offset;
@@ -260,7 +260,7 @@ impl Scrubber {
                 if batch.is_v2() && header.base_offset != self.cursor.expected && !log.allows_gap(segment)? {
                     Some(format!("expected offset {}, found {}", self.cursor.expected, header.base_offset))
                 } else {
-                    match scanner.crc_is_right(&batch) {
+                    match scanner.has_valid_crc(&batch) {
                         Ok(true) => None,
                         Ok(false) => Some("its CRC is wrong".to_owned()),
                         Err(ScanError::Io(error)) => return Err(failed(error)),
@@ -281,7 +281,7 @@ impl Scrubber {
             self.cursor.saw_marker |= header.is_control() && header.has_producer_id();
             self.cursor.expected = header.next_offset();
             self.cursor.position = batch.end();
-            if is_sealed && !self.cursor.index_is_bad {
+            if is_sealed && !self.cursor.is_index_corrupt {
                 check_entry(place, segment, &batch, longest_walk, &mut self.cursor);
             }
         }
@@ -303,13 +303,13 @@ impl Scrubber {
         let index = &segment.offset_index.0;
         let left_over = self.cursor.pending_offset.is_some()
             || index.entries(place).map_or(true, |entries| entries > self.cursor.next_slot)
-            || index.has_rest(place).unwrap_or(true)
-            || segment.time_index.0.has_rest(place).unwrap_or(true);
+            || index.has_trailing_bytes(place).unwrap_or(true)
+            || segment.time_index.0.has_trailing_bytes(place).unwrap_or(true);
         let last_timestamp =
             segment.time_index.last(place).map(|last| last.map_or(-1, |last| last.timestamp));
         let time_is_bad = last_timestamp.map_or(true, |last| last != self.cursor.largest_timestamp);
-        if !self.cursor.stepped_over
-            && (self.cursor.index_is_bad || left_over || time_is_bad)
+        if !self.cursor.has_skipped_bytes
+            && (self.cursor.is_index_corrupt || left_over || time_is_bad)
             && log.rebuild_sealed_index(segment)?
         {
             report.rebuilt += 1;
@@ -362,7 +362,7 @@ fn check_entry(
     let last = batch.header.last_offset();
     match cursor.pending_offset {
         Some(pending) if last == pending => cursor.pending_offset = None,
-        Some(pending) if last > pending => cursor.index_is_bad = true,
+        Some(pending) if last > pending => cursor.is_index_corrupt = true,
         _ => {}
     }
     match segment.offset_index.0.entry(place, cursor.next_slot) {
@@ -378,14 +378,14 @@ fn check_entry(
                 cursor.next_slot += 1;
                 cursor.last_entry = position;
             } else if position <= batch.position {
-                cursor.index_is_bad = true;
+                cursor.is_index_corrupt = true;
             }
         }
-        Err(_) => cursor.index_is_bad = true,
+        Err(_) => cursor.is_index_corrupt = true,
     }
     if batch.position - cursor.last_entry > longest_walk {
         // Entries that should be here are missing: no lookup fails, but each one walks too far.
-        cursor.index_is_bad = true;
+        cursor.is_index_corrupt = true;
     }
 }
 

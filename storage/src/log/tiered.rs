@@ -169,7 +169,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`], [`StorageError::Closed`]; [`StorageError::CorruptFile`] for an index that cannot be rebuilt.
     pub fn segment_to_copy(&self, offset: i64, now_ms: i64) -> Result<Option<SealedSegment>, StorageError> {
-        self.beside_removals(|| self.segment_to_copy_once(offset, now_ms))
+        self.retry_on_removal(|| self.segment_to_copy_once(offset, now_ms))
     }
 
     fn segment_to_copy_once(&self, offset: i64, now_ms: i64) -> Result<Option<SealedSegment>, StorageError> {

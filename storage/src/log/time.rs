@@ -52,7 +52,7 @@ impl Log {
         timestamp: i64,
         mut search: impl FnMut(&BatchRange) -> Result<Option<TimestampedOffset>, E>,
     ) -> Result<Option<(TimestampedOffset, i32)>, E> {
-        self.beside_removals(|| self.offset_for_timestamp_once(timestamp, &mut search))
+        self.retry_on_removal(|| self.offset_for_timestamp_once(timestamp, &mut search))
     }
 
     fn offset_for_timestamp_once<E: From<StorageError>>(
@@ -110,7 +110,7 @@ impl Log {
         &self,
         mut search: impl FnMut(&BatchRange) -> Result<Option<TimestampedOffset>, E>,
     ) -> Result<Option<(TimestampedOffset, i32)>, E> {
-        self.beside_removals(|| self.offset_of_max_timestamp_once(&mut search))
+        self.retry_on_removal(|| self.offset_of_max_timestamp_once(&mut search))
     }
 
     fn offset_of_max_timestamp_once<E: From<StorageError>>(

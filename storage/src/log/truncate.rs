@@ -111,7 +111,7 @@ impl Log {
                 self.truncate_epochs(&mut writer, end_offset)?;
                 self.reload_producers(&mut writer, end_offset, now_ms)
             }
-            _ => self.start_anew(&mut writer, end_offset, now_ms),
+            _ => self.restart_empty(&mut writer, end_offset, now_ms),
         });
         self.unsynced.mark_dir_changed();
         done.map_err(|error| self.note_failure(&mut writer, "truncate", error, now_ms))?;
@@ -188,7 +188,8 @@ impl Log {
         }
         writer.torn = false;
         writer.preallocation.forget();
-        self.integrity.retain_damages(|it| it.segment_base_offset != segment.base_offset || it.position < position);
+        self.integrity
+            .retain_damages(|it| it.segment_base_offset != segment.base_offset || it.position < position);
         segment.offset_index.truncate_to_position(place, position).map_err(failed)?;
         segment.time_index.truncate_to_offset(place, end_offset).map_err(failed)?;
         self.truncate_transaction_index(&segment, end_offset)?;
@@ -254,7 +255,7 @@ impl Log {
         Ok(())
     }
 
-    fn start_anew(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), StorageError> {
+    fn restart_empty(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), StorageError> {
         let config = self.config();
         let (old, old_start) = (self.all_segments(), self.log_start_offset().get());
         writer.active.offset_index.0.flush_tail(self.place(writer.active.base_offset)).ok();
@@ -280,11 +281,11 @@ impl Log {
         writer.current_epoch = -1;
         writer.producers.clear(offset);
         self.publish_truncation(offset);
-self.offsets.set_log_start(offset);
-self.tier.local_floor.store(offset, Ordering::Release);
-self.offsets.set_high_watermark(offset);
-self.unsynced.restart_at(offset);
-self.offsets.set_first_unstable(None);
+        self.offsets.set_log_start(offset);
+        self.tier.local_floor.store(offset, Ordering::Release);
+        self.offsets.set_high_watermark(offset);
+        self.unsynced.restart_at(offset);
+        self.offsets.set_first_unstable(None);
         self.epochs.lock().clear();
         self.checkpoint_epochs(writer, offset)?;
         let version = self.note_log_start(writer);

@@ -20,8 +20,8 @@ impl Log {
     /// Raises the high watermark to `offset`, at most to the log end, and returns whether it moved. Waits briefly for
     /// an append in progress only while a transaction is unstable.
     pub fn advance_high_watermark(&self, offset: i64) -> bool {
-let moved = self.offsets.advance_high_watermark(offset);
-if moved && self.offsets.has_unstable() {
+        let moved = self.offsets.advance_high_watermark(offset);
+        if moved && self.offsets.has_unstable() {
             match self.writer.try_lock_for(WRITER_TIMEOUT) {
                 Some(mut writer) => self.publish_first_unstable(&mut writer, self.high_watermark().get()),
                 None => self.offsets.set_first_unstable_stale(true),
@@ -46,7 +46,7 @@ if moved && self.offsets.has_unstable() {
             // A reader that finds the flag cleared must also find the new offset.
             let high_watermark = self.high_watermark().get();
             self.publish_first_unstable(&mut writer, high_watermark);
-self.offsets.mark_first_unstable_current(high_watermark);
+            self.offsets.mark_first_unstable_current(high_watermark);
         }
     }
 
@@ -63,10 +63,10 @@ self.offsets.mark_first_unstable_current(high_watermark);
 
     pub(super) fn publish_first_unstable(&self, writer: &mut Writer, high_watermark: i64) {
         writer.producers.on_high_watermark(high_watermark);
-self.offsets.set_first_unstable(writer.producers.first_unstable_offset());
+        self.offsets.set_first_unstable(writer.producers.first_unstable_offset());
     }
 
     pub(super) fn publish_truncation(&self, end_offset: i64) {
-self.offsets.truncate(end_offset, &self.tier.copied_end);
-}
+        self.offsets.truncate(end_offset, &self.tier.copied_end);
+    }
 }

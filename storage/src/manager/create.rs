@@ -39,13 +39,13 @@ impl LogManager {
         let unopened = self.unopened.lock().get(name).map(|it| Unopened::clone(it));
         let dir = match &unopened {
             Some(Unopened { dir, .. }) => {
-                dir.look_for_it();
+                dir.check_presence();
                 if let Some(reason) = dir.offline_reason() {
                     return Err(StorageError::NoLogDir { reason });
                 }
                 Arc::clone(dir)
             }
-            None => self.home_of(name, home)?,
+            None => self.choose_dir(name, home)?,
         };
         dir.check_responsive()?;
         let new = LogOptions {
@@ -72,7 +72,7 @@ impl LogManager {
             }
             None => {
                 if home.is_some() {
-                    self.check_has_not_left(&dir, name, topic_id)?;
+                    self.check_not_moved_away(&dir, name, topic_id)?;
                 }
                 if self.is_foreign(&dir, name, topic_id, || false) {
                     self.rename_stray(&new.dir, name)?;

@@ -24,7 +24,7 @@ impl LogManager {
     /// [`StorageError::UnknownLog`].
     pub fn delete(&self, name: &TopicPartition, now: Instant) -> Result<(), StorageError> {
         let _turn = self.changes.lock();
-        let (dir, path, delay_ms) = self.take_out(name)?;
+        let (dir, path, delay_ms) = self.unregister(name)?;
         let delay = Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)).min(NEVER);
         if let Err(error) = self.rename_and_queue_delete(&dir, &path, name, now + delay) {
             tracing::warn!(partition = %name, %error, "cannot rename the directory of a deleted partition, will retry");
@@ -42,7 +42,7 @@ impl LogManager {
     /// [`StorageError::UnknownLog`], [`StorageError::Io`].
     pub fn set_aside(&self, name: &TopicPartition) -> Result<PathBuf, StorageError> {
         let _turn = self.changes.lock();
-        let (dir, path, _) = self.take_out(name)?;
+        let (dir, path, _) = self.unregister(name)?;
         dir.set_log_start(name, None);
         self.rename_stray(&path, name)
     }
@@ -53,7 +53,7 @@ impl LogManager {
     }
 
     /// Forgets a log. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds `changes`.
-    fn take_out(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
+    fn unregister(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
         self.end_move_of(name);
         let opened = self.logs.write().remove(name);
         let unopened = self.unopened.lock().remove(name);

@@ -60,7 +60,7 @@ impl LogManager {
         for dir in self.partition_dirs().filter(|dir| dir.is_online()) {
             self.plan_dir(dir, topics, now_ms, &mut summary, &mut jobs, &mut foreign)?;
         }
-        self.note_gone(topics, &jobs, &foreign, &mut summary);
+        self.note_missing(topics, &jobs, &foreign, &mut summary);
         let is_replicated = self.is_replicated();
         let high_watermarks: HashMap<&Path, OffsetMap> = self
             .partition_dirs()
@@ -106,7 +106,7 @@ impl LogManager {
             let Unopened { dir, options, .. } = &*unopened;
             if matches!(error, StorageError::TopicIdMismatch { .. }) {
                 tracing::warn!(partition = %options.topic_partition, %error, "the directory belongs to another topic");
-                self.put_out_of_service(dir, &options.dir, &options.topic_partition, topics, &mut summary)?;
+                self.retire_unclaimed(dir, &options.dir, &options.topic_partition, topics, &mut summary)?;
             } else {
                 tracing::error!(partition = %options.topic_partition, %error, "cannot open the log");
                 summary.failed.push((options.topic_partition.clone(), error));
@@ -163,7 +163,7 @@ impl LogManager {
                     if self
                         .is_foreign(dir, &partition, topic_id, || topics.adopts_without_id(&partition)) =>
                 {
-                    self.put_out_of_service(dir, &path, &partition, topics, summary)?;
+                    self.retire_unclaimed(dir, &path, &partition, topics, summary)?;
                     foreign.insert(partition);
                 }
                 Claim::Open { .. } if self.is_copy(dir, &partition, topics.home(&partition)) => {
@@ -171,7 +171,7 @@ impl LogManager {
                          and exists there; renaming this copy as stray");
                     summary.strays.push(self.rename_stray(&path, &partition)?);
                 }
-                Claim::Stray => self.put_out_of_service(dir, &path, &partition, topics, summary)?,
+                Claim::Stray => self.retire_unclaimed(dir, &path, &partition, topics, summary)?,
                 Claim::Delete => {
                     summary.deleting += 1;
                     self.rename_and_queue_delete(dir, &path, &partition, Instant::now())?;
@@ -197,7 +197,7 @@ impl LogManager {
     }
 
     /// Handles a directory that no topic claims: deletes it if its topic was deleted, and otherwise sets it aside.
-    fn put_out_of_service(
+    fn retire_unclaimed(
         &self,
         dir: &LogDir,
         path: &Path,

@@ -77,7 +77,7 @@ impl LogManager {
     /// logs. It is cheap enough to call every second.
     pub fn tick(&self, now_ms: i64) {
         for dir in &self.dirs {
-            dir.look_for_it();
+            dir.check_presence();
         }
         let began = Instant::now();
         for log in self.responsive_logs() {

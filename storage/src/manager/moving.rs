@@ -59,7 +59,7 @@ impl LogManager {
     }
 
     /// Refuses to create a log in a directory if the replica was moved from there to a directory that is now unusable.
-    pub(super) fn check_has_not_left(
+    pub(super) fn check_not_moved_away(
         &self,
         dir: &LogDir,
         name: &TopicPartition,
@@ -69,7 +69,7 @@ impl LogManager {
         if self.is_replicated() && self.partition_dirs().all(|dir| dir.is_online()) {
             return Ok(());
         }
-        let path = departure(dir, name, topic_id);
+        let path = move_marker_path(dir, name, topic_id);
         let target =
             dir.disk().read_small(&path, 16).context("read", &path)?.and_then(|id| id.try_into().ok());
         match target.map(Uuid).filter(|id| self.dir_with_id(*id).is_none()) {
@@ -85,8 +85,11 @@ impl PlannedMove {
     pub fn confirm(&self) {
         let source = self.log.log_dir();
         // A file that stays matters only if the metadata names this directory again and the log is missing.
-        let _ =
-            source.disk().remove_file(&departure(source, self.log.topic_partition(), self.log.topic_id()));
+        let _ = source.disk().remove_file(&move_marker_path(
+            source,
+            self.log.topic_partition(),
+            self.log.topic_id(),
+        ));
     }
 }
 
@@ -121,7 +124,7 @@ impl MovingLog<'_> {
             planned.copied_bytes.store(log.size_bytes().saturating_sub(missing), Ordering::Relaxed);
             self.mirror.pass(&mut |bytes| {
                 planned.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
-                pace(bytes) && !planned.is_over()
+                pace(bytes) && !planned.has_ended()
             })?;
             // Closing syncs the log, and should find little to write.
             log.flush(now_ms())?;
@@ -145,7 +148,7 @@ impl MovingLog<'_> {
         let (manager, planned) = (self.manager, Arc::clone(&self.planned));
         let (log, name) = (&planned.log, planned.log.topic_partition());
         let turn = manager.changes.lock();
-        if planned.is_over() {
+        if planned.has_ended() {
             return Err(MoveError::Cancelled);
         }
         manager.remove_record(&planned)?;
@@ -185,11 +188,11 @@ impl MovingLog<'_> {
         target.set_log_start(name, Some(log.log_start_offset().get()));
         manager.checkpoint_one(target)?;
         manager.retry_renames(Instant::now(), Some(&path))?;
-        let departure = departure(source, name, log.topic_id());
-        match disk.replace(&departure, &target.id().unwrap_or_default().0, true) {
+        let move_marker_path = move_marker_path(source, name, log.topic_id());
+        match disk.replace(&move_marker_path, &target.id().unwrap_or_default().0, true) {
             // Moving a replica away is the remedy for a full disk.
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
-            written => written.context("write", &departure)?,
+            written => written.context("write", &move_marker_path)?,
         }
         disk.rename(self.mirror.dir(), &path).context("rename", self.mirror.dir())?;
         let delay = Duration::from_millis(log.config().file_delete_delay_ms.clamp(0, i32::MAX.into()) as u64);
@@ -238,6 +241,6 @@ fn reopening(log: &Log, dir: &Arc<LogDir>, clean: bool, now_ms: i64) -> Box<Unop
 }
 
 /// The path of the file in `source` that records the id of the directory to which a replica moved.
-fn departure(source: &LogDir, name: &TopicPartition, topic_id: Option<Uuid>) -> PathBuf {
+fn move_marker_path(source: &LogDir, name: &TopicPartition, topic_id: Option<Uuid>) -> PathBuf {
     source.path().join(format!(".weir-moved-{}-{}", topic_id.unwrap_or_default(), name.partition()))
 }

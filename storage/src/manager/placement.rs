@@ -84,7 +84,7 @@ impl LogManager {
     /// Reports the partitions whose directory was removed externally although the checkpoint shows that they had records.
     /// It ignores the entry of a deleted predecessor, which remains if a crash came before the new partition's directory
     /// was created.
-    pub(crate) fn note_gone(
+    pub(crate) fn note_missing(
         &self,
         topics: &dyn LogTopics,
         jobs: &[(Arc<LogDir>, LogOptions)],
@@ -109,13 +109,13 @@ impl LogManager {
 
     /// Chooses the log directory for a new log: its assigned `home`, else one in which a failed attempt left its directory,
     /// else the uncordoned one with the fewest logs.
-    pub(crate) fn home_of(
+    pub(crate) fn choose_dir(
         &self,
         name: &TopicPartition,
         home: Option<Uuid>,
     ) -> Result<Arc<LogDir>, StorageError> {
         // A log directory may have vanished since the last periodic check. A log created in its place would be lost.
-        self.partition_dirs().for_each(|dir| dir.look_for_it());
+        self.partition_dirs().for_each(|dir| dir.check_presence());
         if let Some(directory) = home {
             let offline = || StorageError::HomeOffline { topic_partition: name.clone(), directory };
             return self.dir_with_id(directory).cloned().ok_or_else(offline);

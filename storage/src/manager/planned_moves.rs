@@ -28,7 +28,7 @@ pub struct PlannedMove {
     pub(super) copied_bytes: AtomicU64,
     /// The unique part of the name of the move's `-future` directory.
     unique: [u8; 16],
-    is_over: AtomicBool,
+    has_ended: AtomicBool,
     _lease: Option<Lease>,
 }
 
@@ -52,8 +52,8 @@ impl PlannedMove {
     }
 
     /// Whether the move was completed or cancelled.
-    pub fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
     }
 
     fn record(&self) -> Result<PathBuf, MoveError> {
@@ -124,7 +124,7 @@ impl LogManager {
             target: Arc::clone(target),
             copied_bytes: AtomicU64::new(0),
             unique: unique(),
-            is_over: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
             _lease,
         };
         // Kafka refuses to start with a future log that has no topic id, so the record gets its name last.
@@ -153,7 +153,7 @@ impl LogManager {
     /// Cancels a move, unless it has already ended.
     pub fn cancel_move(&self, planned: &PlannedMove) {
         let _turn = self.changes.lock();
-        if !planned.is_over() {
+        if !planned.has_ended() {
             self.end_move_of(planned.log.topic_partition());
         }
     }
@@ -171,7 +171,7 @@ impl LogManager {
     }
 
     pub(super) fn forget_move(&self, planned: &PlannedMove) {
-        planned.is_over.store(true, Ordering::Release);
+        planned.has_ended.store(true, Ordering::Release);
         self.moves.lock().remove(planned.log.topic_partition());
     }
 
@@ -187,9 +187,9 @@ impl LogManager {
         path: &Path,
         name: &TopicPartition,
     ) -> Result<(), StorageError> {
-        let doomed = dir.path().join(name.delete_dir_name(&unique()));
-        dir.disk().rename(path, &doomed).context("rename", path)?;
-        self.queue_delete(doomed, Instant::now());
+        let delete_path = dir.path().join(name.delete_dir_name(&unique()));
+        dir.disk().rename(path, &delete_path).context("rename", path)?;
+        self.queue_delete(delete_path, Instant::now());
         dir.disk().sync_dir(dir.path()).context("sync", dir.path())
     }
 

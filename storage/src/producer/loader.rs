@@ -113,7 +113,8 @@ impl ProducerLoader<'_> {
                             reason,
                             "cannot restore producer state from corrupt batches"
                         );
-                        let Some(behind) = segment.batch_behind(place, position, size).map_err(failed)?
+                        let Some(behind) =
+                            segment.indexed_batch_after(place, position, size).map_err(failed)?
                         else {
                             break;
                         };

@@ -142,7 +142,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// True when the file is longer than its entries: zeros, or a part of an entry, follow.
-    pub(crate) fn has_rest(&self, place: Place<'_>) -> io::Result<bool> {
+    pub(crate) fn has_trailing_bytes(&self, place: Place<'_>) -> io::Result<bool> {
         let mut state = no_wait::lock(&self.state)?;
         self.load(place, &mut state)?;
         Ok(state.needs_trim)

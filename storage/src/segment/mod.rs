@@ -317,7 +317,9 @@ impl Segment {
         // entry after it leads to a batch, the segment effectively ends at the corruption.
         let end = match self.walk(place, &handle, &mut window, end, |_| Ok(())) {
             Ok(()) => end,
-            Err(FindError::Bad { position, .. }) if self.batch_behind(place, position, end)?.is_none() => {
+            Err(FindError::Bad { position, .. })
+                if self.indexed_batch_after(place, position, end)?.is_none() =>
+            {
                 position
             }
             Err(error) => return Err(error),
@@ -382,7 +384,7 @@ impl Segment {
     }
 
     /// The first batch after `position` that an index entry names and that is at that position.
-    pub(crate) fn batch_behind(
+    pub(crate) fn indexed_batch_after(
         &self,
         place: Place<'_>,
         position: u64,

@@ -141,7 +141,7 @@ impl<'a> Scanner<'a> {
         }
         let batch = StoredBatch { position, size_bytes, header };
         // A zeroed v2 header reads as magic 0, so only the CRC distinguishes a legacy message from a torn batch.
-        if !batch.is_v2() && !self.legacy_crc_is_right(&batch)? {
+        if !batch.is_v2() && !self.legacy_has_valid_crc(&batch)? {
             return Err(bad(format!("a message of magic {magic} has a wrong CRC")));
         }
         self.sparse = size_bytes > self.window.len() as u64 / 2;
@@ -159,7 +159,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// True when the CRC of `batch` is right. [`Self::next_batch`] has already verified a legacy message.
-    pub(crate) fn crc_is_right(&mut self, batch: &StoredBatch) -> Result<bool, ScanError> {
+    pub(crate) fn has_valid_crc(&mut self, batch: &StoredBatch) -> Result<bool, ScanError> {
         if !batch.is_v2() {
             return Ok(true);
         }
@@ -168,7 +168,7 @@ impl<'a> Scanner<'a> {
         Ok(crc.value() == batch.header.crc)
     }
 
-    fn legacy_crc_is_right(&mut self, batch: &StoredBatch) -> Result<bool, ScanError> {
+    fn legacy_has_valid_crc(&mut self, batch: &StoredBatch) -> Result<bool, ScanError> {
         let mut crc = Digest::new(CrcAlgorithm::Crc32IsoHdlc);
         self.read_from(batch, MAGIC_POSITION as u64, |bytes| crc.update(bytes))?;
         Ok(crc.finalize() == u64::from(batch.header.crc))

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use weir_storage::{FileHandle, FileRange};
 
 use super::config::{BLOCK_BYTES, CacheConfig};
-use super::lane::{Ask, Download, Lane, Outcome};
+use super::lane::{Download, Lane, Outcome, ReadRequest};
 use super::{CacheStats, Lookup, Object};
 use crate::store::{CacheFile, ErrorKind, Store, StoreError, StoreKind};
 
@@ -33,7 +33,7 @@ pub(super) struct Shared {
     capacity_bytes: u64,
     state: Mutex<State>,
     /// Wakes the driver, because there may be something to do.
-    kick: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 struct State {
@@ -66,30 +66,41 @@ impl Shared {
                 failed_downloads: 0,
                 average_active: (0.0, Instant::now()),
             }),
-            kick: Arc::default(),
+            wakeup: Arc::default(),
         });
-        shared.store.threads().spawn(drive(Arc::downgrade(&shared), Arc::clone(&shared.kick)));
+        shared.store.threads().spawn(drive(Arc::downgrade(&shared), Arc::clone(&shared.wakeup)));
         Ok(shared)
     }
 
     pub(super) fn whole(&self, key: &str) -> Lookup<FileRange> {
         let want_end = u64::from(u32::MAX);
-        let ask =
-            Ask { key: key.into(), owner: 0, size_bytes: None, need: 0..1, want_end, is_sequential: false };
-        then(self.ask(OBJECTS, &ask), |mut ranges| Ok(ranges.remove(0)))
+        let request = ReadRequest {
+            key: key.into(),
+            owner: 0,
+            size_bytes: None,
+            need: 0..1,
+            want_end,
+            is_sequential: false,
+        };
+        then(self.request(OBJECTS, &request), |mut ranges| Ok(ranges.remove(0)))
     }
 
     pub(super) fn peek(&self, object: Object<'_>, position: u64, buffer: &mut [u8]) -> Lookup<()> {
-        let ask = match ask_for(object, position, buffer.len() as u64, 0) {
+        let request = match read_request(object, position, buffer.len() as u64, 0) {
             _ if buffer.is_empty() => return Lookup::Ready(()),
-            Ok(ask) => ask,
+            Ok(request) => request,
             Err(error) => return Lookup::Failed(error),
         };
         // Readers of the same blocks share a claim.
-        let ask = Ask { owner: position / BLOCK_BYTES + (ask.need.end - 1) / BLOCK_BYTES, ..ask };
-        let in_chunks =
-            self.state.lock().lanes[RECORDS].cached(&ask.key, &ask.need, ask.need.end, Instant::now());
-        then(in_chunks.map_or_else(|| self.ask(HEADERS, &ask), Lookup::Ready), |ranges| {
+        let request =
+            ReadRequest { owner: position / BLOCK_BYTES + (request.need.end - 1) / BLOCK_BYTES, ..request };
+        let in_chunks = self.state.lock().lanes[RECORDS].cached(
+            &request.key,
+            &request.need,
+            request.need.end,
+            Instant::now(),
+        );
+        then(in_chunks.map_or_else(|| self.request(HEADERS, &request), Lookup::Ready), |ranges| {
             let failed = |why: String| self.store.error(ErrorKind::Local, object.key, why);
             let mut filled = 0;
             for range in ranges {
@@ -112,31 +123,33 @@ impl Shared {
         need_bytes: u64,
         want_bytes: u64,
     ) -> Lookup<Vec<FileRange>> {
-        match ask_for(object, position, need_bytes.max(1), want_bytes) {
-            Ok(ask) => self.ask(RECORDS, &Ask { owner: reader, is_sequential: true, ..ask }),
+        match read_request(object, position, need_bytes.max(1), want_bytes) {
+            Ok(request) => {
+                self.request(RECORDS, &ReadRequest { owner: reader, is_sequential: true, ..request })
+            }
             Err(error) => Lookup::Failed(error),
         }
     }
 
     pub(super) fn prefetch(&self, reader: u64, object: Object<'_>, want_bytes: u64) {
-        if let Ok(ask) = ask_for(object, 0, 1, want_bytes) {
-            let ask = Ask { owner: reader, is_sequential: true, ..ask };
-            self.state.lock().lanes[RECORDS].prefetch(&ask, Instant::now());
-            self.kick.notify_one();
+        if let Ok(request) = read_request(object, 0, 1, want_bytes) {
+            let request = ReadRequest { owner: reader, is_sequential: true, ..request };
+            self.state.lock().lanes[RECORDS].prefetch(&request, Instant::now());
+            self.wakeup.notify_one();
         }
     }
 
-    fn ask(&self, lane: usize, ask: &Ask) -> Lookup<Vec<FileRange>> {
-        let lookup = self.state.lock().lanes[lane].ask(ask, Instant::now());
-        if ask.is_sequential || matches!(lookup, Lookup::Pending(_)) {
-            self.kick.notify_one();
+    fn request(&self, lane: usize, request: &ReadRequest) -> Lookup<Vec<FileRange>> {
+        let lookup = self.state.lock().lanes[lane].request(request, Instant::now());
+        if request.is_sequential || matches!(lookup, Lookup::Pending(_)) {
+            self.wakeup.notify_one();
         }
         lookup
     }
 
     pub(super) fn invalidate(&self, prefix: &str) {
         self.state.lock().lanes.iter_mut().for_each(|lane| lane.invalidate(prefix));
-        self.kick.notify_one();
+        self.wakeup.notify_one();
     }
 
     pub(super) fn is_contended(&self) -> bool {
@@ -165,7 +178,7 @@ impl Shared {
     /// One pass of the driver. Returns how soon the next one is due.
     fn step(self: &Arc<Self>) -> Duration {
         let (slots, is_direct) = (self.store.download_slots(), self.store.kind() == StoreKind::File);
-        let (mut garbage, mut downloads) = (Vec::new(), Vec::new());
+        let (mut files_to_close, mut downloads) = (Vec::new(), Vec::new());
         let mut guard = self.state.lock();
         let (state, now) = (&mut *guard, Instant::now());
         state.update_average(now);
@@ -175,7 +188,7 @@ impl Shared {
             }
             // An index or a header is needed again at the reader's next attempt, so none is evicted before it must be.
             lane.schedule(if index == RECORDS { usize::MAX } else { slots }, now);
-            garbage.append(&mut lane.garbage);
+            files_to_close.append(&mut lane.files_to_close);
             // Read-ahead leaves a slot for a reader that waits.
             while state.active_downloads < slots
                 && let Some(download) = lane.start_download(state.active_downloads + 1 < slots)
@@ -191,10 +204,10 @@ impl Shared {
         };
         drop(guard);
         // Closing a file frees its disk space for the downloads below, but may hang on a mount.
-        if is_direct && !garbage.is_empty() {
-            tokio::task::spawn_blocking(move || drop(garbage));
+        if is_direct && !files_to_close.is_empty() {
+            tokio::task::spawn_blocking(move || drop(files_to_close));
         } else {
-            drop(garbage);
+            drop(files_to_close);
         }
         for (lane, download) in downloads {
             tokio::spawn(Arc::clone(self).download(lane, download));
@@ -212,14 +225,14 @@ impl Shared {
             Outcome::Failed(error) => {
                 state.failed_downloads += 1;
                 if error.kind() == ErrorKind::Local {
-                    state.lanes[RECORDS].squeeze(now);
+                    state.lanes[RECORDS].shrink_after_full_disk(now);
                 }
             }
             Outcome::Size(_) => {}
         }
         state.lanes[lane].finish(&download, outcome, now);
         drop(state);
-        self.kick.notify_one();
+        self.wakeup.notify_one();
     }
 
     async fn load(&self, download: &Download) -> Result<Outcome, StoreError> {
@@ -248,15 +261,20 @@ impl State {
     }
 }
 
-async fn drive(shared: Weak<Shared>, kick: Arc<Notify>) {
+async fn drive(shared: Weak<Shared>, wakeup: Arc<Notify>) {
     while let Some(tick) = shared.upgrade().map(|shared| shared.step()) {
-        let _ = tokio::time::timeout(tick, kick.notified()).await;
+        let _ = tokio::time::timeout(tick, wakeup.notified()).await;
         // Lets downloads and timers run, however often readers wake the driver.
         tokio::task::yield_now().await;
     }
 }
 
-fn ask_for(object: Object<'_>, position: u64, need_bytes: u64, want_bytes: u64) -> Result<Ask, StoreError> {
+fn read_request(
+    object: Object<'_>,
+    position: u64,
+    need_bytes: u64,
+    want_bytes: u64,
+) -> Result<ReadRequest, StoreError> {
     let Object { key, size_bytes } = object;
     let Some(need_end) = position.checked_add(need_bytes).filter(|end| *end <= size_bytes) else {
         let why = format!("{need_bytes} bytes are needed at position {position}, but it has {size_bytes}");
@@ -264,7 +282,14 @@ fn ask_for(object: Object<'_>, position: u64, need_bytes: u64, want_bytes: u64) 
     };
     let want_end = position.saturating_add(want_bytes).clamp(need_end, size_bytes);
     let need = position..need_end;
-    Ok(Ask { key: key.into(), owner: 0, size_bytes: Some(size_bytes), need, want_end, is_sequential: false })
+    Ok(ReadRequest {
+        key: key.into(),
+        owner: 0,
+        size_bytes: Some(size_bytes),
+        need,
+        want_end,
+        is_sequential: false,
+    })
 }
 
 fn then<T, U>(lookup: Lookup<T>, convert: impl FnOnce(T) -> Result<U, StoreError>) -> Lookup<U> {

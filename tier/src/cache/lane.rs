@@ -25,7 +25,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// A place in the queue, or a failure, that no reader polls for this long is dropped.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// How long the lane stays smaller after its disk was full.
-const SQUEEZE_LASTS: Duration = Duration::from_secs(10);
+const SHRINK_DURATION: Duration = Duration::from_secs(10);
+
+/// The capacity to which a lane keeps for a while after its disk was full.
+#[derive(Clone, Copy, Debug)]
+struct ReducedCapacity {
+    bytes: u64,
+    until: Instant,
+}
 
 /// The limits of a lane.
 #[derive(Clone, Copy, Debug)]
@@ -47,10 +54,10 @@ pub(super) struct Lane {
     /// Invalidated files, counted until their responses end.
     retired: Vec<FileRange>,
     /// Files to close, which the driver does outside the lock.
-    pub(super) garbage: Vec<FileRange>,
+    pub(super) files_to_close: Vec<FileRange>,
     /// Woken when the table of claims is no longer full.
     vacancy: Arc<Notify>,
-    squeeze: Option<(u64, Instant)>,
+    reduced_capacity: Option<ReducedCapacity>,
     sequence: u64,
     pub(super) used_bytes: u64,
     /// The first claim in the queue lacks space.
@@ -87,7 +94,7 @@ struct Claim {
     /// Whether the reader's last call found its bytes missing.
     is_waiting: bool,
     served_bytes: u64,
-    asked_at: Instant,
+    requested_at: Instant,
     changed: Arc<Notify>,
 }
 
@@ -98,7 +105,7 @@ enum State {
 }
 
 /// What a reader asks for.
-pub(super) struct Ask {
+pub(super) struct ReadRequest {
     pub(super) key: Arc<str>,
     pub(super) owner: u64,
     /// The object's size, or `None` when a whole object is requested.
@@ -141,9 +148,9 @@ impl Lane {
             entries: HashMap::new(),
             claims: HashMap::new(),
             retired: Vec::new(),
-            garbage: Vec::new(),
+            files_to_close: Vec::new(),
             vacancy: Arc::default(),
-            squeeze: None,
+            reduced_capacity: None,
             sequence: 0,
             used_bytes: 0,
             is_blocked: false,
@@ -167,31 +174,32 @@ impl Lane {
     }
 
     /// Serves a reader, or records what it waits for.
-    pub(super) fn ask(&mut self, ask: &Ask, now: Instant) -> Lookup<Vec<FileRange>> {
-        let id = (Arc::clone(&ask.key), ask.owner);
+    pub(super) fn request(&mut self, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
+        let id = (Arc::clone(&request.key), request.owner);
         // One response must not pin so much that others cannot read.
-        let end = ask.want_end.min(ask.need.start + self.shape.capacity_bytes / 4).max(ask.need.end);
-        let end = if ask.size_bytes.is_some() { end } else { ask.want_end };
-        match self.cached(&ask.key, &ask.need, end, now) {
+        let end =
+            request.want_end.min(request.need.start + self.shape.capacity_bytes / 4).max(request.need.end);
+        let end = if request.size_bytes.is_some() { end } else { request.want_end };
+        match self.cached(&request.key, &request.need, end, now) {
             Some(ranges) => {
-                self.served(id, ask, ranges.iter().map(|range| u64::from(range.length)).sum(), now);
+                self.served(id, request, ranges.iter().map(|range| u64::from(range.length)).sum(), now);
                 Lookup::Ready(ranges)
             }
-            None => self.missed(id, ask, now),
+            None => self.missed(id, request, now),
         }
     }
 
     /// Reads ahead from the start of an object that the reader will come to, unless others wait for space.
-    pub(super) fn prefetch(&mut self, ask: &Ask, now: Instant) {
-        let id = (Arc::clone(&ask.key), ask.owner);
+    pub(super) fn prefetch(&mut self, request: &ReadRequest, now: Instant) {
+        let id = (Arc::clone(&request.key), request.owner);
         if self.claims.contains_key(&id)
             || self.claims.len() >= self.shape.max_entries / 2
             || self.first_queued().is_some()
         {
             return;
         }
-        let mut claim = self.new_claim(ask, now);
-        claim.want_end = self.read_ahead_end(&claim, ask, 0, self.share());
+        let mut claim = self.new_claim(request, now);
+        claim.want_end = self.read_ahead_end(&claim, request, 0, self.share());
         claim.state = State::Admitted { loaded_at: None };
         self.claims.insert(id, claim);
     }
@@ -228,13 +236,14 @@ impl Lane {
         Some(ranges)
     }
 
-    fn served(&mut self, id: Id, ask: &Ask, bytes: u64, now: Instant) {
+    fn served(&mut self, id: Id, request: &ReadRequest, bytes: u64, now: Instant) {
         let claim = self.claims.remove(&id);
         self.hits += u64::from(!claim.as_ref().is_some_and(|claim| claim.is_waiting));
-        let (end, need) = (ask.need.start + bytes, self.units(&ask.need));
-        let goes_on =
-            ask.is_sequential && Some(end) != ask.size_bytes && self.claims.len() < self.shape.max_entries;
-        let mut claim = claim.unwrap_or_else(|| self.new_claim(ask, now));
+        let (end, need) = (request.need.start + bytes, self.units(&request.need));
+        let goes_on = request.is_sequential
+            && Some(end) != request.size_bytes
+            && self.claims.len() < self.shape.max_entries;
+        let mut claim = claim.unwrap_or_else(|| self.new_claim(request, now));
         let is_within = claim.held.contains(&need.start);
         if !goes_on || (!is_within && self.first_queued().is_some()) {
             return self.close(&id.0, claim);
@@ -245,17 +254,17 @@ impl Lane {
             claim.state = State::Admitted { loaded_at: None };
         }
         claim.served_bytes += bytes;
-        claim.want_end = self.read_ahead_end(&claim, ask, end, self.share());
-        (claim.need, claim.is_waiting, claim.asked_at) = (need, false, now);
+        claim.want_end = self.read_ahead_end(&claim, request, end, self.share());
+        (claim.need, claim.is_waiting, claim.requested_at) = (need, false, now);
         self.claims.insert(id, claim);
     }
 
-    fn missed(&mut self, id: Id, ask: &Ask, now: Instant) -> Lookup<Vec<FileRange>> {
-        if !self.claims.contains_key(&id) && !self.make_vacancy() {
+    fn missed(&mut self, id: Id, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
+        if !self.claims.contains_key(&id) && !self.make_claim_slot() {
             return Lookup::Pending(wait_for(&self.vacancy));
         }
-        let mut claim = self.claims.remove(&id).unwrap_or_else(|| self.new_claim(ask, now));
-        let need = self.units(&ask.need);
+        let mut claim = self.claims.remove(&id).unwrap_or_else(|| self.new_claim(request, now));
+        let need = self.units(&request.need);
         match &mut claim.state {
             State::Failed { error, at, is_reported }
                 if claim.need == need && (!*is_reported || now < *at + RETRY_AFTER) =>
@@ -278,48 +287,53 @@ impl Lane {
         self.misses += u64::from(!claim.is_waiting);
         // Under contention a reader gets enough at once that the unit it shares with its next turn costs little.
         let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).clamp(4, 16);
-        claim.want_end = self.read_ahead_end(&claim, ask, ask.need.start, share).max(need.end);
-        (claim.need, claim.is_waiting, claim.asked_at) = (need, true, now);
+        claim.want_end = self.read_ahead_end(&claim, request, request.need.start, share).max(need.end);
+        (claim.need, claim.is_waiting, claim.requested_at) = (need, true, now);
         let wait = wait_for(&claim.changed);
         self.claims.insert(id, claim);
         Lookup::Pending(wait)
     }
 
     /// The unit up to which to download. The distance grows with what the reader has read, up to its `share`.
-    fn read_ahead_end(&self, claim: &Claim, ask: &Ask, from: u64, share: u64) -> u64 {
-        let (Some(size_bytes), true) = (ask.size_bytes, ask.is_sequential) else { return 0 };
-        let distance = (ask.want_end - ask.need.start).max(claim.served_bytes.saturating_mul(4));
+    fn read_ahead_end(&self, claim: &Claim, request: &ReadRequest, from: u64, share: u64) -> u64 {
+        let (Some(size_bytes), true) = (request.size_bytes, request.is_sequential) else { return 0 };
+        let distance = (request.want_end - request.need.start).max(claim.served_bytes.saturating_mul(4));
         // The next batches are probably of this one's size, and a partial batch is useless.
-        let distance =
-            distance.min(share).min(MAX_READ_AHEAD_BYTES).next_multiple_of(ask.need.end - ask.need.start);
+        let distance = distance
+            .min(share)
+            .min(MAX_READ_AHEAD_BYTES)
+            .next_multiple_of(request.need.end - request.need.start);
         (from + distance).min(size_bytes).div_ceil(self.shape.unit_bytes)
     }
 
-    fn new_claim(&mut self, ask: &Ask, now: Instant) -> Claim {
+    fn new_claim(&mut self, request: &ReadRequest, now: Instant) -> Claim {
         Claim {
             state: State::Queued { since: now },
             order: self.next_number(),
-            size_bytes: ask.size_bytes,
+            size_bytes: request.size_bytes,
             need: 0..0,
             want_end: 0,
             held: 0..0,
             is_waiting: false,
             served_bytes: 0,
-            asked_at: now,
+            requested_at: now,
             changed: Arc::default(),
         }
     }
 
     /// Whether another claim fits, after dropping one without a waiter.
-    fn make_vacancy(&mut self) -> bool {
+    fn make_claim_slot(&mut self) -> bool {
         if self.claims.len() < self.shape.max_entries {
             return true;
         }
         let is_spare = |claim: &Claim| {
             !claim.is_waiting || matches!(claim.state, State::Failed { is_reported: true, .. })
         };
-        let spare =
-            self.claims.iter().filter(|(_, claim)| is_spare(claim)).min_by_key(|(_, claim)| claim.asked_at);
+        let spare = self
+            .claims
+            .iter()
+            .filter(|(_, claim)| is_spare(claim))
+            .min_by_key(|(_, claim)| claim.requested_at);
         spare.map(|(id, _)| id.clone()).inspect(|id| self.remove_claim(id)).is_some()
     }
 
@@ -361,7 +375,7 @@ impl Lane {
         let Some(entry) = self.entries.remove(id) else { return };
         self.used_bytes -= entry.bytes;
         if let Content::Ready(range) = entry.content {
-            self.garbage.push(range);
+            self.files_to_close.push(range);
         }
     }
 
@@ -369,9 +383,9 @@ impl Lane {
     pub(super) fn schedule(&mut self, backlog: usize, now: Instant) {
         for range in self.retired.extract_if(.., |range| !is_pinned(range)) {
             self.used_bytes -= u64::from(range.length);
-            self.garbage.push(range);
+            self.files_to_close.push(range);
         }
-        self.squeeze = self.squeeze.filter(|(_, until)| now < *until);
+        self.reduced_capacity = self.reduced_capacity.filter(|it| now < it.until);
         self.expire(now);
         if self.claims.len() < self.shape.max_entries {
             self.vacancy.notify_waiters();
@@ -412,7 +426,7 @@ impl Lane {
         let mut expired = Vec::new();
         for (id, claim) in &mut self.claims {
             let file = |unit| ready(entries, &id.0, unit);
-            let idle = now.saturating_duration_since(claim.asked_at);
+            let idle = now.saturating_duration_since(claim.requested_at);
             let is_expired = match &mut claim.state {
                 State::Queued { .. } => Arc::strong_count(&claim.changed) == 1 && idle > ABANDONED_AFTER,
                 State::Failed { at, is_reported, .. } => {
@@ -424,7 +438,7 @@ impl Lane {
                     }
                     let is_sending = file(claim.need.start).is_some_and(is_pinned);
                     if is_sending {
-                        claim.asked_at = now;
+                        claim.requested_at = now;
                     }
                     loaded_at.is_some_and(|at| now > at + grace)
                         || (!claim.is_waiting && !is_sending && idle > max_idle)
@@ -478,7 +492,7 @@ impl Lane {
     }
 
     fn fits(&self, (bytes, count): (u64, usize)) -> bool {
-        bytes <= self.squeeze.map_or(self.shape.capacity_bytes, |(bytes, _)| bytes)
+        bytes <= self.reduced_capacity.map_or(self.shape.capacity_bytes, |it| it.bytes)
             && count <= self.shape.max_entries
     }
 
@@ -510,10 +524,13 @@ impl Lane {
     }
 
     /// Temporarily shrinks the lane to three quarters of what it has stored, after the disk was full.
-    pub(super) fn squeeze(&mut self, now: Instant) {
+    pub(super) fn shrink_after_full_disk(&mut self, now: Instant) {
         let stored = self.entries.values().filter(|entry| matches!(entry.content, Content::Ready(_)));
         let bytes = stored.map(|entry| entry.bytes).sum::<u64>() / 4 * 3;
-        self.squeeze = Some((bytes.min(self.shape.capacity_bytes), now + SQUEEZE_LASTS));
+        self.reduced_capacity = Some(ReducedCapacity {
+            bytes: bytes.min(self.shape.capacity_bytes),
+            until: now + SHRINK_DURATION,
+        });
     }
 
     /// Starts the most urgent download: what a reader waits for, in order of arrival, then the nearest read-ahead.

@@ -73,10 +73,10 @@ impl Future for Wait {
     }
 }
 
-/// Repeats `ask` until it is ready or fails: `until_ready(|| cache.whole(key)).await`. It has no timeout of its own.
-pub async fn until_ready<T>(mut ask: impl FnMut() -> Lookup<T>) -> Result<T, StoreError> {
+/// Repeats `request` until it is ready or fails: `until_ready(|| cache.whole(key)).await`. It has no timeout of its own.
+pub async fn until_ready<T>(mut request: impl FnMut() -> Lookup<T>) -> Result<T, StoreError> {
     loop {
-        let wait = match ask() {
+        let wait = match request() {
             Lookup::Ready(value) => return Ok(value),
             Lookup::Failed(error) => return Err(error),
             Lookup::Pending(wait) => wait,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use weir_storage::{FileHandle, FileRange};
 
-use super::lane::{Ask, Download, Lane, Outcome};
+use super::lane::{Download, Lane, Outcome, ReadRequest};
 use super::{CacheConfig, Lookup, Wait};
 use crate::store::{ErrorKind, StoreError};
 
@@ -77,8 +77,15 @@ fn run(load: &Load, seed: u64) -> f64 {
             let need = reader.position..reader.position + load.batch_bytes;
             let want_end = (reader.position + WANT_BYTES).clamp(need.end, OBJECT_BYTES);
             let key = Arc::clone(&reader.key);
-            let ask = Ask { key, owner, size_bytes: Some(OBJECT_BYTES), need, want_end, is_sequential: true };
-            match lane.ask(&ask, now) {
+            let request = ReadRequest {
+                key,
+                owner,
+                size_bytes: Some(OBJECT_BYTES),
+                need,
+                want_end,
+                is_sequential: true,
+            };
+            match lane.request(&request, now) {
                 Lookup::Ready(ranges) => {
                     let bytes: u64 = ranges.iter().map(|range| u64::from(range.length)).sum();
                     assert!((load.batch_bytes..=want_end - reader.position).contains(&bytes));
@@ -87,7 +94,7 @@ fn run(load: &Load, seed: u64) -> f64 {
                     reader.sending = Some((ranges, tick + random.u32(1..20)));
                     if trouble(&mut random) {
                         let key = format!("{}/", random.u64(..load.objects)).into();
-                        lane.prefetch(&Ask { key, need: 0..1, want_end: WANT_BYTES, ..ask }, now);
+                        lane.prefetch(&ReadRequest { key, need: 0..1, want_end: WANT_BYTES, ..request }, now);
                     }
                 }
                 Lookup::Pending(_) if trouble(&mut random) => reader.end = 0,
@@ -110,7 +117,7 @@ fn run(load: &Load, seed: u64) -> f64 {
             lane.finish(&download, outcome, now);
         }
         lane.schedule(usize::MAX, now);
-        lane.garbage.clear();
+        lane.files_to_close.clear();
         while downloads.len() < 8
             && let Some(download) = lane.start_download(downloads.len() < 7)
         {

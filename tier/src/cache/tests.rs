@@ -121,10 +121,10 @@ async fn it_recovers_from_each_fault_and_never_serves_a_part() {
         rig.faults.set(move |_| Some(fault));
         assert!(rig.read(&key, MIB, 0, MIB).await.unwrap_err().is_transient());
         rig.faults.set(|_| None);
-        let ask = || rig.cache.read(0, Object { key: &key, size_bytes: MIB }, 0, MIB, MIB);
+        let request = || rig.cache.read(0, Object { key: &key, size_bytes: MIB }, 0, MIB, MIB);
         eventually(
             "the range is ready",
-            || matches!(ask(), Lookup::Ready(ranges) if content(&ranges) == bytes),
+            || matches!(request(), Lookup::Ready(ranges) if content(&ranges) == bytes),
         )
         .await;
     }

@@ -39,7 +39,7 @@ struct Held {
     _slot: OwnedSemaphorePermit,
     progress: AtomicU64,
     class_progress: Arc<AtomicU64>,
-    is_over: AtomicBool,
+    has_ended: AtomicBool,
 }
 
 impl Class {
@@ -70,7 +70,7 @@ impl Class {
                 _slot: slot,
                 progress: AtomicU64::new(0),
                 class_progress: Arc::clone(&self.progress),
-                is_over: AtomicBool::new(false),
+                has_ended: AtomicBool::new(false),
             })))
         };
         while_progressing(wait, &self.progress, timeout).await
@@ -91,7 +91,7 @@ impl Attempt {
 
     /// Fails once the caller has stopped waiting. Blocking work checks it between its steps.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        if self.0.is_over.load(Relaxed) { Err(Failure::unavailable("cancelled")) } else { Ok(()) }
+        if self.0.has_ended.load(Relaxed) { Err(Failure::unavailable("cancelled")) } else { Ok(()) }
     }
 
     /// Runs `work` until it ends or makes no progress for `timeout`.
@@ -106,7 +106,7 @@ impl Attempt {
                 self.0.store(true, Relaxed);
             }
         }
-        let _end = End(&self.0.is_over);
+        let _end = End(&self.0.has_ended);
         while_progressing(work, &self.0.progress, timeout).await.inspect(|_| self.progress(STEP_BYTES))
     }
 }

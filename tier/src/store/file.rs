@@ -97,8 +97,8 @@ impl Backend for Directory {
 
     async fn delete(&self, key: &str, attempt: &Attempt) -> Result<(), Failure> {
         self.call(key, attempt, |call| {
-            let removed = absent_is_fine(fs::remove_file(call.partial()));
-            call.finish_delete(removed.and_then(|()| absent_is_fine(fs::remove_file(&call.path))))
+            let removed = ignore_not_found(fs::remove_file(call.partial()));
+            call.finish_delete(removed.and_then(|()| ignore_not_found(fs::remove_file(&call.path))))
         })
         .await
     }
@@ -112,7 +112,7 @@ impl Backend for Directory {
                     call.attempt.progress(STEP_BYTES);
                 }
             }
-            call.finish_delete(absent_is_fine(fs::remove_dir_all(&call.path)))
+            call.finish_delete(ignore_not_found(fs::remove_dir_all(&call.path)))
         })
         .await
     }
@@ -122,7 +122,7 @@ impl Call {
     fn upload(&self, source: &Source) -> Result<(), Failure> {
         let (dir, partial) = (self.dir(), self.partial());
         let file = create_dirs(dir)
-            .and_then(|()| absent_is_fine(fs::remove_file(&partial)))
+            .and_then(|()| ignore_not_found(fs::remove_file(&partial)))
             .and_then(|()| File::create_new(&partial))
             .map_err(|error| self.failure(error))?;
         let copied = self.copy(source, &file);
@@ -183,7 +183,7 @@ impl Call {
     }
 
     fn finish_delete(&self, removed: io::Result<()>) -> Result<(), Failure> {
-        removed.and_then(|()| absent_is_fine(sync_dir(self.dir()))).map_err(|error| self.failure(error))?;
+        removed.and_then(|()| ignore_not_found(sync_dir(self.dir()))).map_err(|error| self.failure(error))?;
         self.check_root()
     }
 
@@ -247,7 +247,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-fn absent_is_fine(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
 }
 

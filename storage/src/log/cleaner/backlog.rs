@@ -43,7 +43,7 @@ impl Log {
         config: &CleanerConfig,
         now_ms: i64,
     ) -> Result<CleanerBacklog, StorageError> {
-        self.beside_removals(|| self.cleaner_backlog_once(config, now_ms))
+        self.retry_on_removal(|| self.cleaner_backlog_once(config, now_ms))
     }
 
     fn cleaner_backlog_once(

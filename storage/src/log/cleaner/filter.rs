@@ -95,12 +95,12 @@ impl Selection {
 }
 
 /// Gathers the small writes of records into a buffer of [`STAGING_BYTES`], and passes it to `spill` when it is full.
-struct Gather<'a, F> {
+struct StagingWriter<'a, F> {
     buffer: &'a mut Vec<u8>,
     spill: F,
 }
 
-impl<F: FnMut(&[u8]) -> io::Result<()>> Write for Gather<'_, F> {
+impl<F: FnMut(&[u8]) -> io::Result<()>> Write for StagingWriter<'_, F> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() == STAGING_BYTES {
@@ -210,7 +210,7 @@ impl<'a> Filter<'a> {
                 length += bytes.len();
                 out.write_all(bytes)
             };
-            let mut gather = Gather { buffer: &mut self.staging, spill };
+            let mut gather = StagingWriter { buffer: &mut self.staging, spill };
             with_source!(&mut self.decompressor, codec, body, |source| {
                 self.selection.copy(source, selected.records, shift, &mut gather)
             })?;
@@ -233,7 +233,7 @@ impl<'a> Filter<'a> {
             Ok(())
         };
         let mut source = Decompressed::new(&mut self.decompressor, codec, body)?;
-        let mut gather = Gather { buffer: &mut self.staging, spill };
+        let mut gather = StagingWriter { buffer: &mut self.staging, spill };
         self.selection.copy(&mut source, selected.records, shift, &mut gather)?;
         let size = file_bytes + self.staging.len() as u64;
         if let Some(file) = &file {

@@ -140,7 +140,7 @@ impl<'a> Pass<'a> {
         for pair in segments.windows(2) {
             if pair[0].base_offset < self.stats.end_offset && pair[1].base_offset > dirty.start {
                 let mapped = self.map_segment(&pair[0], pair[1].base_offset, dirty.start, &mut window);
-                unless_removed(mapped, &pair[..1])?;
+                interrupt_if_removed(mapped, &pair[..1])?;
             }
         }
         (self.stats.keys, self.stats.map_utilization) = (self.map.len(), self.map.utilization());
@@ -149,7 +149,7 @@ impl<'a> Pass<'a> {
         while rest.len() > 1 && rest[0].base_offset < self.stats.end_offset {
             let count = self.group_length(rest);
             let cleaned = self.clean_group(&rest[..=count], &mut window);
-            let output = unless_removed(cleaned, &rest[..count])?;
+            let output = interrupt_if_removed(cleaned, &rest[..count])?;
             if let Some(output) = output {
                 self.log.swap_in(&rest[..count], &output, self.truncations)?;
             }
@@ -251,7 +251,7 @@ impl<'a> Pass<'a> {
             let (segment, next_base) = (&*pair[0], pair[1].base_offset);
             scan(log, segment, next_base, 0..segment.size_bytes(), window, |batch| {
                 self.pace(batch.header.size_bytes() as u64)?;
-                let (verdict, ended) = self.judge(batch)?;
+                let (verdict, ended) = self.classify(batch)?;
                 let output = match &mut output {
                     Some(output) => output,
                     None if matches!(verdict, Verdict::Copy) => return Ok(true),
@@ -313,7 +313,7 @@ impl<'a> Pass<'a> {
         Ok(output)
     }
 
-    fn judge(&mut self, batch: &Batch<'_>) -> Result<(Verdict, Ended), CleanerError> {
+    fn classify(&mut self, batch: &Batch<'_>) -> Result<(Verdict, Ended), CleanerError> {
         let (header, end_offset) = (&batch.header, self.stats.end_offset);
         let marker = if header.is_control() { self.on_control(batch)? } else { None };
         let ended = marker.unwrap_or_default();
@@ -356,7 +356,10 @@ impl<'a> Pass<'a> {
 }
 
 /// Turns an error into an interruption if retention has removed one of the segments meanwhile.
-fn unless_removed<T>(result: Result<T, CleanerError>, segments: &[Arc<Segment>]) -> Result<T, CleanerError> {
+fn interrupt_if_removed<T>(
+    result: Result<T, CleanerError>,
+    segments: &[Arc<Segment>],
+) -> Result<T, CleanerError> {
     result.map_err(|error| {
         if segments.iter().any(|segment| segment.has_ended()) { CleanerError::Interrupted } else { error }
     })
@@ -434,7 +437,7 @@ fn scan(
             return Err(corrupt(log, segment, expected, position, reason));
         }
         scanner.buffered(&stored).map_err(failed)?;
-        if !scanner.crc_is_right(&stored).map_err(scan_failed)? {
+        if !scanner.has_valid_crc(&stored).map_err(scan_failed)? {
             return Err(corrupt(log, segment, header.base_offset, position, "its CRC is wrong".to_owned()));
         }
         let read = |out: &mut [u8], at: u64| {

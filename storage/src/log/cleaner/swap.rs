@@ -154,8 +154,10 @@ impl Log {
         group.iter().for_each(|segment| segment.end());
         let segment = Segment::existing(output.base_offset, output.batches.len(), self.segment_account.add());
         segment.set_max_timestamp(output.largest_timestamp());
-        self.segments.remove(|segments| segments.splice(first..first + group.len(), [Arc::new(segment)]).collect());
-        self.integrity.retain_damages(|damage| group.iter().all(|old| old.base_offset != damage.segment_base_offset));
+        self.segments
+            .remove(|segments| segments.splice(first..first + group.len(), [Arc::new(segment)]).collect());
+        self.integrity
+            .retain_damages(|damage| group.iter().all(|old| old.base_offset != damage.segment_base_offset));
         Ok(output.suffixes()[1..]
             .iter()
             .try_for_each(|suffix| self.rename_new(output, suffix, SWAP_SUFFIX, "")))

@@ -76,7 +76,7 @@ pub(crate) fn list(disk: &Disk, dir: &Path) -> std::io::Result<Listing> {
 }
 
 /// Removes leftovers, finishes interrupted swaps, and returns what remains.
-pub(crate) fn take_stock(disk: &Disk, dir: &Path, mut listing: Listing) -> Result<Files, StorageError> {
+pub(crate) fn remove_leftovers(disk: &Disk, dir: &Path, mut listing: Listing) -> Result<Files, StorageError> {
     if listing.has_swaps && finish_swaps(disk, dir, &disk.list(dir).context("list", dir)?)? {
         listing = list(disk, dir).context("list", dir)?;
     }
@@ -279,7 +279,7 @@ mod tests {
             std::fs::write(dir.path().join(name), b"").unwrap();
         }
         let disk = Disk::new();
-        let files = take_stock(&disk, dir.path(), list(&disk, dir.path()).unwrap()).unwrap();
+        let files = remove_leftovers(&disk, dir.path(), list(&disk, dir.path()).unwrap()).unwrap();
         assert_eq!(files.segments, [10]);
         assert!(!dir.path().join("00000000000000000005.index").exists(), "an orphaned index stays");
     }

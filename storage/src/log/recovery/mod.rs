@@ -91,9 +91,13 @@ impl Log {
         let high_watermark = loader.high_watermark.max(loaded.log_start).max(first_base).min(loaded.log_end);
         loaded.producers.on_high_watermark(high_watermark);
         let offsets = Offsets::new(loaded.log_start, high_watermark, loaded.log_end);
-offsets.set_high_watermark_manual(is_replicated);
-offsets.set_first_unstable(loaded.producers.first_unstable_offset());
-let metadata = UnsyncedMetadata { dir: loaded.touched, parent: loaded.is_new, topic_id: loaded.topic_id_unsynced };
+        offsets.set_high_watermark_manual(is_replicated);
+        offsets.set_first_unstable(loaded.producers.first_unstable_offset());
+        let metadata = UnsyncedMetadata {
+            dir: loaded.touched,
+            parent: loaded.is_new,
+            topic_id: loaded.topic_id_unsynced,
+        };
         let writer = Writer {
             active,
             snapshots: loaded.snapshots,
@@ -114,24 +118,24 @@ let metadata = UnsyncedMetadata { dir: loaded.touched, parent: loaded.is_new, to
         Ok(Arc::new(Self {
             shared: Arc::clone(&shared),
             log_dir,
-topic_partition: options.topic_partition,
-topic_id: options.topic_id,
-dir: options.dir,
-is_replicated,
-config: RwLock::new(options.config),
-writer: Mutex::new(writer),
-segments: SegmentList::new(loaded.segments),
-offsets,
-unsynced: Unsynced::new(loaded.recovery_point, loaded.log_end, &metadata, options.now_ms),
-lifecycle: Lifecycle::default(),
-integrity: Integrity::new(loaded.damages, compacted),
-tier: TierState::new(is_tiered, first_base),
-cleaning,
-epochs: Mutex::new(loaded.epochs),
-recent: Mutex::new(RecentBatches::default()),
-spool_copy: Mutex::default(),
-may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
-last_append_ms: AtomicI64::new(options.now_ms),
+            topic_partition: options.topic_partition,
+            topic_id: options.topic_id,
+            dir: options.dir,
+            is_replicated,
+            config: RwLock::new(options.config),
+            writer: Mutex::new(writer),
+            segments: SegmentList::new(loaded.segments),
+            offsets,
+            unsynced: Unsynced::new(loaded.recovery_point, loaded.log_end, &metadata, options.now_ms),
+            lifecycle: Lifecycle::default(),
+            integrity: Integrity::new(loaded.damages, compacted),
+            tier: TierState::new(is_tiered, first_base),
+            cleaning,
+            epochs: Mutex::new(loaded.epochs),
+            recent: Mutex::new(RecentBatches::default()),
+            spool_copy: Mutex::default(),
+            may_have_aborted: AtomicBool::new(loaded.may_have_aborted),
+            last_append_ms: AtomicI64::new(options.now_ms),
             segment_account,
         }))
     }
@@ -184,7 +188,7 @@ impl<'a> Loader<'a> {
     fn release_preallocation(&self, active: &Segment) {
         let size = active.size_bytes();
         let cut = active.handle(self.place(active.base_offset), Access::Write).and_then(|handle| {
-            if !preallocation::is_left_in(handle.file(), size) {
+            if !preallocation::has_preallocated_blocks(handle.file(), size) {
                 return Ok(());
             }
             self.shared.handles.disk().set_length(handle.file(), handle.path(), size)
@@ -196,7 +200,7 @@ impl<'a> Loader<'a> {
 
     /// Sets aside the empty segment files left by failed rolls. The log continued in the previous segment, so such a
     /// file's base offset lies inside that segment and would hide the records after it.
-    fn set_given_up_rolls_aside(
+    fn set_aside_failed_rolls(
         &self,
         segments: &mut Vec<Arc<Segment>>,
         window: &mut [u8],
@@ -280,7 +284,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Every sealed segment that needs no check must end where the next one begins.
-    fn look_for_gaps(
+    fn check_segment_gaps(
         &self,
         segments: &[Arc<Segment>],
         flushed: usize,

@@ -89,14 +89,15 @@ impl Loader<'_> {
                 disk.create_dir(dir).context("create", dir)?;
                 Ok(Files::default())
             }
-            listed => files::take_stock(disk, dir, listed.context("list", dir)?),
+            listed => files::remove_leftovers(disk, dir, listed.context("list", dir)?),
         }
     }
 
     /// Checks or writes `partition.metadata`, and returns whether the file still has to be synced.
     fn ensure_topic_id(&self, is_new: bool) -> Result<bool, StorageError> {
         let Some(topic_id) = self.options.topic_id else { return Ok(false) };
-        let is_written = partition_metadata::ensure(self.shared.handles.disk(), &self.options.dir, topic_id, is_new)?;
+        let is_written =
+            partition_metadata::ensure(self.shared.handles.disk(), &self.options.dir, topic_id, is_new)?;
         // A crash may have happened before the file was first synced.
         Ok(is_written || (!self.options.clean && self.options.recovery_point <= 0))
     }
@@ -111,7 +112,7 @@ impl Loader<'_> {
             segments.push(Arc::new(Segment::existing(*base_offset, length, self.segment_account.add())));
         }
         let mut window = vec![0; LOOKUP_WINDOW_BYTES];
-        self.set_given_up_rolls_aside(&mut segments, &mut window)?;
+        self.set_aside_failed_rolls(&mut segments, &mut window)?;
         let mut log = Recovery {
             epochs: self.load_epochs(&segments)?,
             segments,
@@ -128,9 +129,11 @@ impl Loader<'_> {
         let flushed = if log.is_clean {
             log.segments.len().saturating_sub(1)
         } else {
-            log.segments.partition_point(|segment| segment.base_offset <= log.recovery_point).saturating_sub(1)
+            log.segments
+                .partition_point(|segment| segment.base_offset <= log.recovery_point)
+                .saturating_sub(1)
         };
-        self.look_for_gaps(&log.segments, flushed, &mut window)?;
+        self.check_segment_gaps(&log.segments, flushed, &mut window)?;
         if !log.is_clean && !log.segments.is_empty() {
             window.resize(SCAN_WINDOW_BYTES, 0);
             self.recover_tail(&mut log, flushed, &mut window)?;
@@ -141,38 +144,51 @@ impl Loader<'_> {
     /// Finds the log end after a clean shutdown. If the active segment's index does not lead to it, the shutdown counts as unclean.
     fn verify_clean_end(&self, log: &mut Recovery, window: &mut [u8]) -> Result<(), StorageError> {
         let Some(active) = log.segments.last() else { return Ok(()) };
-            match self.find_end(active, window) {
-                Ok(found) => {
-                    if log.recovery_point > found.next_offset {
-                        count(&self.shared.counters.gaps_found, 1);
-                        tracing::error!(
-                            partition = %self.name(),
-                            expected_end = log.recovery_point,
-                            found_end = found.next_offset,
-                            "records at the end of the log are missing"
-                        );
-                    }
-                    log.end = Some((found.next_offset, self.resume_index(active, found)?));
-                }
-                Err(FindError::Io(error)) => return Err(self.io("read", active.base_offset, error)),
-                Err(error) => {
-                    tracing::warn!(
+        match self.find_end(active, window) {
+            Ok(found) => {
+                if log.recovery_point > found.next_offset {
+                    count(&self.shared.counters.gaps_found, 1);
+                    tracing::error!(
                         partition = %self.name(),
-                        ?error,
-                        "the active segment does not match the clean shutdown, recovering it"
+                        expected_end = log.recovery_point,
+                        found_end = found.next_offset,
+                        "records at the end of the log are missing"
                     );
-                    log.is_clean = false;
-                    log.recovery_point = log.recovery_point.max(active.base_offset);
                 }
+                log.end = Some((found.next_offset, self.resume_index(active, found)?));
             }
+            Err(FindError::Io(error)) => return Err(self.io("read", active.base_offset, error)),
+            Err(error) => {
+                tracing::warn!(
+                    partition = %self.name(),
+                    ?error,
+                    "the active segment does not match the clean shutdown, recovering it"
+                );
+                log.is_clean = false;
+                log.recovery_point = log.recovery_point.max(active.base_offset);
+            }
+        }
         Ok(())
     }
 
     /// Checks the batches from the recovery point on, which is in segment number `flushed`, and truncates the log at the first bad one.
-    fn recover_tail(&self, log: &mut Recovery, flushed: usize, window: &mut [u8]) -> Result<(), StorageError> {
+    fn recover_tail(
+        &self,
+        log: &mut Recovery,
+        flushed: usize,
+        window: &mut [u8],
+    ) -> Result<(), StorageError> {
         count(&self.shared.counters.logs_recovered, 1);
-        log.checked_from = log.segments.get(flushed).map_or(0, |segment| segment.base_offset).max(log.recovery_point);
-        log.end = Some(self.check_tail(&mut log.segments, flushed, log.recovery_point, &mut log.epochs, &mut log.damages, window)?);
+        log.checked_from =
+            log.segments.get(flushed).map_or(0, |segment| segment.base_offset).max(log.recovery_point);
+        log.end = Some(self.check_tail(
+            &mut log.segments,
+            flushed,
+            log.recovery_point,
+            &mut log.epochs,
+            &mut log.damages,
+            window,
+        )?);
         log.touched = true;
         if let Some(active) = log.segments.last() {
             self.release_preallocation(active);

@@ -157,7 +157,7 @@ impl Loader<'_> {
 
     /// Searches after a corrupt range for a batch of this log: one with later offsets and a valid CRC. Returns its position
     /// and base offset.
-    fn whole_batch_behind(
+    fn valid_batch_after(
         &self,
         handle: &FileHandle,
         window: &mut [u8],
@@ -190,7 +190,7 @@ impl Loader<'_> {
                 let mut scanner = Scanner::new(disk, handle, &mut small, at, size);
                 if let Ok(Some(batch)) = scanner.next_batch()
                     && batch.is_v2()
-                    && scanner.crc_is_right(&batch).unwrap_or(false)
+                    && scanner.has_valid_crc(&batch).unwrap_or(false)
                 {
                     return Ok(Some((at, header.base_offset)));
                 }
@@ -222,7 +222,9 @@ impl Loader<'_> {
                 Ok(None) => return Ok(largest),
                 Err(ScanError::Io(error)) => return Err(error),
                 Err(ScanError::Bad { position, .. }) => {
-                    let Some(next) = segment.batch_behind(place, position, end)? else { return Ok(largest) };
+                    let Some(next) = segment.indexed_batch_after(place, position, end)? else {
+                        return Ok(largest);
+                    };
                     scanner = Scanner::new(disk, &handle, window, next.position, end);
                 }
             }
@@ -230,7 +232,7 @@ impl Loader<'_> {
     }
 
     /// Returns the next batch of a segment or the reason why it is invalid, or `None` at the end.
-    fn next_right(
+    fn next_valid_batch(
         &self,
         scanner: &mut Scanner<'_>,
         base: i64,
@@ -251,7 +253,7 @@ impl Loader<'_> {
         } else if last - base > i64::from(i32::MAX) {
             format!("offset {last} is too far from the segment's base {base}")
         } else {
-            match scanner.crc_is_right(&batch) {
+            match scanner.has_valid_crc(&batch) {
                 Ok(true) => return Ok(Some(Ok(batch))),
                 Ok(false) => "its CRC is wrong".to_owned(),
                 Err(ScanError::Io(error)) => return Err(self.io("read", base, error)),
@@ -310,28 +312,29 @@ impl Loader<'_> {
         let interval = self.options.config.index_interval_bytes;
         let mut valid_end = start;
         let bad = loop {
-            let reason =
-                match self.next_right(&mut scanner, base, expected, || self.allows_gap(segments, current))? {
-                    None => break None,
-                    Some(Ok(batch)) => {
-                        let header = &batch.header;
-                        let epoch = header.partition_leader_epoch;
-                        if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
-                            epochs.assign(epoch, header.base_offset);
-                        }
-                        index
-                            .add(segment, place, header, batch.position, batch.size_bytes, interval)
-                            .map_err(failed)?;
-                        expected = header.next_offset();
-                        valid_end = batch.end();
-                        continue;
+            let reason = match self
+                .next_valid_batch(&mut scanner, base, expected, || self.allows_gap(segments, current))?
+            {
+                None => break None,
+                Some(Ok(batch)) => {
+                    let header = &batch.header;
+                    let epoch = header.partition_leader_epoch;
+                    if epoch >= 0 && epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
+                        epochs.assign(epoch, header.base_offset);
                     }
-                    Some(Err(reason)) => reason,
-                };
+                    index
+                        .add(segment, place, header, batch.position, batch.size_bytes, interval)
+                        .map_err(failed)?;
+                    expected = header.next_offset();
+                    valid_end = batch.end();
+                    continue;
+                }
+                Some(Err(reason)) => reason,
+            };
             if expected >= recovery_point {
                 break Some(reason);
             }
-            let behind = self.whole_batch_behind(&handle, window, valid_end, size, expected)?;
+            let behind = self.valid_batch_after(&handle, window, valid_end, size, expected)?;
             let Some((at, next)) = behind.filter(|(_, next)| *next <= recovery_point) else {
                 break Some(reason);
             };
@@ -351,7 +354,7 @@ impl Loader<'_> {
         count(&self.shared.counters.recovery_bytes, size - start);
         if let Some(reason) = &bad
             && self.options.synced_appends
-            && let Some((at, _)) = self.whole_batch_behind(&handle, window, valid_end, size, expected)?
+            && let Some((at, _)) = self.valid_batch_after(&handle, window, valid_end, size, expected)?
         {
             let path = place.path(LOG_SUFFIX);
             return Err(StorageError::CorruptFile {

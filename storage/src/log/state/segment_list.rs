@@ -58,7 +58,10 @@ impl SegmentList {
     }
 
     /// Lets `take` remove or replace segments, and returns the segments that it took. The caller deletes their files.
-    pub(in crate::log) fn remove(&self, take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>) -> Vec<Arc<Segment>> {
+    pub(in crate::log) fn remove(
+        &self,
+        take: impl FnOnce(&mut Vec<Arc<Segment>>) -> Vec<Arc<Segment>>,
+    ) -> Vec<Arc<Segment>> {
         let mut list = self.list.write();
         self.removals.fetch_add(1, Ordering::AcqRel);
         let taken = take(&mut list);

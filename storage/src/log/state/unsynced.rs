@@ -36,7 +36,12 @@ pub(in crate::log) struct UnsyncedMetadata {
 }
 
 impl Unsynced {
-    pub(in crate::log) fn new(recovery_point: i64, log_end: i64, metadata: &UnsyncedMetadata, now_ms: i64) -> Self {
+    pub(in crate::log) fn new(
+        recovery_point: i64,
+        log_end: i64,
+        metadata: &UnsyncedMetadata,
+        now_ms: i64,
+    ) -> Self {
         Self {
             recovery_point: AtomicI64::new(recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
@@ -102,17 +107,26 @@ impl Unsynced {
     }
 
     /// Calls `sync` if the partition's directory is not synced.
-    pub(in crate::log) fn sync_dir(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    pub(in crate::log) fn sync_dir(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         sync_entries(&self.dir, sync)
     }
 
     /// Calls `sync` if the partition's entry in the log directory is not synced.
-    pub(in crate::log) fn sync_parent(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    pub(in crate::log) fn sync_parent(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         sync_entries(&self.parent, sync)
     }
 
     /// Calls `sync` if `partition.metadata` is not synced.
-    pub(in crate::log) fn sync_topic_id(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    pub(in crate::log) fn sync_topic_id(
+        &self,
+        sync: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         if self.topic_id.load(Ordering::Acquire) {
             sync()?;
             self.topic_id.store(false, Ordering::Release);
@@ -123,7 +137,10 @@ impl Unsynced {
 
 /// Syncs a directory if `are_unsynced` is set. After a failure the flag stays set, because a file whose directory entry is
 /// lost loses its data too.
-fn sync_entries(are_unsynced: &AtomicBool, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
+fn sync_entries(
+    are_unsynced: &AtomicBool,
+    sync: impl FnOnce() -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
     if !are_unsynced.swap(false, Ordering::Relaxed) {
         return Ok(());
     }
