@@ -104,14 +104,14 @@ mod tests {
     fn checks_that_any_variable_asks_for_need_a_file_of_crls() {
         for variable in VARIABLES {
             assert!(check(&[(variable, ON)], false).unwrap_err().to_string().contains(variable));
-            assert_eq!(check(&[(variable, ON)], true), Ok(()));
+            check(&[(variable, ON)], true).unwrap();
         }
         assert!(
             check(&[("JAVA_TOOL_OPTIONS", "-Dcom.sun.net.ssl.checkRevocation=\"true\"")], false).is_err()
         );
         assert!(check(&[("JAVA_TOOL_OPTIONS", OFF), ("KAFKA_OPTS", ON)], false).is_err());
-        assert_eq!(check(&[("KAFKA_OPTS", ON), ("_JAVA_OPTIONS", OFF)], false), Ok(()));
-        assert_eq!(check(&[("KAFKA_OPTS", "-Dcom.sun.security.enableCRLDP=true")], false), Ok(()));
+        check(&[("KAFKA_OPTS", ON), ("_JAVA_OPTIONS", OFF)], false).unwrap();
+        check(&[("KAFKA_OPTS", "-Dcom.sun.security.enableCRLDP=true")], false).unwrap();
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
             assert!(error("absent").contains("cannot read") && error("large").contains("larger than"));
         }
         let added = |name| format!("{ON} -Djava.security.properties={home}/{name}");
-        assert_eq!(check(&[("KAFKA_OPTS", &added("off")), ("JAVA_HOME", home)], true), Ok(()));
+        check(&[("KAFKA_OPTS", &added("off")), ("JAVA_HOME", home)], true).unwrap();
         for variables in [
             &[("KAFKA_OPTS", ON), ("JAVA_HOME", home)][..],
             &[("KAFKA_OPTS", &added("conf/security/java.security"))],
