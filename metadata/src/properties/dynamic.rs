@@ -4,8 +4,7 @@
 use std::collections::HashSet;
 
 use super::ConfigMap;
-use super::broker_config::RunningBudget;
-use super::broker_config::{BrokerConfig, check_admits_clients};
+use super::broker_config::{BrokerConfig, RunningBudget, check_admits_clients};
 use super::group_config::group_value;
 use super::keys;
 use super::layer::{self, Layer};

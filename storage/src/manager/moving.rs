@@ -124,7 +124,7 @@ impl MovingLog<'_> {
             planned.copied_bytes.store(log.size_bytes().saturating_sub(missing), Ordering::Relaxed);
             self.mirror.pass(&mut |bytes| {
                 planned.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
-                pace(bytes) && !planned.has_ended()
+                pace(bytes) && !planned.is_over()
             })?;
             // Closing syncs the log, and should find little to write.
             log.flush(now_ms())?;
@@ -148,7 +148,7 @@ impl MovingLog<'_> {
         let (manager, planned) = (self.manager, Arc::clone(&self.planned));
         let (log, name) = (&planned.log, planned.log.topic_partition());
         let turn = manager.changes.lock();
-        if planned.has_ended() {
+        if planned.is_over() {
             return Err(MoveError::Cancelled);
         }
         manager.remove_record(&planned)?;

@@ -28,7 +28,7 @@ pub struct PlannedMove {
     pub(super) copied_bytes: AtomicU64,
     /// The unique part of the name of the move's `-future` directory.
     unique: [u8; 16],
-    has_ended: AtomicBool,
+    is_over: AtomicBool,
     _lease: Option<Lease>,
 }
 
@@ -52,8 +52,8 @@ impl PlannedMove {
     }
 
     /// Whether the move was completed or cancelled.
-    pub fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::Acquire)
+    pub fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Acquire)
     }
 
     fn record(&self) -> Result<PathBuf, MoveError> {
@@ -124,7 +124,7 @@ impl LogManager {
             target: Arc::clone(target),
             copied_bytes: AtomicU64::new(0),
             unique: unique(),
-            has_ended: AtomicBool::new(false),
+            is_over: AtomicBool::new(false),
             _lease,
         };
         // Kafka refuses to start with a future log that has no topic id, so the record gets its name last.
@@ -153,7 +153,7 @@ impl LogManager {
     /// Cancels a move, unless it has already ended.
     pub fn cancel_move(&self, planned: &PlannedMove) {
         let _turn = self.changes.lock();
-        if !planned.has_ended() {
+        if !planned.is_over() {
             self.end_move_of(planned.log.topic_partition());
         }
     }
@@ -171,7 +171,7 @@ impl LogManager {
     }
 
     pub(super) fn forget_move(&self, planned: &PlannedMove) {
-        planned.has_ended.store(true, Ordering::Release);
+        planned.is_over.store(true, Ordering::Release);
         self.moves.lock().remove(planned.log.topic_partition());
     }
 
