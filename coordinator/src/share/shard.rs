@@ -60,6 +60,8 @@ struct Entry {
     snapshot_offset: i64,
     updates: u32,
     needs_snapshot: bool,
+    /// The start offset of the last initialization. The log does not have it, so it is `None` after a replay.
+    initial_offset: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -185,7 +187,8 @@ impl ShareShard {
         if key.group_id.len() > MAX_STRING_BYTES {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let known = self.entries.get(key).map(|entry| &entry.state);
+        let entry = self.entries.get(key);
+        let known = entry.map(|entry| &entry.state);
         let (mut reply, mut update) = (ShareState::default(), None);
         let state = match (command, known) {
             (StateCommand::Summarize, _) => {
@@ -200,7 +203,9 @@ impl ShareShard {
                 return Ok(());
             }
             // A repeated request must not reset a partition that is in use by now.
-            (StateCommand::Initialize(epoch, -1), Some(known)) if *epoch == known.state_epoch => {
+            (&StateCommand::Initialize(epoch, offset), Some(known))
+                if entry.is_some_and(|entry| entry.is_initialized_with(epoch, offset)) =>
+            {
                 known.clone()
             }
             (&StateCommand::Initialize(state_epoch, start_offset), _) => {
@@ -238,6 +243,9 @@ impl ShareShard {
         }
         let (limit, wall_ms) = (self.updates_per_snapshot, self.usage.wall_ms(now_ms));
         let entry = self.put(key, state);
+        if let StateCommand::Initialize(_, offset) = *command {
+            entry.initial_offset = Some(offset);
+        }
         let record = match update.filter(|_| entry.updates < limit && !entry.needs_snapshot) {
             Some(update) => {
                 entry.updates += 1;
@@ -377,6 +385,15 @@ impl Drop for ShareShard {
 }
 
 impl Entry {
+    /// Whether an initialization repeats the last one. The epoch alone does not show that, because Kafka's group
+    /// coordinator sends every AlterShareGroupOffsets of an empty group with the same epoch. Only members use a share
+    /// partition, and they change the group's epoch, so a partition that is in use is never reset within its state epoch.
+    fn is_initialized_with(&self, state_epoch: i32, start_offset: i64) -> bool {
+        let is_in_use = self.updates > 0 || self.state.leader_epoch > 0 || !self.state.batches.is_empty();
+        state_epoch == self.state.state_epoch
+            && (start_offset == -1 || self.initial_offset.map_or(is_in_use, |it| it == start_offset))
+    }
+
     fn snapshot(&mut self, key: &ShareKey, wall_ms: i64) -> CoordinatorRecord {
         (self.snapshot_epoch, self.updates, self.needs_snapshot) =
             (self.snapshot_epoch.wrapping_add(1), 0, false);

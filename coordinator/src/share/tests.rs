@@ -239,3 +239,32 @@ fn the_leader_of_a_deleted_group_cannot_write_into_its_successor() {
     );
     assert_eq!(coordinator.call(0, StateCommand::Summarize, false).unwrap().start_offset, 0);
 }
+
+#[test]
+fn a_repeated_initialization_keeps_the_progress_and_a_reset_does_not() {
+    let start_offset =
+        |it: &mut Coordinator| it.call(0, StateCommand::Summarize, false).unwrap().start_offset;
+    for (initial_offset, restarts) in [-1, 0, 7].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut coordinator = Coordinator::new(Usage::default());
+        let initialize = StateCommand::Initialize(3, initial_offset);
+        let progress = ShareState { state_epoch: 3, start_offset: 50, ..Default::default() };
+        for command in [initialize.clone(), StateCommand::Read(0), StateCommand::Write(progress)] {
+            coordinator.call(0, command, false).unwrap();
+        }
+        if restarts {
+            coordinator.prune_and_restart();
+        }
+        for _ in 0..2 {
+            coordinator.call(0, initialize.clone(), false).unwrap();
+            assert_eq!(start_offset(&mut coordinator), 50, "{initial_offset} {restarts}");
+        }
+        // Kafka's group coordinator resets an empty group several times within one epoch.
+        for offset in [0, 20, 0, 9] {
+            coordinator.call(0, StateCommand::Initialize(4, offset), false).unwrap();
+            assert_eq!(start_offset(&mut coordinator), offset);
+            if restarts {
+                coordinator.prune_and_restart();
+            }
+        }
+    }
+}
