@@ -1,5 +1,6 @@
 //! Share and streams groups under random joins, leaves and restarts from a compacted log.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,19 +13,24 @@ use weir_protocol::wire::Uuid;
 
 const PARTITIONS: usize = 7;
 
+thread_local! {
+    /// The number of partitions that the running test has added to the topic `wide`.
+    static ADDED: Cell<i32> = const { Cell::new(0) };
+}
+
 /// The topics `t` and `wide`. The second has more partitions than one heartbeat initializes.
 #[derive(Debug)]
 struct Cluster;
 
 impl TopicCatalog for Cluster {
     fn version(&self) -> i64 {
-        0
+        ADDED.get().into()
     }
 
     fn by_name(&self, name: &str) -> Option<(Uuid, i32)> {
         match name {
             "t" => Some((Uuid([1; 16]), PARTITIONS as i32)),
-            "wide" => Some((Uuid([2; 16]), 2_500)),
+            "wide" => Some((Uuid([2; 16]), 2_500 + ADDED.get())),
             _ => None,
         }
     }
@@ -135,7 +141,7 @@ fn share_members_cover_all_partitions() {
 }
 
 #[test]
-fn all_partitions_of_a_new_topic_follow_the_offset_reset_however_many_attempts_they_take() {
+fn only_added_partitions_start_at_0_however_often_the_coordinator_moves_between_attempts() {
     let (mut world, mut initialized) = (World::load(Vec::new(), 0), 0);
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -146,12 +152,19 @@ fn all_partitions_of_a_new_topic_follow_the_offset_reset_however_many_attempts_t
     while let (_, Some(change)) =
         world.run(|shard, now_ms| shard.share_heartbeat(now_ms, Token(0), &request, ("c", "h"))).unwrap()
     {
-        assert!(change.partitions.iter().all(|it| change.start_offset(*it) == -1));
-        let done: Assignment = change.partitions.iter().copied().step_by(2).collect();
+        for partition in change.partitions.iter() {
+            let expected = if partition.1 < 2_500 { -1 } else { 0 };
+            assert_eq!(change.start_offset(*partition), expected, "{partition:?}");
+        }
+        // The first attempt fails for every partition, and the topic grows before the next one.
+        let is_first = ADDED.replace(3) == 0;
+        let done: Assignment = change.partitions.iter().copied().step_by(2).filter(|_| !is_first).collect();
         world.run(|shard, now_ms| shard.share_state_initialized(now_ms, Token(0), "g", &done)).unwrap();
         initialized += done.len();
+        world.restart();
     }
-    assert_eq!(initialized, 2_500 + PARTITIONS);
+    assert_eq!(initialized, 2_503 + PARTITIONS);
+    assert_eq!(ADDED.replace(0), 3);
 }
 
 fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {

@@ -81,7 +81,7 @@ impl Shard {
         self.change_share((now_ms, token), administered(group_id, true), |mut share| {
             share.check_idle()?;
             share.group.bump_epoch();
-            Ok(share.begin_initialization(partitions)?)
+            Ok(share.begin_initialization(partitions, |_, _| {})?)
         })
     }
 
@@ -248,11 +248,12 @@ impl ShareTurn<'_, '_> {
             // Fences the earlier attempt, which could otherwise reset a partition that is in use by then.
             self.group.bump_epoch();
         }
-        match self.begin_initialization(missing) {
+        let topics = self.topics;
+        match self.begin_initialization(missing, |it, missing| it.count_new_topics(missing, topics)) {
             Err(error) if error.is_retriable() => Ok(None),
             Err(error) => Err(error),
             Ok(change) => Ok(Some(StateChange {
-                added: self.group.added_among(&change.partitions, self.topics),
+                added: self.group.partitions.added_among(&change.partitions),
                 ..change
             })),
         }
@@ -268,8 +269,14 @@ impl ShareTurn<'_, '_> {
         }
     }
 
-    fn begin_initialization(&mut self, partitions: Assignment) -> Result<StateChange, GroupError> {
+    /// Records that `partitions` are being initialized. What `prepare` changes goes into the same record.
+    fn begin_initialization(
+        &mut self,
+        partitions: Assignment,
+        prepare: impl FnOnce(&mut StatePartitions, &Assignment),
+    ) -> Result<StateChange, GroupError> {
         self.edit_partitions(|it| {
+            prepare(it, &partitions);
             it.initializing = it.initializing.iter().chain(partitions.iter()).copied().collect();
             for (id, _) in partitions.by_topic() {
                 it.deleting.remove(&id);

@@ -11,7 +11,7 @@ use weir_protocol::messages::share_group_records::{
     ShareStateTopicInfo, ShareStateTopicPartitionsInfo,
 };
 use weir_protocol::messages::{ShareAssignment, ShareDescribedGroup, ShareMember, ShareTopicPartitions};
-use weir_protocol::wire::Uuid;
+use weir_protocol::wire::{RawTag, UnknownTags, Uuid};
 
 pub(crate) use self::member::{Current, Metadata};
 use self::member::{by_topic, of_topic};
@@ -31,6 +31,11 @@ pub(super) const STATE_PARTITIONS: i16 = 15;
 
 /// The memory of a topic with the longest possible name in a decoded message.
 const NAMED_TOPIC_BYTES: usize = 448;
+/// The tagged field of the partitions' record that stores `StatePartitions::first_counts`. Kafka ignores the field, and
+/// numbers its own from 0.
+const FIRST_COUNTS_TAG: u32 = 10_000;
+/// An entry of that field is a topic id and an int32.
+const FIRST_COUNT_BYTES: usize = 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Share;
@@ -71,13 +76,19 @@ pub(crate) struct StatePartitions {
     /// The partitions whose state exists. Only these are assigned to members.
     pub(crate) initialized: Assignment,
     pub(crate) deleting: BTreeSet<Uuid>,
+    /// The partition counts of the topics that are new to the group, until that many are initialized. That can take
+    /// several attempts, during which partitions may be added and the coordinator may move.
+    first_counts: Vec<(Uuid, i32)>,
 }
 
 impl StatePartitions {
     pub(crate) fn charge_bytes(&self) -> usize {
         let deleting = charge::tree_node(size_of::<Uuid>())
             + self.deleting.len() * charge::tree_entry(size_of::<Uuid>());
-        self.initializing.charge_bytes() + self.initialized.charge_bytes() + deleting
+        self.initializing.charge_bytes()
+            + self.initialized.charge_bytes()
+            + deleting
+            + charge::block(size_of_val(&*self.first_counts))
     }
 
     pub(crate) fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
@@ -90,11 +101,40 @@ impl StatePartitions {
             *partitions = partitions.iter().copied().filter(|(id, _)| keeps(*id)).collect();
         }
         self.deleting.retain(|id| keeps(*id));
+        self.first_counts.retain(|&(id, count)| {
+            (has_topic(&self.initializing, id) || has_topic(&self.initialized, id))
+                && !(0..count).all(|index| self.initialized.has(&(id, index)))
+        });
+        self.first_counts.shrink_to_fit();
+    }
+
+    fn first_count(&self, topic_id: Uuid) -> Option<i32> {
+        self.first_counts.iter().find(|(id, _)| *id == topic_id).map(|(_, count)| *count)
+    }
+
+    /// Notes the partition count of each topic in `missing` that is new to the group.
+    pub(crate) fn count_new_topics(&mut self, missing: &Assignment, topics: &dyn TopicCatalog) {
+        for (id, _) in missing.by_topic() {
+            if self.first_count(id).is_none() && !has_topic(&self.initialized, id) {
+                self.first_counts.extend(topics.name_of(id).and_then(|name| topics.by_name(name)));
+            }
+        }
+    }
+
+    /// The partitions in `missing` that were added to their topic after the group began to initialize that topic.
+    pub(crate) fn added_among(&self, missing: &Assignment) -> Assignment {
+        let added = missing.by_topic().flat_map(|(id, partitions)| {
+            let first_count = self.first_count(id).unwrap_or(0);
+            partitions.iter().copied().filter(move |(_, index)| *index >= first_count)
+        });
+        added.collect()
     }
 
     /// The memory needed to build and queue the record of these partitions.
     pub(crate) fn record_charge_bytes(&self) -> usize {
-        self.charge_bytes() + 2 * NAMED_TOPIC_BYTES * self.topic_ids().count()
+        self.charge_bytes()
+            + 2 * NAMED_TOPIC_BYTES * self.topic_ids().count()
+            + 4 * FIRST_COUNT_BYTES * self.first_counts.len()
     }
 
     pub(crate) fn record(&self, group_id: &str, topics: &dyn TopicCatalog) -> CoordinatorRecord {
@@ -111,10 +151,24 @@ impl StatePartitions {
             initializing_topics: by_topic(&self.initializing).map(live).collect(),
             initialized_topics: by_topic(&self.initialized).map(live).collect(),
             deleting_topics: self.deleting.iter().map(deleting).collect(),
-            ..Default::default()
+            unknown_tags: encode_first_counts(&self.first_counts),
         };
         record(STATE_PARTITIONS, &[group_id], |sink| value.encode(sink, 0))
     }
+}
+
+fn encode_first_counts(counts: &[(Uuid, i32)]) -> UnknownTags {
+    let data = counts.iter().flat_map(|(id, count)| id.0.into_iter().chain(count.to_be_bytes())).collect();
+    (!counts.is_empty()).then_some(RawTag { tag: FIRST_COUNTS_TAG, data }).into_iter().collect()
+}
+
+/// Reads the counts that [`encode_first_counts`] wrote. Input is untrusted.
+fn decode_first_counts(tags: &UnknownTags) -> Vec<(Uuid, i32)> {
+    let field = tags.as_slice().iter().find(|it| it.tag == FIRST_COUNTS_TAG);
+    let entries = field.map_or(&[][..], |it| it.data.as_chunks::<FIRST_COUNT_BYTES>().0);
+    let mut counts = Vec::with_capacity(entries.len());
+    counts.extend(entries.iter().map(|&[id @ .., a, b, c, d]| (Uuid(id), i32::from_be_bytes([a, b, c, d]))));
+    counts
 }
 
 fn has_topic(partitions: &Assignment, topic_id: Uuid) -> bool {
@@ -129,8 +183,6 @@ pub(crate) struct ShareGroup {
     pub(crate) lacks_state: bool,
     /// Until this time a [`StateChange`] may be in progress, and no other one may overtake it.
     pub(crate) busy_until_ms: i64,
-    /// The partition counts of the topics that are new to the group, until that many are initialized.
-    first_counts: Vec<(Uuid, i32)>,
     metadata_hash: i64,
 }
 
@@ -141,15 +193,12 @@ impl ShareGroup {
             partitions: StatePartitions::default(),
             lacks_state: false,
             busy_until_ms: i64::MIN,
-            first_counts: Vec::new(),
             metadata_hash: 0,
         }
     }
 
     pub(super) fn charge_bytes(&self) -> usize {
-        self.roster.charge_bytes()
-            + self.partitions.charge_bytes()
-            + charge::block(size_of_val(&*self.first_counts))
+        self.roster.charge_bytes() + self.partitions.charge_bytes()
     }
 
     pub(super) fn state(&self) -> &'static str {
@@ -176,33 +225,9 @@ impl ShareGroup {
     }
 
     pub(crate) fn set_partitions(&mut self, partitions: StatePartitions, record: CoordinatorRecord) {
-        self.first_counts.retain(|&(id, count)| {
-            (has_topic(&partitions.initializing, id) || has_topic(&partitions.initialized, id))
-                && !(0..count).all(|index| partitions.initialized.has(&(id, index)))
-        });
-        self.first_counts.shrink_to_fit();
         self.partitions = partitions;
         self.roster.journal.push(record);
         self.roster.topics_version = None;
-    }
-
-    /// The partitions in `missing` that were added to their topic after the group began to initialize that
-    /// topic. Initializing a new topic can take several attempts, because it may have more partitions than
-    /// one attempt covers.
-    pub(crate) fn added_among(&mut self, missing: &Assignment, topics: &dyn TopicCatalog) -> Assignment {
-        let mut added = Vec::new();
-        for (id, partitions) in missing.by_topic() {
-            let mut first_count = self.first_counts.iter().find(|it| it.0 == id).copied();
-            if first_count.is_none() && !has_topic(&self.partitions.initialized, id) {
-                first_count = topics.name_of(id).and_then(|name| topics.by_name(name));
-                self.first_counts.extend(first_count);
-            }
-            added.extend(
-                partitions.iter().filter(|it| first_count.is_none_or(|(_, count)| it.1 >= count)).copied(),
-            );
-        }
-        self.first_counts.shrink_to_fit();
-        added.into()
     }
 
     pub(crate) fn subscribed_partitions(
@@ -246,6 +271,7 @@ impl ShareGroup {
                     initializing: value.initializing_topics.into_iter().flat_map(partitions).collect(),
                     initialized: value.initialized_topics.into_iter().flat_map(partitions).collect(),
                     deleting: value.deleting_topics.iter().map(|it| it.topic_id).collect(),
+                    first_counts: decode_first_counts(&value.unknown_tags),
                 };
             }
             _ => self.roster.replay(record)?,
