@@ -119,7 +119,7 @@ impl SessionRequest {
                 true => ErrorCode::INVALID_RECORD_STATE,
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             })?;
-            let applied = leader.change(settings, |records, context| {
+            let applied = leader.acknowledge(settings, |records, context| {
                 records
                     .acknowledge(context.now_ms, self.session.owner, batches.clone(), settings, context.grow)
                     .map(|()| records.version())

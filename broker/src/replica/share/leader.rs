@@ -92,6 +92,24 @@ impl ShareLeader {
         settings: &DeliverySettings,
         change: impl FnOnce(&mut SharePartition, Context<'_>) -> R,
     ) -> Result<Option<R>, ErrorCode> {
+        self.change_for(Purpose::Records, settings, change)
+    }
+
+    /// Like [`Self::change`], and the change may use the memory that the group keeps for acknowledgements.
+    pub(crate) fn acknowledge<R>(
+        &self,
+        settings: &DeliverySettings,
+        change: impl FnOnce(&mut SharePartition, Context<'_>) -> R,
+    ) -> Result<Option<R>, ErrorCode> {
+        self.change_for(Purpose::Acknowledgement, settings, change)
+    }
+
+    fn change_for<R>(
+        &self,
+        purpose: Purpose,
+        settings: &DeliverySettings,
+        change: impl FnOnce(&mut SharePartition, Context<'_>) -> R,
+    ) -> Result<Option<R>, ErrorCode> {
         let State { records, charge, changed_ms } = &mut *self.state.lock();
         let Some(records) = records.as_mut().map_err(|code| *code)? else { return Ok(None) };
         let partition = self.partition.load();
@@ -101,7 +119,7 @@ impl ShareLeader {
             |records: &SharePartition| records.wanted(1, settings).map_or(end, |(first, _)| first.min(end));
         let (version, offset) = (records.version(), next_offset(records));
         records.skip_to(partition.log_start_offset().get());
-        let grow = &mut |bytes| charge.cover(Purpose::Records, self.fixed_bytes + bytes as u64);
+        let grow = &mut |bytes| charge.cover(purpose, self.fixed_bytes + bytes as u64);
         let result = change(records, Context { now_ms: *changed_ms, grow });
         charge.shrink_to(self.fixed_bytes + records.memory_bytes() as u64);
         if records.version() != version {

@@ -2,7 +2,7 @@
 //!
 //! Each group has one lease for its sessions and share partitions. The lease keeps what the group's sessions and its first
 //! share partitions took within the last [`PERIOD`], so a member that restarts needs no new memory. A large group stops
-//! growing before a small one does.
+//! growing before a small one does, so its lease also keeps memory for acknowledgements that arrive out of order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(65);
 const ACCOUNT_BYTES: u64 = 384;
 /// The most that is kept for share partitions that are closed.
 const KEPT_PARTITION_BYTES: u64 = 64 * 1024;
+/// A group reserves the bytes of its share partitions beyond [`KEPT_PARTITION_BYTES`], divided by this number, for
+/// acknowledgements.
+const ACKNOWLEDGEMENT_FRACTION: u64 = 8;
 /// A group is large if it holds more than the budget divided by this number.
 const LARGE_FRACTION: u64 = 64;
 /// Above this many sixteenths of the budget, idle share partitions are closed.
@@ -29,6 +32,8 @@ pub(super) enum Purpose {
     Partition,
     /// The records of a share partition that is open.
     Records,
+    /// The ranges that an acknowledgement splits off locked records.
+    Acknowledgement,
 }
 
 impl Purpose {
@@ -37,7 +42,7 @@ impl Purpose {
         let small = match self {
             Purpose::Partition => 14,
             Purpose::Session => 15,
-            Purpose::Records => 16,
+            Purpose::Records | Purpose::Acknowledgement => 16,
         };
         if is_large { small - 3 } else { small }
     }
@@ -73,6 +78,7 @@ struct Usage {
     sessions: Recent,
     session_bytes: Recent,
     partition_bytes: Recent,
+    acknowledgement_bytes: Recent,
     /// Once a group has opened a share partition, it always has the memory for one.
     one_partition_bytes: u64,
 }
@@ -80,7 +86,19 @@ struct Usage {
 impl Usage {
     fn bytes(&self) -> u64 {
         let kept = self.partition_bytes.peak().min(KEPT_PARTITION_BYTES).max(self.one_partition_bytes);
-        self.fixed_bytes + self.session_bytes.peak() + self.partition_bytes.now.max(kept)
+        let partition_bytes = self.partition_bytes.now.max(kept);
+        self.fixed_bytes
+            + self.session_bytes.peak()
+            + partition_bytes
+            + self.bytes_for_acknowledgements(partition_bytes)
+    }
+
+    /// The group's reserve, or what its acknowledgements took recently if that is more. Beyond what is in use, that never
+    /// exceeds the memory of its share partitions.
+    fn bytes_for_acknowledgements(&self, partition_bytes: u64) -> u64 {
+        let taken = self.acknowledgement_bytes;
+        let reserve = partition_bytes.saturating_sub(KEPT_PARTITION_BYTES) / ACKNOWLEDGEMENT_FRACTION;
+        taken.peak().min(partition_bytes).max(reserve).max(taken.now)
     }
 }
 
@@ -120,13 +138,16 @@ pub(super) struct Charge {
     pub(super) account: Arc<Account>,
     is_session: bool,
     bytes: u64,
+    /// The part of `bytes` that acknowledgements have added. It is released first.
+    acknowledgement_bytes: u64,
 }
 
 impl Charge {
     /// Charges `bytes` to the account. Returns `None` if no memory is available.
     pub(super) fn new(account: &Arc<Account>, purpose: Purpose, bytes: u64) -> Option<Self> {
         let is_session = purpose == Purpose::Session;
-        let mut charge = Charge { account: Arc::clone(account), is_session, bytes: 0 };
+        let mut charge =
+            Charge { account: Arc::clone(account), is_session, bytes: 0, acknowledgement_bytes: 0 };
         charge.cover(purpose, bytes).then_some(charge)
     }
 
@@ -137,7 +158,9 @@ impl Charge {
         }
         let (usage, lease) = &mut *self.account.state.lock();
         let mut grown = *usage;
-        self.apply(&mut grown, bytes);
+        let added = if purpose == Purpose::Acknowledgement { bytes - self.bytes } else { 0 };
+        let acknowledgement_bytes = self.acknowledgement_bytes + added;
+        self.apply(&mut grown, bytes, acknowledgement_bytes);
         if purpose == Purpose::Partition {
             grown.one_partition_bytes = bytes;
         }
@@ -148,8 +171,8 @@ impl Charge {
             budget.used() + grown.bytes() - lease.bytes() <= ceiling && lease.try_cover(grown.bytes()).is_ok()
         };
         if fits {
-            (*usage, self.bytes) = (grown, bytes);
-        } else if purpose != Purpose::Records {
+            (*usage, self.bytes, self.acknowledgement_bytes) = (grown, bytes, acknowledgement_bytes);
+        } else if matches!(purpose, Purpose::Session | Purpose::Partition) {
             self.account.is_short.store(true, Ordering::Relaxed);
         }
         fits
@@ -157,8 +180,9 @@ impl Charge {
 
     pub(super) fn shrink_to(&mut self, bytes: u64) {
         if bytes < self.bytes {
-            self.account.update(|usage| self.apply(usage, bytes));
-            self.bytes = bytes;
+            let acknowledgement_bytes = self.acknowledgement_bytes.saturating_sub(self.bytes - bytes);
+            self.account.update(|usage| self.apply(usage, bytes, acknowledgement_bytes));
+            (self.bytes, self.acknowledgement_bytes) = (bytes, acknowledgement_bytes);
         }
     }
 
@@ -166,12 +190,15 @@ impl Charge {
         self.bytes
     }
 
-    fn apply(&self, usage: &mut Usage, bytes: u64) {
+    fn apply(&self, usage: &mut Usage, bytes: u64, acknowledgement_bytes: u64) {
         if self.is_session {
             usage.sessions.shift(self.bytes.min(1), bytes.min(1));
             usage.session_bytes.shift(self.bytes, bytes);
         } else {
-            usage.partition_bytes.shift(self.bytes, bytes);
+            usage
+                .partition_bytes
+                .shift(self.bytes - self.acknowledgement_bytes, bytes - acknowledgement_bytes);
+            usage.acknowledgement_bytes.shift(self.acknowledgement_bytes, acknowledgement_bytes);
         }
     }
 }
@@ -223,6 +250,7 @@ impl Accounts {
                 usage.sessions.age();
                 usage.session_bytes.age();
                 usage.partition_bytes.age();
+                usage.acknowledgement_bytes.age();
             });
             Arc::strong_count(account) > 1 || account.lacks_a_session()
         });
@@ -251,6 +279,32 @@ mod tests {
         let charge = large.last_mut().unwrap();
         while charge.cover(Purpose::Records, charge.bytes() + 1_000) {}
         assert_eq!(join(&accounts, "small", 20).len(), 21);
+    }
+
+    #[test]
+    fn other_groups_cannot_take_the_memory_for_acknowledgements() {
+        let budget = Budget::root("shares", 4 << 20);
+        let accounts = Accounts::new(&budget);
+        let (mut steady, mut sudden) = (join(&accounts, "steady", 100), join(&accounts, "sudden", 100));
+        let acknowledge = |charge: &mut Charge, bytes| {
+            let fits = charge.cover(Purpose::Acknowledgement, PARTITION_BYTES + bytes);
+            charge.shrink_to(PARTITION_BYTES);
+            fits
+        };
+        assert!(acknowledge(&mut steady[1], 300_000));
+        accounts.age();
+        let mut small: Vec<_> = (0..1_000).map(|number| join(&accounts, &number.to_string(), 2)).collect();
+        for charge in small.iter_mut().flat_map(|it| it.get_mut(1)) {
+            while charge.cover(Purpose::Records, charge.bytes() + 1_000) {}
+        }
+        assert!(budget.available() < 1_000);
+        assert!(!sudden[1].cover(Purpose::Records, PARTITION_BYTES + 1_000));
+        assert!(acknowledge(&mut sudden[1], 50_000) && !acknowledge(&mut sudden[1], 300_000));
+        assert!(acknowledge(&mut steady[2], 300_000));
+        drop((steady, sudden, small));
+        accounts.age();
+        accounts.age();
+        assert_eq!(budget.used(), 0);
     }
 
     #[test]
