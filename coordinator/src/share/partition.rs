@@ -8,7 +8,7 @@
 
 use weir_protocol::messages::ErrorCode;
 
-use super::state::combine;
+use super::state::{DeliveryState, combine};
 use super::{ShareState, StateBatch};
 
 /// The maximum number of runs, which exceeds any `share.partition.max.record.locks`. Only a larger batch with
@@ -30,7 +30,26 @@ const RENEW: i8 = 4;
 /// First offset, last offset, and one acknowledge type for all offsets or one for each.
 pub type Acknowledgement<'a> = (i64, i64, &'a [i8]);
 
-/// First and last offset of a batch in the log, and whether its transaction was aborted.
+/// A record batch that a fetch has read from the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FetchedBatch {
+    /// The batch's first offset.
+    pub first_offset: i64,
+    /// The batch's last offset, inclusive.
+    pub last_offset: i64,
+    /// Whether the batch belongs to an aborted transaction.
+    pub is_aborted: bool,
+}
+
+impl FetchedBatch {
+    /// Describes the batch that has the offsets from `first_offset` to `last_offset`.
+    pub fn new(first_offset: i64, last_offset: i64, is_aborted: bool) -> Self {
+        FetchedBatch { first_offset, last_offset, is_aborted }
+    }
+}
+
+/// The fields of a [`FetchedBatch`] as a tuple, for [`SharePartition::acquire`].
 pub type LogBatch = (i64, i64, bool);
 
 /// The group configs that a partition's leader applies. The default is Kafka's.
@@ -158,16 +177,16 @@ impl Run {
 
     fn to_batch(self) -> StateBatch {
         let delivery_state = match self.state {
-            State::Available => 0,
-            State::Acquired { .. } => 1,
-            State::Acknowledged => 2,
-            State::Archiving { .. } => 3,
-            State::Archived => 4,
+            State::Available => DeliveryState::Available,
+            State::Acquired { .. } => DeliveryState::Acquired,
+            State::Acknowledged => DeliveryState::Acknowledged,
+            State::Archiving { .. } => DeliveryState::Archiving,
+            State::Archived => DeliveryState::Archived,
         };
         StateBatch {
             first_offset: self.first,
             last_offset: self.end - 1,
-            delivery_state,
+            delivery_state: delivery_state as i8,
             delivery_count: self.deliveries,
         }
     }
@@ -193,11 +212,13 @@ impl SharePartition {
                 deliveries: batch.delivery_count.max(0),
                 ..Run::fresh(batch.first_offset, batch.last_offset + 1)
             };
-            match batch.delivery_state {
-                2 => run.state = State::Acknowledged,
-                3 => run.state = State::Archiving { is_rejected: None },
-                4 => run.state = State::Archived,
-                _ => run.delivered_with = run.len().try_into().unwrap_or(i32::MAX),
+            match DeliveryState::from_code(batch.delivery_state) {
+                DeliveryState::Acknowledged => run.state = State::Acknowledged,
+                DeliveryState::Archiving => run.state = State::Archiving { is_rejected: None },
+                DeliveryState::Archived => run.state = State::Archived,
+                DeliveryState::Available | DeliveryState::Acquired => {
+                    run.delivered_with = run.len().try_into().unwrap_or(i32::MAX)
+                }
             }
             partition.runs.push(run);
         }
@@ -243,12 +264,27 @@ impl SharePartition {
         wanted
     }
 
-    /// Locks available records of `batches`, which a read at offset `from` has returned. Offsets that compaction has
-    /// removed and aborted batches are archived instead.
+    /// [`SharePartition::acquire_batches`] for batches that are given as tuples.
     pub fn acquire(
         &mut self,
         now_ms: i64,
-        (mut from, batches): (i64, &[LogBatch]),
+        (from, batches): (i64, &[LogBatch]),
+        fetch: &Acquisition,
+        settings: &DeliverySettings,
+        grow: &mut dyn FnMut(usize) -> bool,
+    ) -> Vec<StateBatch> {
+        let batches =
+            batches.iter().map(|&(first, last, is_aborted)| FetchedBatch::new(first, last, is_aborted));
+        self.acquire_batches(now_ms, from, batches, fetch, settings, grow)
+    }
+
+    /// Locks available records of `batches`, which a read at offset `from` has returned. Offsets that compaction has
+    /// removed and aborted batches are archived instead.
+    pub fn acquire_batches(
+        &mut self,
+        now_ms: i64,
+        mut from: i64,
+        batches: impl IntoIterator<Item = FetchedBatch>,
         fetch: &Acquisition,
         settings: &DeliverySettings,
         grow: &mut dyn FnMut(usize) -> bool,
@@ -258,8 +294,8 @@ impl SharePartition {
             deadline_ms: now_ms.saturating_add(settings.lock_duration_ms.into()),
         };
         let (mut acquired, mut left) = (Vec::new(), fetch.max_records);
-        for &(first, last, is_aborted) in batches {
-            let end = last.saturating_add(1);
+        for FetchedBatch { first_offset: first, last_offset, is_aborted } in batches {
+            let end = last_offset.saturating_add(1);
             // The first records need no memory, because finishing them frees some.
             if left <= 0 || !(from <= self.start_offset || self.may_add(0, grow)) {
                 break;

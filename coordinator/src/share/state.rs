@@ -32,6 +32,25 @@ impl fmt::Display for ShareKey {
     }
 }
 
+/// The delivery state of a record. The discriminants are the codes in Kafka's messages and records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeliveryState {
+    Available = 0,
+    Acquired = 1,
+    Acknowledged = 2,
+    /// The record waits to be written to the dead-letter topic.
+    Archiving = 3,
+    Archived = 4,
+}
+
+impl DeliveryState {
+    /// An unknown code counts as available, so that its records are not lost.
+    pub(super) fn from_code(code: i8) -> Self {
+        let known = [Self::Acquired, Self::Acknowledged, Self::Archiving, Self::Archived];
+        known.into_iter().find(|state| *state as i8 == code).unwrap_or(Self::Available)
+    }
+}
+
 /// Consecutive offsets with one delivery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use weir_coordinator::share::{Acquisition, DeliverySettings, LogBatch, StateBatch};
+use weir_coordinator::share::{Acquisition, DeliverySettings, FetchedBatch, StateBatch};
 use weir_protocol::messages::ErrorCode;
 use weir_protocol::records::{BatchHeader, HEADER_SIZE_BYTES};
 use weir_storage::transaction_index::AbortedTxn;
@@ -19,7 +19,7 @@ use crate::runtime::scheduling::yield_now;
 /// The most batches that one fetch takes from a partition.
 const MAX_BATCHES: usize = 512;
 /// The memory for a list of `MAX_BATCHES` batches.
-pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<LogBatch>() + size_of::<u32>());
+pub(crate) const SCAN_BYTES: usize = MAX_BATCHES * (size_of::<FetchedBatch>() + size_of::<u32>());
 /// The headers of small batches are read together.
 const WINDOW_BYTES: usize = 4096;
 
@@ -144,14 +144,22 @@ impl ShareLeader {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             let acquired = self.change(settings, |it, context| {
-                it.acquire(context.now_ms, (offset, &batches), acquisition, settings, context.grow)
+                it.acquire_batches(
+                    context.now_ms,
+                    offset,
+                    batches.iter().copied(),
+                    acquisition,
+                    settings,
+                    context.grow,
+                )
             });
             let acquired = acquired?.unwrap_or_default();
             if let Some((first, last)) = acquired.first().zip(acquired.last()) {
                 let end_of = |count: usize| ends[..count].last().map_or(0, |end| u64::from(*end));
-                let before = batches.partition_point(|batch| batch.1 < first.first_offset);
+                let before = batches.partition_point(|batch| batch.last_offset < first.first_offset);
                 records.narrow(
-                    end_of(before)..end_of(batches.partition_point(|batch| batch.0 <= last.last_offset)),
+                    end_of(before)
+                        ..end_of(batches.partition_point(|batch| batch.first_offset <= last.last_offset)),
                 );
                 return Ok(Some(Delivery { records, acquired }));
             }
@@ -166,13 +174,13 @@ fn scan(
     records: &RecordSource,
     last_offset: i64,
     aborted: &[AbortedTxn],
-) -> io::Result<(Vec<LogBatch>, Vec<u32>)> {
+) -> io::Result<(Vec<FetchedBatch>, Vec<u32>)> {
     let (size, mut position) = (records.size_bytes() as usize, 0);
     let (mut window, mut filled, mut read_bytes) = ([0; WINDOW_BYTES], 0..0, HEADER_SIZE_BYTES);
-    let (mut batches, mut ends) = (Vec::<LogBatch>::new(), Vec::new());
+    let (mut batches, mut ends) = (Vec::<FetchedBatch>::new(), Vec::new());
     while position + HEADER_SIZE_BYTES <= size
         && batches.len() < MAX_BATCHES
-        && batches.last().is_none_or(|it| it.1 < last_offset)
+        && batches.last().is_none_or(|it| it.last_offset < last_offset)
     {
         if position + HEADER_SIZE_BYTES > filled.end {
             filled = position..size.min(position + read_bytes);
@@ -184,7 +192,8 @@ fn scan(
         position += header.size_bytes();
         if position > size {
             break;
-        } else if header.last_offset_delta < 0 || batches.last().is_some_and(|it| it.1 >= header.base_offset)
+        } else if header.last_offset_delta < 0
+            || batches.last().is_some_and(|it| it.last_offset >= header.base_offset)
         {
             return Err(io::Error::other(format!(
                 "the batch at offset {} is out of order",
@@ -196,7 +205,7 @@ fn scan(
             it.producer_id == header.producer_id
                 && (it.first_offset..it.last_offset).contains(&header.base_offset)
         };
-        batches.push((
+        batches.push(FetchedBatch::new(
             header.base_offset,
             header.last_offset(),
             header.is_transactional() && aborted.iter().any(covers),
