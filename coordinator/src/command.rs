@@ -428,13 +428,13 @@ impl fmt::Display for Missed {
 }
 
 /// Displays a client-chosen name safely in the log: without line breaks, and truncated if it is long.
-struct Shown<'a>(&'a str);
+struct Sanitized<'a>(&'a str);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for Sanitized<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const MOST_CHARS: usize = 256;
+        const MAX_CHARS: usize = 256;
         let mut chars = self.0.chars();
-        chars.by_ref().take(MOST_CHARS).flat_map(char::escape_debug).try_for_each(|it| write!(f, "{it}"))?;
+        chars.by_ref().take(MAX_CHARS).flat_map(char::escape_debug).try_for_each(|it| write!(f, "{it}"))?;
         if chars.next().is_some() { write!(f, "... ({} bytes)", self.0.len()) } else { Ok(()) }
     }
 }
@@ -444,30 +444,30 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::PreparingRebalance { group_id, generation_id, reason } => {
-                let (group_id, reason) = (Shown(group_id), Shown(reason));
+                let (group_id, reason) = (Sanitized(group_id), Sanitized(reason));
                 write!(f, "group {group_id} is rebalancing after generation {generation_id}: {reason}")
             }
             Notice::GenerationFormed { group_id, generation_id, members } => {
-                let group_id = Shown(group_id);
+                let group_id = Sanitized(group_id);
                 write!(f, "group {group_id} started generation {generation_id} with {members} members")
             }
             Notice::Stable { group_id, generation_id } => {
-                let group_id = Shown(group_id);
+                let group_id = Sanitized(group_id);
                 write!(f, "group {group_id} is stable in generation {generation_id}")
             }
             Notice::Empty { group_id, generation_id } => {
-                let group_id = Shown(group_id);
+                let group_id = Sanitized(group_id);
                 write!(f, "group {group_id} is empty in generation {generation_id}")
             }
             Notice::MemberExpired { group_id, member_id, missed } => {
-                let (group_id, member_id) = (Shown(group_id), Shown(member_id));
+                let (group_id, member_id) = (Sanitized(group_id), Sanitized(member_id));
                 write!(f, "group {group_id} removed member {member_id}: {missed}")
             }
             Notice::Expired { offsets, groups } => {
                 write!(f, "expired {offsets} offsets and {groups} groups")
             }
             Notice::LimitReached { group_id, limit } => {
-                let group_id = Shown(group_id);
+                let group_id = Sanitized(group_id);
                 write!(f, "rejected a request for group {group_id}: {limit}")
             }
             Notice::AppendFailed { id, error } => write!(f, "append {} failed: {error}", id.0),

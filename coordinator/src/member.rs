@@ -18,12 +18,12 @@ pub const WAITING_REQUEST_BYTES: usize = 2560;
 
 /// How many copies of a group's member list may exist at once for its leader: one in the response to a
 /// rebalance, and those that handlers are encoding.
-const LISTS_OF_MEMBERS: usize = 4;
+const MEMBER_LIST_COPIES: usize = 4;
 
 /// The bytes charged per member besides its strings and byte strings: the struct, its entries in the group's
 /// maps and in the leader's member lists, two tokens and a waiting request.
 const MEMBER_CHARGE_BYTES: usize = WAITING_REQUEST_BYTES
-    + LISTS_OF_MEMBERS * size_of::<JoinedMember>()
+    + MEMBER_LIST_COPIES * size_of::<JoinedMember>()
     + charge::block(size_of::<Member>())
     + charge::tree_entry(size_of::<(Arc<str>, Box<Member>)>())
     + 2 * charge::hash_entry(size_of::<(Token, Arc<str>)>());

@@ -55,7 +55,7 @@ pub(super) async fn run(broker: &Broker, leader: &ShareLeader) -> Result<Infalli
     let (mut failing_since, mut is_retry) = (None, false);
     loop {
         let progress = leader.progress.notified();
-        let Some(range) = leader.look(SharePartition::next_dead_letters)?.flatten() else {
+        let Some(range) = leader.inspect(SharePartition::next_dead_letters)?.flatten() else {
             failing_since = None;
             progress.await;
             continue;
@@ -160,7 +160,7 @@ async fn write(
     let (configs, group_id, source) =
         (broker.coordinators.groups.configs(), &leader.key.group_id, leader.partition());
     let (delivery, settings) = (configs.delivery(group_id), topic.settings.load_full());
-    let cause = match leader.look(|records| records.is_rejected(range.first_offset, &delivery))? {
+    let cause = match leader.inspect(|records| records.is_rejected(range.first_offset, &delivery))? {
         Some(true) => "Offset rejected by client.",
         _ => "Offset delivery count exceeded the threshold.",
     };

@@ -72,12 +72,12 @@ async fn drive(broker: Arc<Broker>, leader: Arc<ShareLeader>, _counted: Arc<()>)
         );
     }
     let code = if is_fenced { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { ErrorCode::UNKNOWN_SERVER_ERROR };
-    broker.replicas.share_leaders.review(&leader, Some(code));
+    broker.replicas.share_leaders.close_if_finished(&leader, Some(code));
 }
 
 async fn expire_locks(broker: &Broker, leader: &Arc<ShareLeader>) -> Result<Infallible, ErrorCode> {
     loop {
-        let deadline_ms = leader.look(SharePartition::next_deadline_ms)?.flatten().unwrap_or(i64::MAX);
+        let deadline_ms = leader.inspect(SharePartition::next_deadline_ms)?.flatten().unwrap_or(i64::MAX);
         tokio::time::sleep(
             Duration::from_millis((deadline_ms - leader.now_ms()).max(1) as u64).min(CHECK_EVERY),
         )
@@ -86,7 +86,7 @@ async fn expire_locks(broker: &Broker, leader: &Arc<ShareLeader>) -> Result<Infa
             let settings = broker.coordinators.groups.configs().delivery(&leader.key.group_id);
             leader.change(&settings, |records, context| records.expire(context.now_ms, &settings))?;
         }
-        broker.replicas.share_leaders.review(leader, None);
+        broker.replicas.share_leaders.close_if_finished(leader, None);
     }
 }
 
@@ -94,7 +94,7 @@ async fn persist(broker: &Broker, leader: &ShareLeader) -> Result<Infallible, Er
     let state_epoch = load(broker, leader).await?;
     loop {
         let Some((version, Some(mut update))) =
-            leader.look(|records| (records.version(), records.unwritten()))?
+            leader.inspect(|records| (records.version(), records.unwritten()))?
         else {
             leader.dirty.notified().await;
             continue;

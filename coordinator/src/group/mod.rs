@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::state::GroupState;
-pub(crate) use self::timers::{Due, JoinTimer};
+pub(crate) use self::timers::{ExpiredTimer, JoinTimer};
 
 use crate::charge;
 use crate::command::Token;

@@ -18,7 +18,7 @@ pub(crate) struct JoinTimer {
 
 /// A timer of a group that has expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum ExpiredTimer {
     Session(Arc<str>),
     PendingMember(Arc<str>),
     Join,
@@ -52,10 +52,10 @@ impl Group {
     }
 
     /// Returns the expired timers, earliest first, and sets `wake_ms` to the earliest remaining deadline.
-    pub(crate) fn take_due(&mut self, now_ms: i64) -> Vec<Due> {
-        let mut due: Vec<(i64, Due)> = Vec::new();
+    pub(crate) fn take_due(&mut self, now_ms: i64) -> Vec<ExpiredTimer> {
+        let mut due: Vec<(i64, ExpiredTimer)> = Vec::new();
         let mut wake_ms = i64::MAX;
-        let mut look = |deadline_ms: i64, what: &dyn Fn() -> Due| {
+        let mut look = |deadline_ms: i64, what: &dyn Fn() -> ExpiredTimer| {
             if deadline_ms <= now_ms {
                 due.push((deadline_ms, what()))
             } else {
@@ -64,17 +64,17 @@ impl Group {
         };
         for member in self.members.values() {
             if let Some(deadline) = member.session_deadline_ms {
-                look(deadline, &|| Due::Session(Arc::clone(&member.id)));
+                look(deadline, &|| ExpiredTimer::Session(Arc::clone(&member.id)));
             }
         }
         for (id, deadline) in &self.pending_members {
-            look(*deadline, &|| Due::PendingMember(Arc::clone(id)));
+            look(*deadline, &|| ExpiredTimer::PendingMember(Arc::clone(id)));
         }
         if let Some(timer) = self.join_timer {
-            look(timer.deadline_ms, &|| Due::Join);
+            look(timer.deadline_ms, &|| ExpiredTimer::Join);
         }
         if let Some(deadline) = self.sync_deadline_ms {
-            look(deadline, &|| Due::Sync);
+            look(deadline, &|| ExpiredTimer::Sync);
         }
         self.wake_ms = wake_ms;
         due.sort_by_key(|(deadline, _)| *deadline);
@@ -82,12 +82,12 @@ impl Group {
     }
 
     /// Whether a timer is still expired. Handling an earlier timer may have cancelled or postponed it.
-    pub(crate) fn is_still_due(&self, due: &Due, now_ms: i64) -> bool {
+    pub(crate) fn is_still_due(&self, due: &ExpiredTimer, now_ms: i64) -> bool {
         let deadline = match due {
-            Due::Session(id) => self.members.get(id).and_then(|member| member.session_deadline_ms),
-            Due::PendingMember(id) => self.pending_members.get(id).copied(),
-            Due::Join => self.join_timer.map(|timer| timer.deadline_ms),
-            Due::Sync => self.sync_deadline_ms,
+            ExpiredTimer::Session(id) => self.members.get(id).and_then(|member| member.session_deadline_ms),
+            ExpiredTimer::PendingMember(id) => self.pending_members.get(id).copied(),
+            ExpiredTimer::Join => self.join_timer.map(|timer| timer.deadline_ms),
+            ExpiredTimer::Sync => self.sync_deadline_ms,
         };
         deadline.is_some_and(|deadline| deadline <= now_ms)
     }

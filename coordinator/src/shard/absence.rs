@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::config::{Limits, Usage};
-use crate::shard::give_back;
+use crate::shard::shrink_if_sparse;
 
 /// How long memory stays reserved for members that have left.
 const ABSENCE_MS: i64 = 300_000;
@@ -93,7 +93,7 @@ impl Absences {
     /// Releases the reservation of a deleted group.
     pub(super) fn forget(&mut self, usage: &Usage, group_id: &str) {
         if self.end(usage, group_id).is_some() {
-            give_back(&mut self.0);
+            shrink_if_sparse(&mut self.0);
         }
     }
 
@@ -106,7 +106,7 @@ impl Absences {
             }
             is_kept
         });
-        give_back(&mut self.0);
+        shrink_if_sparse(&mut self.0);
     }
 
     pub(super) fn clear(&mut self, usage: &Usage) {

@@ -40,7 +40,7 @@ impl Op {
 
 /// What happens to a group's volatile state when the append is done, besides its [`Op`]s.
 #[derive(Debug)]
-pub(crate) enum Then {
+pub(crate) enum FollowUp {
     Nothing,
     /// Distributes this generation's assignment, which is now in the log.
     Assign {
@@ -96,7 +96,7 @@ pub(crate) struct DeleteJob {
 pub(crate) struct PendingAppend {
     pub(crate) id: AppendId,
     pub(crate) ops: Vec<Op>,
-    pub(crate) then: Then,
+    pub(crate) then: FollowUp,
     /// The response to send when the append completes. A failed append turns it into an error.
     pub(crate) response: Option<(Token, Reply)>,
     /// Groups that have this append in flight.
@@ -133,21 +133,21 @@ impl AppendQueue {
         &mut self,
         records: Vec<CoordinatorRecord>,
         ops: Vec<Op>,
-        then: Then,
+        then: FollowUp,
         groups: Vec<Arc<str>>,
         effects: &mut Effects,
     ) -> AppendId {
         let id = AppendId(self.next_id);
         self.next_id += 1;
         let assignments: usize = match &then {
-            Then::Assign { assignments, .. } => {
+            FollowUp::Assign { assignments, .. } => {
                 assignments.iter().map(|(id, bytes)| 64 + id.len() + bytes.len()).sum()
             }
-            Then::Replaced(replaced) => replaced.old.charge_bytes(),
-            Then::Delete(job) => job.results.iter().map(|(id, _)| 128 + id.len()).sum(),
-            Then::HoldOffsets { ops, .. } => ops.iter().map(Op::charge_bytes).sum(),
-            Then::EndTransaction { .. } => 0,
-            Then::Nothing | Then::Outbox(_) | Then::Sweep => 0,
+            FollowUp::Replaced(replaced) => replaced.old.charge_bytes(),
+            FollowUp::Delete(job) => job.results.iter().map(|(id, _)| 128 + id.len()).sum(),
+            FollowUp::HoldOffsets { ops, .. } => ops.iter().map(Op::charge_bytes).sum(),
+            FollowUp::EndTransaction { .. } => 0,
+            FollowUp::Nothing | FollowUp::Outbox(_) | FollowUp::Sweep => 0,
         };
         let bytes =
             size_of::<PendingAppend>() + assignments + ops.iter().map(Op::charge_bytes).sum::<usize>();

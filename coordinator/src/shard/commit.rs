@@ -10,7 +10,7 @@ use crate::group::{Group, GroupState};
 use crate::offsets::{CommittedOffset, topic_charge_bytes};
 use crate::records;
 use crate::shard::Shard;
-use crate::shard::append::{Op, Then};
+use crate::shard::append::{FollowUp, Op};
 use crate::shard::turn::Turn;
 
 /// From this version on an unknown group is GROUP_ID_NOT_FOUND.
@@ -197,9 +197,9 @@ impl Turn<'_> {
             return self.respond_now(token, Reply::OffsetCommit(responses));
         }
         let id = match producer_id {
-            None => self.append(group, records, ops, Then::Nothing),
+            None => self.append(group, records, ops, FollowUp::Nothing),
             Some(producer_id) => {
-                self.append(group, records, Vec::new(), Then::HoldOffsets { producer_id, ops })
+                self.append(group, records, Vec::new(), FollowUp::HoldOffsets { producer_id, ops })
             }
         };
         self.queue.attach_response(id, token, Reply::OffsetCommit(responses));
@@ -286,7 +286,7 @@ impl Turn<'_> {
             return self.respond_now(token, response);
         }
         self.counters.offset_deletions += ops.len() as u64;
-        let id = self.append(group, records, ops, Then::Nothing);
+        let id = self.append(group, records, ops, FollowUp::Nothing);
         self.queue.attach_response(id, token, response);
     }
 }

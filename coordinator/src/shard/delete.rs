@@ -13,12 +13,12 @@ use crate::group::{Group, GroupState};
 use crate::offsets::CommittedOffset;
 use crate::records;
 use crate::shard::Shard;
-use crate::shard::append::{DeleteJob, Op, Then};
+use crate::shard::append::{DeleteJob, FollowUp, Op};
 
 /// The maximum number of tombstones in one append.
 const MAX_TOMBSTONES: usize = 4_096;
 /// The delay before work resumes that was cut short or whose append failed.
-const GO_ON_AFTER_MS: i64 = 1_000;
+const RESUME_DELAY_MS: i64 = 1_000;
 /// Memory counts as short for this long after [`Shard::reclaim`].
 const SHORTAGE_MS: i64 = 60_000;
 
@@ -132,11 +132,11 @@ impl Shard {
             results.push((group_id, result));
         }
         let job = DeleteJob { token: Some(token), results, remaining, finishing: Vec::new() };
-        self.go_on_deleting(job, effects);
+        self.continue_deletion(job, effects);
     }
 
     /// Issues the next tombstones of the job, or responds if there are none left.
-    pub(crate) fn go_on_deleting(&mut self, mut job: DeleteJob, effects: &mut Effects) {
+    pub(crate) fn continue_deletion(&mut self, mut job: DeleteJob, effects: &mut Effects) {
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
         'groups: while let Some(group_id) = job.remaining.front().cloned() {
             let Some(group) = self.groups.get_mut(&group_id) else {
@@ -165,7 +165,7 @@ impl Shard {
             }
             return;
         }
-        self.append_tombstones(tombstones, Then::Delete(job), effects);
+        self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
     /// Handles the result of appending the job's latest tombstones.
@@ -177,7 +177,7 @@ impl Shard {
     ) {
         let Some(error) = error else {
             job.finishing.clear();
-            return self.go_on_deleting(job, effects);
+            return self.continue_deletion(job, effects);
         };
         let unfinished: HashSet<Arc<str>> = job.finishing.drain(..).chain(job.remaining.drain(..)).collect();
         for group_id in &unfinished {
@@ -196,7 +196,7 @@ impl Shard {
         }
     }
 
-    fn append_tombstones(&mut self, tombstones: Tombstones, then: Then, effects: &mut Effects) {
+    fn append_tombstones(&mut self, tombstones: Tombstones, then: FollowUp, effects: &mut Effects) {
         for group_id in &tombstones.groups {
             if let Some(group) = self.groups.get_mut(group_id) {
                 group.appends_in_flight += 1;
@@ -265,7 +265,7 @@ impl Shard {
                 break;
             }
         }
-        let next_ms = if is_cut_short { GO_ON_AFTER_MS.min(interval_ms) } else { interval_ms };
+        let next_ms = if is_cut_short { RESUME_DELAY_MS.min(interval_ms) } else { interval_ms };
         self.next_expiry_check_ms = now_ms.saturating_add(next_ms);
         if tombstones.is_empty() {
             return;
@@ -273,7 +273,7 @@ impl Shard {
         self.counters.offset_expirations += offsets as u64;
         effects.notices.push(Notice::Expired { offsets, groups });
         let job = DeleteJob { token: None, results: Vec::new(), remaining: VecDeque::new(), finishing };
-        self.append_tombstones(tombstones, Then::Delete(job), effects);
+        self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
     /// Deletes the offsets committed so far for these deleted topics. A shard whose replay is paused leaves
@@ -335,7 +335,7 @@ impl Shard {
         if !tombstones.is_empty() {
             self.is_sweeping = true;
             self.counters.offset_deletions += tombstones.records.len() as u64;
-            self.append_tombstones(tombstones, Then::Sweep, effects);
+            self.append_tombstones(tombstones, FollowUp::Sweep, effects);
         } else if self.queue.is_empty() {
             // Commits that were in flight when the topics were deleted have been applied by now.
             self.deleted_topics.clear();
@@ -345,7 +345,7 @@ impl Shard {
     pub(crate) fn sweep_done(&mut self, now_ms: i64, failed: bool, effects: &mut Effects) {
         self.is_sweeping = false;
         if failed {
-            self.resume_sweep_ms = now_ms.saturating_add(GO_ON_AFTER_MS);
+            self.resume_sweep_ms = now_ms.saturating_add(RESUME_DELAY_MS);
         } else {
             self.sweep(effects);
         }

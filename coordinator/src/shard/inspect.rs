@@ -111,12 +111,12 @@ impl<'a> GroupView<'a> {
 
     /// The chosen protocol in a stable group, else empty.
     pub fn protocol(&self) -> &'a str {
-        self.chosen().unwrap_or_default()
+        self.selected_protocol().unwrap_or_default()
     }
 
     /// The group's members.
     pub fn members(&self) -> impl Iterator<Item = MemberView<'a>> + use<'a> {
-        let protocol = self.chosen();
+        let protocol = self.selected_protocol();
         self.group.into_iter().flat_map(Group::members).map(move |member| MemberView {
             member_id: &member.id,
             group_instance_id: member.instance_id.as_ref(),
@@ -132,7 +132,7 @@ impl<'a> GroupView<'a> {
         self.group.map_or(0, Group::member_count)
     }
 
-    fn chosen(&self) -> Option<&'a str> {
+    fn selected_protocol(&self) -> Option<&'a str> {
         let group = self.group.filter(|group| group.is_in(GroupState::Stable))?;
         group.protocol_name().map(|name| &**name)
     }

@@ -11,7 +11,7 @@ use crate::error::{GroupError, Unavailable};
 use crate::group::{Group, GroupState};
 use crate::member::{Member, Protocol, new_member_charge_bytes, protocols_charge_bytes};
 use crate::shard::Shard;
-use crate::shard::append::{Replaced, Then};
+use crate::shard::append::{FollowUp, Replaced};
 use crate::shard::turn::Turn;
 
 /// From this version on a dynamic member must join with an id (KIP-394).
@@ -426,7 +426,7 @@ impl Turn<'_> {
                 match record {
                     Ok(record) => {
                         group.replacement_in_flight = true;
-                        self.append(group, vec![record], Vec::new(), Then::Replaced(Box::new(replaced)));
+                        self.append(group, vec![record], Vec::new(), FollowUp::Replaced(Box::new(replaced)));
                     }
                     Err(error) => self.static_member_replaced(group, replaced, Some(error)),
                 }

@@ -9,7 +9,7 @@ use crate::command::{
 use crate::error::{GroupError, Unavailable};
 use crate::group::{Group, GroupState};
 use crate::shard::Shard;
-use crate::shard::append::Then;
+use crate::shard::append::FollowUp;
 use crate::shard::join::reason_text;
 use crate::shard::turn::Turn;
 
@@ -166,7 +166,7 @@ impl Turn<'_> {
             Err(error) => return self.assignment_written(group, generation, Vec::new(), Some(error)),
         };
         group.sync_in_flight = Some(generation);
-        let then = Then::Assign { group: Arc::clone(&group.id), generation, assignments };
+        let then = FollowUp::Assign { group: Arc::clone(&group.id), generation, assignments };
         self.append(group, vec![record], Vec::new(), then);
     }
 

@@ -43,7 +43,7 @@ pub use self::inspect::{
 };
 
 use self::absence::{Absences, UNKNOWN_MEMBERS_BYTES};
-use self::append::{AppendQueue, Op, PendingAppend, Then, with_error};
+use self::append::{AppendQueue, FollowUp, Op, PendingAppend, with_error};
 use self::committed::UncommittedTail;
 use self::delete::DeletedTopic;
 use self::transactional::PendingOffsets;
@@ -317,7 +317,7 @@ impl Shard {
             if let Some((token, response)) = append.response {
                 effects.replies.push((token, with_error(response, &GroupError::NotCoordinator)));
             }
-            if let Then::Delete(job) = append.then
+            if let FollowUp::Delete(job) = append.then
                 && let Some(token) = job.token
             {
                 let response = with_error(Reply::DeleteGroups(job.results), &GroupError::NotCoordinator);
@@ -437,9 +437,9 @@ impl Shard {
         }
         if is_vacant {
             self.groups.remove(group_id);
-            give_back(&mut self.groups);
+            shrink_if_sparse(&mut self.groups);
         }
-        give_back(&mut self.parked);
+        shrink_if_sparse(&mut self.parked);
         self.account(before, now);
     }
 
@@ -578,29 +578,29 @@ impl Shard {
             }
         }
         match append.then {
-            Then::Nothing => {}
-            Then::HoldOffsets { .. } | Then::EndTransaction { .. } if error.is_some() => {}
-            Then::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
-            Then::EndTransaction { producer_id, commit } => {
+            FollowUp::Nothing => {}
+            FollowUp::HoldOffsets { .. } | FollowUp::EndTransaction { .. } if error.is_some() => {}
+            FollowUp::HoldOffsets { producer_id, ops } => self.hold_offsets(producer_id, ops),
+            FollowUp::EndTransaction { producer_id, commit } => {
                 self.counters.offset_commits +=
                     self.release_offsets(producer_id, i64::MAX, commit, self.usage.wall_ms(now_ms));
             }
-            Then::Delete(job) => self.deletion_done(job, error, effects),
-            Then::Sweep => self.sweep_done(now_ms, error.is_some(), effects),
-            Then::Assign { group, generation, assignments } => {
+            FollowUp::Delete(job) => self.deletion_done(job, error, effects),
+            FollowUp::Sweep => self.sweep_done(now_ms, error.is_some(), effects),
+            FollowUp::Assign { group, generation, assignments } => {
                 let (groups, mut turn) = self.turn(now_ms, effects);
                 if let Some(group) = groups.get_mut(&group) {
                     let error = error.map(AppendError::to_group_error);
                     turn.assignment_written(group, generation, assignments, error);
                 }
             }
-            Then::Outbox(group) => {
+            FollowUp::Outbox(group) => {
                 let (groups, mut turn) = self.turn(now_ms, effects);
                 if let Some(group) = groups.get_mut(&group) {
                     turn.outbox_written(group, error.map(AppendError::to_group_error));
                 }
             }
-            Then::Replaced(replaced) => {
+            FollowUp::Replaced(replaced) => {
                 let (groups, mut turn) = self.turn(now_ms, effects);
                 if let Some(group) = groups.get_mut(&replaced.group) {
                     let error = error.map(AppendError::to_group_error);
@@ -630,7 +630,7 @@ impl Drop for Shard {
 }
 
 /// Shrinks a nearly empty table, because the memory charges assume that capacity is close to length.
-fn give_back<K: Eq + Hash, V>(table: &mut HashMap<K, V>) {
+fn shrink_if_sparse<K: Eq + Hash, V>(table: &mut HashMap<K, V>) {
     if table.capacity() > 64 && table.len() < table.capacity() / 4 {
         table.shrink_to(table.len() * 2);
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::command::{AppendId, JoinGroupReply, Missed, Notice, SyncGroupReply};
 use crate::error::GroupError;
-use crate::group::{Due, Group, GroupState, JoinTimer};
+use crate::group::{ExpiredTimer, Group, GroupState, JoinTimer};
 use crate::records;
-use crate::shard::append::Then;
+use crate::shard::append::FollowUp;
 use crate::shard::turn::Turn;
 
 /// The shortest delay between two checks of a group in which no member has rejoined.
@@ -99,7 +99,7 @@ impl Turn<'_> {
                 .push(Notice::Empty { group_id: Arc::clone(&group.id), generation_id: group.generation });
             // A failed append leaves the last generation in the log; its members would time out after a restart.
             let record = records::group_metadata(group, |member| Arc::clone(&member.assignment)).ok()?;
-            return Some(self.append(group, vec![record], Vec::new(), Then::Nothing));
+            return Some(self.append(group, vec![record], Vec::new(), FollowUp::Nothing));
         }
         self.effects.notices.push(Notice::GenerationFormed {
             group_id: Arc::clone(&group.id),
@@ -224,14 +224,14 @@ impl Turn<'_> {
                 continue;
             }
             match due {
-                Due::PendingMember(id) => {
+                ExpiredTimer::PendingMember(id) => {
                     group.remove_pending_member(&id);
                     self.expired(group, &id, Missed::JoinWithItsId);
                     self.maybe_complete_join(group);
                 }
-                Due::Session(id) => self.session_ended(group, &id),
-                Due::Join => self.join_time_is_up(group),
-                Due::Sync => self.sync_time_is_up(group),
+                ExpiredTimer::Session(id) => self.session_ended(group, &id),
+                ExpiredTimer::Join => self.on_join_timeout(group),
+                ExpiredTimer::Sync => self.on_sync_timeout(group),
             }
         }
     }
@@ -245,7 +245,7 @@ impl Turn<'_> {
         self.remove_member(group, id, &format!("member {id} sent no heartbeat"));
     }
 
-    fn join_time_is_up(&mut self, group: &mut Group) {
+    fn on_join_timeout(&mut self, group: &mut Group) {
         let timer = group.join_timer;
         group.cancel_join_timer();
         match timer.and_then(|timer| timer.initial) {
@@ -264,7 +264,7 @@ impl Turn<'_> {
         }
     }
 
-    fn sync_time_is_up(&mut self, group: &mut Group) {
+    fn on_sync_timeout(&mut self, group: &mut Group) {
         group.sync_deadline_ms = None;
         if !matches!(group.state(), GroupState::CompletingRebalance | GroupState::Stable) {
             return;

@@ -13,7 +13,7 @@ use crate::config::Growth;
 use crate::error::{GroupError, ReplayError, Unavailable};
 use crate::offsets::CommittedOffset;
 use crate::records::{self, Decoded};
-use crate::shard::append::{Op, Then};
+use crate::shard::append::{FollowUp, Op};
 use crate::shard::{Command, Phase, Replayed, Shard, refusal};
 
 /// Group, topic and partition.
@@ -132,7 +132,7 @@ impl Shard {
             effects.replies.push((token, Reply::OffsetDelete(Err(error))));
             return effects;
         }
-        let then = Then::EndTransaction { producer_id, commit };
+        let then = FollowUp::EndTransaction { producer_id, commit };
         let id = self.queue.push(Vec::new(), Vec::new(), then, Vec::new(), &mut effects);
         self.queue.attach_response(id, token, Reply::OffsetDelete(Ok(Vec::new())));
         self.account_queue();

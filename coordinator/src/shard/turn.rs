@@ -14,7 +14,7 @@ use crate::member::Member;
 use crate::records;
 use crate::shard::Counters;
 use crate::shard::absence::Absences;
-use crate::shard::append::{AppendQueue, Op, Then};
+use crate::shard::append::{AppendQueue, FollowUp, Op};
 
 pub(crate) struct Turn<'a> {
     pub(crate) now_ms: i64,
@@ -153,7 +153,7 @@ impl Turn<'_> {
         group: &mut Group,
         records: Vec<CoordinatorRecord>,
         ops: Vec<Op>,
-        then: Then,
+        then: FollowUp,
     ) -> AppendId {
         group.appends_in_flight += 1;
         group.has_records = true;

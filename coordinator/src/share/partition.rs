@@ -222,7 +222,7 @@ impl SharePartition {
             }
             partition.runs.push(run);
         }
-        partition.tidy();
+        partition.coalesce();
         partition.version = u64::from(partition.start_offset != stored.start_offset);
         partition
     }
@@ -339,7 +339,7 @@ impl SharePartition {
                 }
             }
             from = from.max(end);
-            self.tidy();
+            self.coalesce();
         }
         for run in self.runs.iter_mut().filter(|run| run.state == lock && run.delivered_with == 0) {
             run.delivered_with = run.len().try_into().unwrap_or(i32::MAX);
@@ -420,7 +420,7 @@ impl SharePartition {
                 }
             }
         }
-        self.tidy();
+        self.coalesce();
         Ok(())
     }
 
@@ -441,7 +441,7 @@ impl SharePartition {
         for run in self.runs.iter_mut().filter(|run| is_released(run)) {
             run.settle(RELEASE, settings, &mut self.version);
         }
-        self.tidy();
+        self.coalesce();
     }
 
     /// When the next lock expires.
@@ -459,7 +459,7 @@ impl SharePartition {
             self.runs.drain(..deleted);
             self.start_offset = log_start_offset;
             self.version += 1;
-            self.tidy();
+            self.coalesce();
         }
     }
 
@@ -489,7 +489,7 @@ impl SharePartition {
                 self.runs[index].settle(GAP, &DeliverySettings::default(), &mut self.version);
             }
         }
-        self.tidy();
+        self.coalesce();
     }
 
     /// The share partition's start offset. All records before it are done.
@@ -529,7 +529,7 @@ impl SharePartition {
     pub fn written(&mut self, version: u64) {
         self.written = version;
         self.runs.iter_mut().filter(|run| run.unwritten <= version).for_each(|run| run.unwritten = 0);
-        self.tidy();
+        self.coalesce();
     }
 
     fn extend_to(&mut self, end: i64) {
@@ -558,7 +558,7 @@ impl SharePartition {
     }
 
     /// Moves the start offset past what is done, and joins equal neighbours.
-    fn tidy(&mut self) {
+    fn coalesce(&mut self) {
         let done = self.runs.iter().take_while(|run| run.is_done()).count();
         self.start_offset = self.runs.drain(..done).next_back().map_or(self.start_offset, |run| run.end);
         let kind = |run: &Run| (run.state, run.deliveries, run.delivered_with, run.unwritten == 0);

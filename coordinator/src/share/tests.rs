@@ -27,7 +27,11 @@ impl Coordinator {
         Coordinator { shard, log: Vec::new(), log_start: 0 }
     }
 
-    fn carry_out(&mut self, mut effects: ShareEffects, fails: bool) -> Option<Result<ShareState, ErrorCode>> {
+    fn apply_effects(
+        &mut self,
+        mut effects: ShareEffects,
+        fails: bool,
+    ) -> Option<Result<ShareState, ErrorCode>> {
         for append in effects.appends {
             let result = if fails { Err(AppendError::NotAvailable) } else { Ok(self.log.len() as i64) };
             self.log.extend(append.records.into_iter().filter(|_| !fails));
@@ -38,7 +42,7 @@ impl Coordinator {
 
     fn call(&mut self, partition: i32, command: StateCommand, fails: bool) -> Result<ShareState, ErrorCode> {
         let effects = self.shard.handle(0, Token(0), &key(partition), &command);
-        self.carry_out(effects, fails).unwrap()
+        self.apply_effects(effects, fails).unwrap()
     }
 
     fn prune_and_restart(&mut self) {
@@ -185,7 +189,7 @@ fn maintenance_lets_the_log_be_pruned_past_idle_keys_and_deleted_topics() {
     for (exists, log_start, start_offset) in [(true, 200, 7), (false, 599, -1)] {
         for _ in 0..20 {
             let effects = coordinator.shard.tick(0, |_| exists);
-            coordinator.carry_out(effects, false);
+            coordinator.apply_effects(effects, false);
         }
         coordinator.prune_and_restart();
         assert_eq!(coordinator.log_start, log_start);

@@ -307,7 +307,7 @@ impl Fetch {
             }
             let is_new = !matches!(slot, Slot::Open(_));
             let leader = self.leader(request, &access, id, slot);
-            self.awaits_state |= is_new && matches!(&leader, Ok(Some(it)) if it.look(|_| ()) == Ok(None));
+            self.awaits_state |= is_new && matches!(&leader, Ok(Some(it)) if it.inspect(|_| ()) == Ok(None));
             let acquire = async {
                 let Some(leader) = leader? else { return Ok(None) };
                 let delivery =

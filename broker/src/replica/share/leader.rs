@@ -81,9 +81,9 @@ impl ShareLeader {
         fits
     }
 
-    /// Runs `look` on the record state. Returns `None` while the state is being read.
-    pub(crate) fn look<R>(&self, look: impl FnOnce(&SharePartition) -> R) -> Result<Option<R>, ErrorCode> {
-        self.state.lock().records.as_ref().map(|records| records.as_ref().map(look)).map_err(|code| *code)
+    /// Runs `read` on the record state. Returns `None` while the state is being read.
+    pub(crate) fn inspect<R>(&self, read: impl FnOnce(&SharePartition) -> R) -> Result<Option<R>, ErrorCode> {
+        self.state.lock().records.as_ref().map(|records| records.as_ref().map(read)).map_err(|code| *code)
     }
 
     /// Changes the state, and wakes the affected fetches and the task. Returns `None` while the state is being read.
@@ -135,7 +135,7 @@ impl ShareLeader {
     pub(crate) async fn written(&self, version: u64) -> Result<(), ErrorCode> {
         loop {
             let progress = self.progress.notified();
-            match self.look(|records| records.is_written(version)) {
+            match self.inspect(|records| records.is_written(version)) {
                 Ok(Some(true)) => return Ok(()),
                 // Only a share partition without unwritten changes is evicted.
                 Err(code) => return self.evicted_at().map(drop).ok_or(code),
@@ -184,7 +184,8 @@ impl ShareLeader {
     }
 
     fn is_unused(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) <= OWNERS_WHEN_UNUSED && self.look(SharePartition::is_idle) != Ok(Some(false))
+        Arc::strong_count(self) <= OWNERS_WHEN_UNUSED
+            && self.inspect(SharePartition::is_idle) != Ok(Some(false))
     }
 
     fn close(&self, code: ErrorCode) {
@@ -253,10 +254,10 @@ impl ShareLeaders {
     }
 
     /// Closes a share partition if it has failed, has another leader, or is unused.
-    pub(crate) fn review(&self, leader: &Arc<ShareLeader>, failure: Option<ErrorCode>) {
+    pub(crate) fn close_if_finished(&self, leader: &Arc<ShareLeader>, failure: Option<ErrorCode>) {
         let mut table = self.table.lock();
-        let is_over = failure.is_some() || !leader.is_led() || leader.is_unused();
-        if is_over && table.get(&leader.key).is_some_and(|it| Arc::ptr_eq(it, leader)) {
+        let is_finished = failure.is_some() || !leader.is_led() || leader.is_unused();
+        if is_finished && table.get(&leader.key).is_some_and(|it| Arc::ptr_eq(it, leader)) {
             table.remove(&leader.key);
             leader.close(failure.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }

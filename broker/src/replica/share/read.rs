@@ -75,7 +75,7 @@ impl ShareLeader {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let partition = self.partition();
-        let mut wanted = self.look(|records| records.wanted(max_records, settings))?.flatten();
+        let mut wanted = self.inspect(|records| records.wanted(max_records, settings))?.flatten();
         if wanted.is_some_and(|(first, _)| first < partition.log_start_offset().get()) {
             wanted = self.change(settings, |records, _| records.wanted(max_records, settings))?.flatten();
         }

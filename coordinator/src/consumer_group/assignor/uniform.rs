@@ -17,7 +17,7 @@ type ByLoad = BTreeSet<(usize, usize)>;
 pub(super) fn assign(input: &Input<'_>) -> Vec<Share> {
     let mut taken: Vec<Vec<bool>> =
         input.topics.iter().map(|it| vec![false; it.partitions.max(0) as usize]).collect();
-    let mut shares = keep(input, &mut taken);
+    let mut shares = retained_targets(input, &mut taken);
     fill(input, &taken, &mut shares);
     balance(input, &mut shares);
     shares
@@ -28,7 +28,7 @@ fn subscribes(input: &Input<'_>, class: usize, topic: usize) -> bool {
 }
 
 /// The previous targets, as far as they are still valid.
-fn keep(input: &Input<'_>, taken: &mut [Vec<bool>]) -> Vec<Share> {
+fn retained_targets(input: &Input<'_>, taken: &mut [Vec<bool>]) -> Vec<Share> {
     let mut shares = Vec::with_capacity(input.members.len());
     for (member, class) in &input.members {
         let mut share = Share::new();

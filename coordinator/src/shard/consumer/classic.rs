@@ -94,9 +94,11 @@ impl Turn<'_> {
             Command::SyncGroup(request) => Reply::SyncGroup(
                 self.sync_consumer_group(consumer, request, &context).unwrap_or_else(SyncGroupReply::refused),
             ),
-            Command::Heartbeat(request) => Reply::Heartbeat(self.beat_classic(consumer, &request, &context)),
+            Command::Heartbeat(request) => {
+                Reply::Heartbeat(self.classic_heartbeat(consumer, &request, &context))
+            }
             Command::LeaveGroup(request) => {
-                let (ids, results) = leaving(consumer, request);
+                let (ids, results) = resolve_leaving_members(consumer, request);
                 self.remove_consumers(group, &ids, &context, "left");
                 Reply::LeaveGroup(Ok(results))
             }
@@ -211,7 +213,7 @@ impl Turn<'_> {
         Ok(response)
     }
 
-    fn beat_classic(
+    fn classic_heartbeat(
         &mut self,
         consumer: &mut ConsumerGroup,
         request: &Heartbeat,
@@ -259,7 +261,10 @@ fn in_generation<'a>(
 }
 
 /// The members that a LeaveGroup removes, of either protocol, and its result for each entry.
-fn leaving(consumer: &ConsumerGroup, request: LeaveGroup) -> (Vec<Arc<str>>, Vec<LeaveGroupMemberReply>) {
+fn resolve_leaving_members(
+    consumer: &ConsumerGroup,
+    request: LeaveGroup,
+) -> (Vec<Arc<str>>, Vec<LeaveGroupMemberReply>) {
     let mut ids = BTreeSet::new();
     let results = request.members.into_iter().map(|leaving| {
         let member = match leaving.group_instance_id.as_deref() {

@@ -121,7 +121,7 @@ impl<'a> Turn<'a> {
         let consumer =
             group.consumer.as_mut().ok_or_else(|| ConsumerError::not_a_consumer_group(&request.group_id))?;
         if request.member_epoch >= JOIN_EPOCH {
-            return self.beat_consumer(consumer, heartbeat, &context);
+            return self.member_heartbeat(consumer, heartbeat, &context);
         }
         let member = identify(consumer, request)?;
         let id = Arc::clone(&member.id);
@@ -136,7 +136,7 @@ impl<'a> Turn<'a> {
         Ok(ConsumerHeartbeatReply { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None })
     }
 
-    fn beat_consumer(
+    fn member_heartbeat(
         &mut self,
         consumer: &mut ConsumerGroup,
         mut heartbeat: ConsumerHeartbeat,
@@ -155,7 +155,7 @@ impl<'a> Turn<'a> {
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && reported.is_some();
         let (id, replaces) = if sent_epoch == JOIN_EPOCH {
-            joining(consumer, &heartbeat)?
+            resolve_joining_member(consumer, &heartbeat)?
         } else {
             let member = identify(consumer, request)?;
             check_epoch(member, sent_epoch, reported.as_ref())?;
@@ -256,7 +256,7 @@ fn identify<'a>(consumer: &'a ConsumerGroup, request: &Request) -> Result<&'a Me
 }
 
 /// The id of a member that joins, and of the static member that it replaces.
-fn joining(
+fn resolve_joining_member(
     consumer: &ConsumerGroup,
     heartbeat: &ConsumerHeartbeat,
 ) -> Result<(Arc<str>, Option<Arc<str>>), ConsumerError> {

@@ -9,7 +9,7 @@ mod target;
 use std::sync::Arc;
 
 use super::Shard;
-use super::append::{Then, with_error};
+use super::append::{FollowUp, with_error};
 use super::turn::Turn;
 use crate::command::{
     CoordinatorRecord, Effects, JoinGroupReply, OffsetCommit, Reply, SyncGroupReply, Token,
@@ -163,7 +163,7 @@ impl<'a> Turn<'a> {
         }
         let Some(outbox) = &mut group.outbox else { return };
         if let Some(records) = outbox.next_batch(self.now_ms, self.config.max_append_bytes) {
-            self.append(group, records, Vec::new(), Then::Outbox(Arc::clone(&group.id)));
+            self.append(group, records, Vec::new(), FollowUp::Outbox(Arc::clone(&group.id)));
         } else if let Some(retry_ms) = outbox.retry_ms() {
             group.note_deadline(retry_ms);
         }

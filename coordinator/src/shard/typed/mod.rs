@@ -23,7 +23,7 @@ use crate::typed_group::{Kind, MembershipSettings, TypedGroup, TypedGroupView, T
 const WAITING_INTERVAL_MS: i32 = 500;
 
 /// The group that a request is for.
-struct Addressee<'a> {
+struct RequestTarget<'a> {
     kind: Kind,
     group_id: &'a str,
     /// The sender's member id; empty for an administrator.
@@ -127,7 +127,7 @@ impl Shard {
     fn change_typed<R>(
         &mut self,
         (now_ms, token): (i64, Token),
-        to: Result<Addressee<'_>, ConsumerError>,
+        to: Result<RequestTarget<'_>, ConsumerError>,
         change: impl FnOnce(&mut Turn<'_>, &mut TypedGroup, &dyn ConsumerEnvironment) -> Result<R, ConsumerError>,
     ) -> (Result<R, ConsumerError>, Effects) {
         let mut effects = Effects::default();
@@ -170,7 +170,7 @@ impl Turn<'_> {
     fn change_typed<R>(
         &mut self,
         group: &mut Group,
-        to: &Addressee<'_>,
+        to: &RequestTarget<'_>,
         change: impl FnOnce(&mut Turn<'_>, &mut TypedGroup, &dyn ConsumerEnvironment) -> Result<R, ConsumerError>,
     ) -> Result<R, ConsumerError> {
         let environment = self.consumers.ok_or(GroupError::NotCoordinator)?;
@@ -210,7 +210,7 @@ impl Turn<'_> {
             TypedGroup::Streams(streams) => {
                 streams.roster.touch_all(deadline_ms);
                 let ids: Vec<Arc<str>> = streams.roster.members().map(|(id, _)| Arc::clone(id)).collect();
-                ids.iter().for_each(|id| streams.time_revocation(id, self.now_ms));
+                ids.iter().for_each(|id| streams.reset_revocation_timer(id, self.now_ms));
             }
         }
         self.publish(group);

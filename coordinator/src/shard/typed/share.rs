@@ -9,7 +9,7 @@ use std::sync::Arc;
 use weir_protocol::messages::ShareGroupHeartbeatRequest;
 use weir_protocol::wire::Uuid;
 
-use super::{Addressee, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
+use super::{RequestTarget, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
 use crate::command::{Effects, Token};
 use crate::consumer_group::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::consumer_group::member::TopicNames;
@@ -33,8 +33,8 @@ struct ShareTurn<'a, 'b> {
     settings: ShareSettings,
 }
 
-fn administered(group_id: &str, creates: bool) -> Result<Addressee<'_>, ConsumerError> {
-    Ok(Addressee { kind: Kind::Share, group_id, member_id: "", creates })
+fn admin_target(group_id: &str, creates: bool) -> Result<RequestTarget<'_>, ConsumerError> {
+    Ok(RequestTarget { kind: Kind::Share, group_id, member_id: "", creates })
 }
 
 impl Shard {
@@ -66,7 +66,7 @@ impl Shard {
             ),
             (*member_epoch < LEAVE_EPOCH, "MemberEpoch is invalid."),
         ]);
-        let to = valid.map(|()| Addressee { kind: Kind::Share, group_id, member_id, creates });
+        let to = valid.map(|()| RequestTarget { kind: Kind::Share, group_id, member_id, creates });
         self.change_share((now_ms, token), to, |mut share| share.heartbeat(request, client))
     }
 
@@ -78,7 +78,7 @@ impl Shard {
         group_id: &str,
         partitions: Assignment,
     ) -> Outcome<StateChange> {
-        self.change_share((now_ms, token), administered(group_id, true), |mut share| {
+        self.change_share((now_ms, token), admin_target(group_id, true), |mut share| {
             share.check_idle()?;
             share.group.bump_epoch();
             Ok(share.begin_initialization(partitions, |_, _| {})?)
@@ -93,7 +93,7 @@ impl Shard {
         group_id: &str,
         done: &Assignment,
     ) -> Outcome<()> {
-        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+        self.change_share((now_ms, token), admin_target(group_id, false), |mut share| {
             share.group.busy_until_ms = i64::MIN;
             Ok(share.edit_partitions(|it| {
                 let (finished, rest): (Vec<_>, Vec<_>) =
@@ -113,7 +113,7 @@ impl Shard {
         group_id: &str,
         is_selected: impl Fn(Uuid) -> bool,
     ) -> Outcome<StateChange> {
-        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+        self.change_share((now_ms, token), admin_target(group_id, false), |mut share| {
             share.check_idle()?;
             let ids: BTreeSet<Uuid> =
                 share.group.partitions.topic_ids().filter(|id| is_selected(*id)).collect();
@@ -135,7 +135,7 @@ impl Shard {
         group_id: &str,
         is_deleted: impl Fn(Uuid) -> bool,
     ) -> Outcome<()> {
-        self.change_share((now_ms, token), administered(group_id, false), |mut share| {
+        self.change_share((now_ms, token), admin_target(group_id, false), |mut share| {
             share.group.busy_until_ms = i64::MIN;
             Ok(share.edit_partitions(|it| it.deleting.retain(|id| !is_deleted(*id)))?)
         })
@@ -144,7 +144,7 @@ impl Shard {
     fn change_share<R>(
         &mut self,
         request: (i64, Token),
-        to: Result<Addressee<'_>, ConsumerError>,
+        to: Result<RequestTarget<'_>, ConsumerError>,
         change: impl FnOnce(ShareTurn<'_, '_>) -> Result<R, ConsumerError>,
     ) -> Outcome<R> {
         self.change_typed(request, to, |turn, typed, environment| {

@@ -11,7 +11,7 @@ use weir_protocol::messages::{
 };
 use weir_protocol::wire::{Reader, UnknownTags};
 
-use super::{Addressee, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
+use super::{RequestTarget, WAITING_INTERVAL_MS, check_rules, fenced, is_blank};
 use crate::command::{Effects, Token};
 use crate::consumer_group::heartbeat::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::consumer_group::{ConsumerError, TopicCatalog};
@@ -56,7 +56,8 @@ impl Shard {
         client: ClientInfo<'_>,
     ) -> (Result<StreamsHeartbeatReply, ConsumerError>, Effects) {
         let Request { group_id, member_id, member_epoch, .. } = request;
-        let to = Addressee { kind: Kind::Streams, group_id, member_id, creates: *member_epoch == JOIN_EPOCH };
+        let to =
+            RequestTarget { kind: Kind::Streams, group_id, member_id, creates: *member_epoch == JOIN_EPOCH };
         self.change_typed((now_ms, token), validate(request).map(|()| to), |turn, typed, environment| {
             let TypedGroup::Streams(group) = typed else { return Err(Kind::Streams.mismatch(group_id)) };
             let (topics, settings) = (environment.topics(), environment.streams_settings(group_id));
@@ -156,7 +157,7 @@ impl Heartbeat<'_, '_> {
         if member_epoch == STATIC_LEAVE_EPOCH {
             let current = self.group.roster.member(&id)?.current.inherited(member_epoch);
             self.group.roster.set_current(&id, current);
-            self.group.time_revocation(&id, self.turn.now_ms);
+            self.group.reset_revocation_timer(&id, self.turn.now_ms);
         } else {
             self.group.remove_members([&*id]);
         }
@@ -331,7 +332,7 @@ impl Heartbeat<'_, '_> {
             self.group.endpoints_changed();
         }
         if self.group.roster.set_current(id, next) {
-            self.group.time_revocation(id, self.turn.now_ms);
+            self.group.reset_revocation_timer(id, self.turn.now_ms);
         }
         Ok(has_changed)
     }

@@ -33,7 +33,7 @@ impl ShareGroup {
                 before[*member].iter().filter_map(|it| partitions.binary_search(it).ok()).collect()
             };
             let mut shares: Vec<Vec<usize>> = members.iter().map(held).collect();
-            spread(partitions.len(), &mut shares);
+            rebalance(partitions.len(), &mut shares);
             for (member, share) in members.into_iter().zip(shares) {
                 targets[member].extend(share.into_iter().map(|index| partitions[index]));
             }
@@ -43,7 +43,7 @@ impl ShareGroup {
 }
 
 /// Rebalances the partitions `0..partitions` in place. `shares` holds the partitions of each member.
-fn spread(partitions: usize, shares: &mut [Vec<usize>]) {
+fn rebalance(partitions: usize, shares: &mut [Vec<usize>]) {
     let members = shares.len();
     let sharing = members.div_ceil(partitions);
     let quota =
@@ -81,7 +81,7 @@ mod tests {
             for _ in 0..10 {
                 rng.shuffle(&mut shares);
                 shares.resize(rng.usize(1..50), Vec::new());
-                spread(partitions, &mut shares);
+                rebalance(partitions, &mut shares);
                 assert!(
                     (0..partitions).all(|index| shares.iter().any(|it| it.contains(&index))),
                     "{shares:?}"
@@ -92,7 +92,7 @@ mod tests {
                     "{shares:?}"
                 );
                 let mut again = shares.clone();
-                spread(partitions, &mut again);
+                rebalance(partitions, &mut again);
                 assert!(again.iter().zip(&shares).all(|(now, before)| now.starts_with(before)), "{shares:?}");
             }
         }

@@ -158,7 +158,7 @@ pub(crate) struct Current {
 
 impl Current {
     /// The epoch since which the member may be running the task.
-    pub(super) fn held_since(&self, task: &Task) -> Option<i32> {
+    pub(super) fn assignment_epoch_of(&self, task: &Task) -> Option<i32> {
         self.assigned.0.get(task).or_else(|| self.revoking.0.get(task)).copied()
     }
 

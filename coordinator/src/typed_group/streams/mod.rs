@@ -219,7 +219,7 @@ impl StreamsGroup {
     fn is_unreleased(&self, task: &Task, member: &Member<Streams>) -> bool {
         let copies = ROLES.map(|role| (role, Arc::clone(&task.1), task.2));
         self.roster.members().filter(|(_, other)| !std::ptr::eq(*other, member)).any(|(_, other)| {
-            let holds = |task: &Task| other.current.held_since(task).is_some();
+            let holds = |task: &Task| other.current.assignment_epoch_of(task).is_some();
             (task.0 == Role::Active && holds(task))
                 || (other.metadata.stored.process_id == member.metadata.stored.process_id
                     && copies.iter().any(holds))
@@ -227,7 +227,7 @@ impl StreamsGroup {
     }
 
     /// Starts the member's rebalance timeout if it has tasks to revoke, and otherwise cancels it.
-    pub(crate) fn time_revocation(&mut self, id: &str, now_ms: i64) {
+    pub(crate) fn reset_revocation_timer(&mut self, id: &str, now_ms: i64) {
         let revoking = self.roster.get(id).filter(|member| !member.current.revoking.0.is_empty());
         let deadline_ms =
             revoking.map(|it| now_ms.saturating_add(it.metadata.stored.rebalance_timeout_ms.max(0).into()));
@@ -247,7 +247,8 @@ impl StreamsGroup {
                 let reading =
                     self.subtopologies().iter().rfind(|it| inputs(it).any(|name| name == topic.topic));
                 let Some(id) = reading.map(|it| Arc::from(it.subtopology_id.as_str())) else { return false };
-                let since = |partition| current.held_since(&(Role::Active, Arc::clone(&id), partition));
+                let since =
+                    |partition| current.assignment_epoch_of(&(Role::Active, Arc::clone(&id), partition));
                 topic.partitions.iter().all(|it| since(it.partition).is_some_and(|since| since <= epoch))
             })
         };
