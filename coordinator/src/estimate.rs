@@ -11,6 +11,7 @@ use crate::consumer_group::{ConsumerGroup, MAPS_CHARGE_BYTES};
 use crate::group::Group;
 use crate::offsets::topic_charge_bytes;
 use crate::records::{self, Decoded};
+use crate::roster::Part;
 use crate::shard::Shard;
 use crate::share::snapshot_charge_bytes;
 use crate::transaction::stored_id;

@@ -20,6 +20,7 @@ mod member;
 mod offsets;
 mod partition;
 mod records;
+mod roster;
 mod shard;
 mod subscription;
 mod typed_group;

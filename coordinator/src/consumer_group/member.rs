@@ -1,22 +1,19 @@
-//! One member of a consumer group: what its three records hold, and its timers.
+//! One member of a consumer group: what its three records hold, and what they are charged.
 
 use std::sync::Arc;
 
+use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
+
 use super::assignment::{Assignment, Owned, TopicPartition};
-use super::outbox::record_charge_bytes;
+use super::records;
 use crate::charge;
-use crate::command::Missed;
 use crate::member::{Protocol, WAITING_REQUEST_BYTES, protocols_charge_bytes};
+use crate::roster::{self, GroupProtocol, Part};
 
 /// The bytes charged per partition of a member: its place in the target and in the current assignment, its
 /// entry in the group's set of owned partitions, and its share of a record.
 pub(crate) const PARTITION_CHARGE_BYTES: usize =
     3 * size_of::<TopicPartition>() + charge::tree_entry(size_of::<TopicPartition>());
-/// The bytes charged per member besides names and partitions: the struct, its entries in the group's maps,
-/// and its lists.
-const MEMBER_CHARGE_BYTES: usize = charge::block(size_of::<Member>())
-    + 2 * charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>())
-    + 6 * charge::shared(0);
 
 /// A member's own metadata: ConsumerGroupMemberMetadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,7 +75,21 @@ impl Metadata {
         optional.into_iter().flatten().chain([&self.client_id, &self.client_host])
     }
 
-    pub(crate) fn charge_bytes(&self) -> usize {
+    pub(crate) fn has_same_subscription(&self, other: &Metadata) -> bool {
+        self.topics == other.topics && self.regex == other.regex
+    }
+}
+
+impl Part for Metadata {
+    fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
+        records::decode_metadata(reader, version)
+    }
+
+    fn encode(&self, sink: &mut dyn Sink) -> Result<(), EncodeError> {
+        records::encode_metadata(self, sink)
+    }
+
+    fn charge_bytes(&self) -> usize {
         let classic = |classic: &Classic| WAITING_REQUEST_BYTES + protocols_charge_bytes(&classic.protocols);
         self.strings().map(|text| charge::shared(text.len())).sum::<usize>()
             + self.topics.charge_bytes()
@@ -86,15 +97,11 @@ impl Metadata {
     }
 
     /// An upper bound of the size of the metadata record's value.
-    pub(crate) fn record_bytes(&self) -> usize {
+    fn record_bytes(&self) -> usize {
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
         64 + self.strings().map(|text| text.len()).sum::<usize>()
             + self.topics.record_bytes()
             + protocols.map(|protocol| 9 + protocol.name.len() + protocol.metadata.len()).sum::<usize>()
-    }
-
-    pub(crate) fn has_same_subscription(&self, other: &Metadata) -> bool {
-        self.topics == other.topics && self.regex == other.regex
     }
 }
 
@@ -147,43 +154,46 @@ impl Current {
     }
 }
 
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Member {
-    pub(crate) id: Arc<str>,
-    pub(crate) metadata: Metadata,
-    pub(crate) target: Assignment,
-    pub(crate) current: Current,
-    pub(crate) session_deadline_ms: i64,
-    /// The deadline for the member's next rebalance step, and that step.
-    pub(crate) rebalance_deadline: Option<(i64, Missed)>,
+impl Part for Current {
+    fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
+        records::decode_current(reader, version)
+    }
+
+    fn encode(&self, sink: &mut dyn Sink) -> Result<(), EncodeError> {
+        records::encode_current(self, sink)
+    }
+
+    fn charge_bytes(&self) -> usize {
+        PARTITION_CHARGE_BYTES * self.partition_count()
+    }
 }
+
+#[derive(Debug, Default)]
+pub(crate) struct Consumer;
+
+impl GroupProtocol for Consumer {
+    type Metadata = Metadata;
+    type Target = Assignment;
+    type Current = Current;
+
+    const METADATA: i16 = records::METADATA;
+    const TARGET: i16 = records::TARGET;
+    const CURRENT: i16 = records::CURRENT;
+    const TARGET_EPOCH: i16 = records::TARGET_EPOCH;
+    /// A member is in the maps of members and of static members, and has six lists.
+    const ENTRY_BYTES: usize =
+        2 * charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>()) + 6 * charge::shared(0);
+
+    /// The target is charged as if it were owned, so that reconciliation never needs memory.
+    fn assignments_charge_bytes(target: &Assignment, current: &Current) -> usize {
+        current.charge_bytes().max(PARTITION_CHARGE_BYTES * target.len())
+    }
+}
+
+pub(crate) type Member = roster::Member<Consumer>;
 
 impl Member {
     pub(crate) fn is_classic(&self) -> bool {
         self.metadata.classic.is_some()
-    }
-
-    /// Whether the member's metadata, current assignment and target are all unset.
-    pub(crate) fn is_blank(&self) -> bool {
-        self.metadata == Metadata::default() && self.current == Current::default() && self.target.is_empty()
-    }
-
-    pub(crate) fn charge_bytes(&self, group_id: &str) -> usize {
-        Member::base_charge_bytes(group_id, &self.id)
-            + self.metadata.charge_bytes()
-            + self.partitions_charge_bytes()
-    }
-
-    /// The fixed charge of a member. It includes the member's three tombstones, so that a member can always
-    /// be removed.
-    pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
-        MEMBER_CHARGE_BYTES
-            + charge::shared(id.len())
-            + 3 * record_charge_bytes(6 + group_id.len() + id.len())
-    }
-
-    /// The target is charged as if it were owned, so that reconciliation never needs memory.
-    pub(crate) fn partitions_charge_bytes(&self) -> usize {
-        PARTITION_CHARGE_BYTES * self.target.len().max(self.current.partition_count())
     }
 }

@@ -8,7 +8,6 @@ use weir_protocol::messages::group_records::{
     ConsumerGroupMemberMetadataValue as MetadataValue, ConsumerGroupMetadataValue as EpochValue,
     ConsumerGroupRegularExpressionValue as RegexValue,
     ConsumerGroupTargetAssignmentMemberValue as TargetValue,
-    ConsumerGroupTargetAssignmentMemberValueTopicPartition as TargetTopic,
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink, put_i16, put_string};
@@ -20,14 +19,15 @@ use crate::command::CoordinatorRecord;
 use crate::error::ReplayError;
 use crate::member::Protocol;
 use crate::records::{decode_budget, malformed, value_version};
+use crate::roster::Part;
 
 const EPOCH: i16 = 3;
 /// Only Kafka 4.0 writes this record type. It is ignored, and deleted with its group.
 const PARTITION_METADATA: i16 = 4;
-const METADATA: i16 = 5;
-const TARGET_EPOCH: i16 = 6;
-const TARGET: i16 = 7;
-const CURRENT: i16 = 8;
+pub(super) const METADATA: i16 = 5;
+pub(super) const TARGET_EPOCH: i16 = 6;
+pub(super) const TARGET: i16 = 7;
+pub(super) const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
 const CHECKED: &str = "strings are checked before they become state";
@@ -76,16 +76,9 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Arc<str
         TARGET_EPOCH => Change::TargetEpoch(
             read(value, TargetEpochValue::NAME, TargetEpochValue::decode)?.map(|it| it.assignment_epoch),
         ),
-        METADATA => Change::Metadata(
-            name()?,
-            read(value, MetadataValue::NAME, MetadataValue::decode)?.map(to_metadata),
-        ),
-        TARGET => {
-            Change::Target(name()?, read(value, TargetValue::NAME, TargetValue::decode)?.map(to_target))
-        }
-        CURRENT => {
-            Change::Current(name()?, read(value, CurrentValue::NAME, CurrentValue::decode)?.map(to_current))
-        }
+        METADATA => Change::Metadata(name()?, read(value, MetadataValue::NAME, decode_metadata)?),
+        TARGET => Change::Target(name()?, read(value, TargetValue::NAME, Assignment::decode)?),
+        CURRENT => Change::Current(name()?, read(value, CurrentValue::NAME, decode_current)?),
         REGEX => Change::Regex(
             name()?,
             read(value, RegexValue::NAME, RegexValue::decode)?
@@ -107,11 +100,12 @@ pub(crate) fn read<T>(
     decode(&mut reader, version).map(Some).map_err(malformed(what))
 }
 
-fn to_metadata(value: MetadataValue) -> Metadata {
+pub(super) fn decode_metadata(reader: &mut Reader<'_>, version: i16) -> Result<Metadata, DecodeError> {
+    let value = MetadataValue::decode(reader, version)?;
     let classic = value.classic_member_metadata.filter(|classic| !classic.supported_protocols.is_empty());
     let protocol =
         |it: &ClassicProtocol| Protocol { name: it.name.as_str().into(), metadata: it.metadata[..].into() };
-    Metadata {
+    Ok(Metadata {
         instance_id: value.instance_id.map(Arc::from),
         rack_id: value.rack_id.map(Arc::from),
         client_id: value.client_id.into(),
@@ -124,15 +118,11 @@ fn to_metadata(value: MetadataValue) -> Metadata {
             session_timeout_ms: classic.session_timeout_ms,
             protocols: classic.supported_protocols.iter().map(protocol).collect(),
         }),
-    }
+    })
 }
 
-fn to_target(value: TargetValue) -> Assignment {
-    let topics = value.topic_partitions.iter();
-    topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect()
-}
-
-fn to_current(value: CurrentValue) -> Current {
+pub(super) fn decode_current(reader: &mut Reader<'_>, version: i16) -> Result<Current, DecodeError> {
+    let value = CurrentValue::decode(reader, version)?;
     // Records from before KIP-1251 have no epochs.
     let fallback = value.member_epoch.max(0);
     let owned = |topics: &[CurrentTopic]| -> Owned {
@@ -142,7 +132,7 @@ fn to_current(value: CurrentValue) -> Current {
         });
         partitions.collect()
     };
-    Current {
+    Ok(Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: match value.state {
@@ -153,7 +143,7 @@ fn to_current(value: CurrentValue) -> Current {
         },
         assigned: owned(&value.assigned_partitions),
         revoking: owned(&value.partitions_pending_revocation),
-    }
+    })
 }
 
 pub(crate) fn tombstone(key_type: i16, names: &[&str]) -> CoordinatorRecord {
@@ -179,12 +169,7 @@ pub(super) fn epoch(group_id: &str, epoch: i32, metadata_hash: i64) -> Coordinat
     record(EPOCH, &[group_id], |w| EpochValue { epoch, metadata_hash, ..Default::default() }.encode(w, 0))
 }
 
-pub(super) fn target_epoch(group_id: &str, assignment_epoch: i32, wall_ms: i64) -> CoordinatorRecord {
-    let value = TargetEpochValue { assignment_epoch, assignment_timestamp: wall_ms, ..Default::default() };
-    record(TARGET_EPOCH, &[group_id], |w| value.encode(w, 0))
-}
-
-pub(super) fn metadata(group_id: &str, member_id: &str, metadata: &Metadata) -> CoordinatorRecord {
+pub(super) fn encode_metadata(metadata: &Metadata, sink: &mut dyn Sink) -> Result<(), EncodeError> {
     let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
     let protocol = |it: &Protocol| ClassicProtocol {
         name: it.name.to_string(),
@@ -207,20 +192,10 @@ pub(super) fn metadata(group_id: &str, member_id: &str, metadata: &Metadata) -> 
         }),
         ..Default::default()
     };
-    record(METADATA, &[group_id, member_id], |w| value.encode(w, 0))
+    value.encode(sink, 0)
 }
 
-pub(super) fn target(group_id: &str, member_id: &str, target: &Assignment) -> CoordinatorRecord {
-    let topics = target.by_topic().map(|(topic_id, partitions)| TargetTopic {
-        topic_id,
-        partitions: partitions.iter().map(|(_, index)| *index).collect(),
-        ..Default::default()
-    });
-    let value = TargetValue { topic_partitions: topics.collect(), ..Default::default() };
-    record(TARGET, &[group_id, member_id], |w| value.encode(w, 0))
-}
-
-pub(super) fn current(group_id: &str, member_id: &str, current: &Current) -> CoordinatorRecord {
+pub(super) fn encode_current(current: &Current, sink: &mut dyn Sink) -> Result<(), EncodeError> {
     let topics = |owned: &Owned| {
         let each = owned.partitions.by_topic().map(|(topic_id, partitions)| CurrentTopic {
             topic_id,
@@ -238,7 +213,7 @@ pub(super) fn current(group_id: &str, member_id: &str, current: &Current) -> Coo
         partitions_pending_revocation: topics(&current.revoking),
         ..Default::default()
     };
-    record(CURRENT, &[group_id, member_id], |w| value.encode(w, 0))
+    value.encode(sink, 0)
 }
 
 /// An upper bound of the size of a current assignment's value, whichever of these partitions it is revoking.
@@ -259,11 +234,6 @@ pub(super) fn regex(
 
 pub(super) fn regex_tombstone(group_id: &str, regex: &str) -> CoordinatorRecord {
     tombstone(REGEX, &[group_id, regex])
-}
-
-/// The tombstones of a member, in the order that Kafka's replay requires.
-pub(super) fn member_tombstones(group_id: &str, member_id: &str) -> [CoordinatorRecord; 3] {
-    [CURRENT, TARGET, METADATA].map(|key_type| tombstone(key_type, &[group_id, member_id]))
 }
 
 /// The tombstones of a group that has no members or regular expressions left, in the order that Kafka's

@@ -14,33 +14,24 @@ impl ConsumerGroup {
     /// Applies any record but the tombstone of the group.
     pub(crate) fn replay(&mut self, change: Change) {
         match change {
-            Change::Epoch(Some((epoch, hash))) => (self.epoch, self.metadata_hash) = (epoch, hash),
-            Change::TargetEpoch(Some(epoch)) => self.assignment_epoch = epoch,
+            Change::Epoch(Some((epoch, hash))) => (self.roster.epoch, self.metadata_hash) = (epoch, hash),
+            Change::TargetEpoch(Some(epoch)) => self.roster.assignment_epoch = epoch,
             Change::Metadata(id, Some(metadata)) => {
-                self.edit_member(&id, |member| member.metadata = metadata)
+                self.roster.edit(&id, |member| member.metadata = metadata)
             }
-            Change::Metadata(id, None) => drop(self.take_member(&id)),
-            Change::Target(id, target) => {
-                self.replay_part(&id, |member| member.target = target.unwrap_or_default())
-            }
+            Change::Metadata(id, None) => drop(self.roster.take(&id)),
+            Change::Target(id, target) => self.roster.replay_part(&id, target, |member| &mut member.target),
             Change::Current(id, current) => {
-                self.replay_part(&id, |member| member.current = current.unwrap_or_default());
+                self.roster.replay_part(&id, current, |member| &mut member.current)
             }
             Change::Regex(regex, resolved) => self.replace_regex(regex, resolved),
             Change::Epoch(None) | Change::TargetEpoch(None) | Change::Obsolete => {}
         }
     }
 
-    fn replay_part(&mut self, id: &Arc<str>, edit: impl FnOnce(&mut Member)) {
-        self.edit_member(id, edit);
-        if self.member(id).is_some_and(Member::is_blank) {
-            self.take_member(id);
-        }
-    }
-
     /// Builds the indexes and starts the timers once the log has been replayed.
     pub(crate) fn loaded(&mut self, now_ms: i64, session_timeout_ms: i32) {
-        let members = || self.members.values();
+        let members = || self.roster.members().map(|(_, member)| member);
         self.owned = members().flat_map(|member| member.current.partitions().copied()).collect();
         self.static_members =
             members().filter_map(|it| Some((it.metadata.instance_id.clone()?, Arc::clone(&it.id)))).collect();

@@ -38,11 +38,11 @@ impl ConsumerGroupState {
 impl ConsumerGroup {
     /// Computes the group's state, in time linear in the number of members.
     pub(crate) fn state(&self) -> ConsumerGroupState {
-        if self.members.is_empty() {
+        if self.roster.is_empty() {
             ConsumerGroupState::Empty
-        } else if self.epoch != self.assignment_epoch {
+        } else if self.roster.epoch != self.roster.assignment_epoch {
             ConsumerGroupState::Assigning
-        } else if self.members().all(|member| member.current.is_reconciled_to(self.assignment_epoch)) {
+        } else if self.members().all(|member| member.current.is_reconciled_to(self.roster.assignment_epoch)) {
             ConsumerGroupState::Stable
         } else {
             ConsumerGroupState::Reconciling
@@ -71,7 +71,7 @@ impl ConsumerGroup {
         mut partitions: impl Iterator<Item = (&'a str, i32)>,
         topics: &dyn TopicCatalog,
     ) -> Result<(), GroupError> {
-        if epoch < 0 && self.members.is_empty() {
+        if epoch < 0 && self.roster.is_empty() {
             return Ok(());
         }
         let member = self.member(member_id).ok_or(GroupError::UnknownMemberId)?;
@@ -99,7 +99,7 @@ pub struct ConsumerGroupView<'a> {
 impl<'a> ConsumerGroupView<'a> {
     /// Group id.
     pub fn group_id(&self) -> &'a str {
-        &self.group.id
+        &self.group.roster.id
     }
 
     /// Computes the group's state, in time linear in the number of members.
@@ -109,12 +109,12 @@ impl<'a> ConsumerGroupView<'a> {
 
     /// The group's epoch.
     pub fn group_epoch(&self) -> i32 {
-        self.group.epoch
+        self.group.roster.epoch
     }
 
     /// The epoch of the target assignment.
     pub fn assignment_epoch(&self) -> i32 {
-        self.group.assignment_epoch
+        self.group.roster.assignment_epoch
     }
 
     /// The one of `assignors` that the group uses.

@@ -2,7 +2,6 @@
 //!
 //! Like a consumer group, such a group changes at once and its records follow through the outbox.
 
-pub(crate) mod roster;
 mod settings;
 pub(crate) mod share;
 pub(crate) mod streams;
@@ -10,9 +9,9 @@ mod view;
 
 use std::sync::Arc;
 
+use weir_protocol::messages::ShareGroupTargetAssignmentMetadataValue as TargetEpochValue;
 use weir_protocol::wire::Reader;
 
-use self::roster::{Member, Protocol};
 pub use self::settings::{MembershipSettings, ShareSettings, StreamsSettings};
 pub use self::share::StateChange;
 use self::share::{Share, ShareGroup};
@@ -21,9 +20,10 @@ pub use self::streams::{StreamsHeartbeatReply, topology_topics};
 pub use self::view::TypedGroupView;
 use crate::charge;
 use crate::command::{CoordinatorRecord, Missed, OffsetCommit};
-use crate::consumer_group::records::tombstone;
+use crate::consumer_group::records::{read, tombstone};
 use crate::error::{GroupError, ReplayError};
 use crate::records::{decode_budget, malformed};
+use crate::roster::{GroupProtocol, Member, Part, Roster};
 
 /// The client id and the host that a heartbeat came from.
 pub type ClientInfo<'a> = (&'a str, &'a str);
@@ -172,6 +172,27 @@ impl<'a> TypedRecord<'a> {
 
     pub(crate) fn deletes_group(&self) -> bool {
         self.value.is_none() && matches!(self.key_type, share::EPOCH | streams::EPOCH)
+    }
+
+    /// Replays a record of a member, or the target epoch.
+    fn replay_into<P: GroupProtocol>(&self, roster: &mut Roster<P>) -> Result<(), ReplayError> {
+        if self.key_type == P::TARGET_EPOCH {
+            let value = read(self.value, TargetEpochValue::NAME, TargetEpochValue::decode)?;
+            roster.assignment_epoch = value.map_or(roster.assignment_epoch, |it| it.assignment_epoch);
+        } else if self.key_type == P::TARGET {
+            roster.replay_part(&self.member_id, self.part()?, |member| &mut member.target);
+        } else if self.key_type == P::CURRENT {
+            roster.replay_part(&self.member_id, self.part()?, |member| &mut member.current);
+        } else if self.value.is_some() {
+            roster.replay_part(&self.member_id, self.part()?, |member| &mut member.metadata);
+        } else {
+            roster.take(&self.member_id);
+        }
+        Ok(())
+    }
+
+    fn part<T: Part>(&self) -> Result<Option<T>, ReplayError> {
+        read(self.value, "member record", T::decode)
     }
 
     /// What the record adds to its group's charge.

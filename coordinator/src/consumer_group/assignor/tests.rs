@@ -37,7 +37,7 @@ fn assign(assignor: Assignor, counts: &Counts, members: &Members) -> Vec<Assignm
     for (number, (topics, target)) in members.iter().enumerate() {
         let topics = TopicNames::new(topics.iter().map(|topic| format!("t{topic}")).collect());
         let metadata = Metadata { topics, ..Metadata::default() };
-        group.put_member(Member {
+        group.add_member(Member {
             id: format!("m{number:05}").into(),
             metadata,
             target: target.clone(),

@@ -136,7 +136,7 @@ impl Turn<'_> {
             }
             instance_id => identify(consumer, &id, instance_id).map(|_| None)?,
         };
-        let _for_decoding = self.scratch(&consumer.id, DECODE_FACTOR * preferred.metadata.len())?;
+        let _for_decoding = self.scratch(&consumer.roster.id, DECODE_FACTOR * preferred.metadata.len())?;
         let subscription =
             decode_subscription(&preferred.metadata).ok_or(GroupError::InconsistentGroupProtocol)?;
         let owned = subscription.owned_partitions.iter().map(|it| (it.topic.as_str(), &it.partitions[..]));
@@ -198,7 +198,9 @@ impl Turn<'_> {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         let current = &member.current;
-        if current.epoch != consumer.assignment_epoch() && current.state != MemberState::UnrevokedPartitions {
+        if current.epoch != consumer.roster.assignment_epoch
+            && current.state != MemberState::UnrevokedPartitions
+        {
             consumer.expect(id, self.now_ms, Some(Missed::Rejoin));
             return Err(GroupError::RebalanceInProgress);
         }

@@ -197,8 +197,9 @@ impl<'a> Turn<'a> {
             consumer.set_regex(regex, ResolvedRegex { resolved_ms: self.now_ms, ..resolved }, self.wall_ms());
         }
         self.update_target(consumer, context)?;
-        let is_settled =
-            consumer.member(&id).is_some_and(|it| it.current.is_reconciled_to(consumer.assignment_epoch()));
+        let is_settled = consumer
+            .member(&id)
+            .is_some_and(|it| it.current.is_reconciled_to(consumer.roster.assignment_epoch));
         if (is_resubscribed || !is_settled) && consumer.reconcile(&id, reported.as_ref(), &*context.topics) {
             let is_revoking =
                 consumer.member(&id).is_some_and(|it| it.current.state == MemberState::UnrevokedPartitions);
@@ -224,10 +225,10 @@ impl<'a> Turn<'a> {
         if consumer.resolved(regex).is_some_and(|known| known.topics == resolved.topics) {
             return Ok(None);
         }
-        let record_bytes = 32 + consumer.id.len() + regex.len() + resolved.topics.record_bytes();
+        let record_bytes = 32 + consumer.roster.id.len() + regex.len() + resolved.topics.record_bytes();
         self.check_record_size(record_bytes)?;
-        let bytes = resolved.charge_bytes(&consumer.id, regex) + 2 * record_charge_bytes(record_bytes);
-        self.scratch(&consumer.id, bytes).map(Some)
+        let bytes = resolved.charge_bytes(&consumer.roster.id, regex) + 2 * record_charge_bytes(record_bytes);
+        self.scratch(&consumer.roster.id, bytes).map(Some)
     }
 }
 
@@ -237,7 +238,7 @@ fn identify<'a>(consumer: &'a ConsumerGroup, request: &Request) -> Result<&'a Me
     let Some(instance_id) = &request.instance_id else {
         return consumer
             .member(member_id)
-            .ok_or_else(|| ConsumerError::unknown_member(&consumer.id, member_id));
+            .ok_or_else(|| ConsumerError::unknown_member(&consumer.roster.id, member_id));
     };
     match consumer.static_member(instance_id) {
         Some(member) if *member.id == **member_id => Ok(member),

@@ -11,6 +11,7 @@ use crate::consumer_group::outbox::record_charge_bytes;
 use crate::consumer_group::{ConsumerGroup, Context, MAPS_CHARGE_BYTES};
 use crate::error::{GroupError, Unavailable};
 use crate::group::Group;
+use crate::roster::Part;
 use crate::shard::turn::Turn;
 
 /// Generates a member id in Kafka's format.
@@ -45,13 +46,13 @@ impl<'a> Turn<'a> {
             }
             let limit = self.limits.members;
             if self.usage.members() >= limit {
-                return Err(self.limit(&consumer.id, Unavailable::Members { limit }));
+                return Err(self.limit(&consumer.roster.id, Unavailable::Members { limit }));
             }
         }
-        let record_bytes = consumer.id.len() + update.id.len() + update.metadata.record_bytes();
+        let record_bytes = consumer.roster.id.len() + update.id.len() + update.metadata.record_bytes();
         self.check_record_size(record_bytes)?;
         let bytes = |id: &str, metadata: &Metadata| {
-            Member::base_charge_bytes(&consumer.id, id) + metadata.charge_bytes()
+            Member::base_charge_bytes(&consumer.roster.id, id) + metadata.charge_bytes()
         };
         let (size_bytes, limit_bytes) = (bytes(&update.id, &update.metadata), self.limits.member_bytes);
         if size_bytes > limit_bytes {
@@ -61,7 +62,7 @@ impl<'a> Turn<'a> {
             Some(member) => size_bytes.saturating_sub(bytes(&member.id, &member.metadata)),
             None => size_bytes + MAPS_CHARGE_BYTES,
         };
-        self.scratch(&consumer.id, growth + 2 * record_charge_bytes(record_bytes)).map(Some)
+        self.scratch(&consumer.roster.id, growth + 2 * record_charge_bytes(record_bytes)).map(Some)
     }
 
     /// Applies an admitted update and restarts the member's session. Returns whether its subscription changed.
@@ -119,7 +120,7 @@ impl<'a> Turn<'a> {
             count => format!("{count} members {why}"),
         };
         // Classic members are in the generation that has this number.
-        let generation = consumer.assignment_epoch();
+        let generation = consumer.roster.assignment_epoch;
         self.bump_epoch(consumer, reason);
         for id in ids {
             consumer.remove_member(id);

@@ -19,6 +19,7 @@ use crate::error::GroupError;
 use crate::group::{Group, GroupState};
 use crate::member::{Member as ClassicMember, Protocol};
 use crate::records;
+use crate::roster::Part;
 use crate::shard::turn::Turn;
 
 /// The protocol type of consumers.
@@ -152,9 +153,10 @@ impl<'a> Turn<'a> {
         // An assignment names no topic that the subscription does not.
         let member_bytes =
             |it: &Member| it.id.len() + 2 * it.metadata.record_bytes() + 4 * it.current.partition_count();
-        let record_bytes = 1024 + consumer.id.len() + consumer.members().map(member_bytes).sum::<usize>();
+        let record_bytes =
+            1024 + consumer.roster.id.len() + consumer.members().map(member_bytes).sum::<usize>();
         let Ok(_for_conversion) =
-            self.scratch(&consumer.id, 3 * record_bytes + 1024 * consumer.member_count())
+            self.scratch(&consumer.roster.id, 3 * record_bytes + 1024 * consumer.member_count())
         else {
             return;
         };
@@ -168,7 +170,7 @@ impl<'a> Turn<'a> {
             );
             members.into_iter().for_each(|member| classic.add_member(member));
         };
-        let mut draft = Group::new(Arc::clone(&consumer.id), self.wall_ms());
+        let mut draft = Group::new(Arc::clone(&consumer.roster.id), self.wall_ms());
         fill(
             &mut draft,
             consumer.members().filter_map(|it| downgraded(it, &*context.topics)).collect(),

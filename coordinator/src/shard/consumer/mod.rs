@@ -155,7 +155,7 @@ impl<'a> Turn<'a> {
     /// Queues the group's changes for the log and registers its timers. Call it after every change.
     pub(super) fn publish(&mut self, group: &mut Group) {
         queue_records(group, None);
-        if let Some(wake_ms) = group.consumer.as_ref().map(|consumer| consumer.wake_ms) {
+        if let Some(wake_ms) = group.consumer.as_ref().map(|consumer| consumer.roster.wake_ms) {
             group.note_deadline(wake_ms);
         }
         if let Some(wake_ms) = group.typed.as_ref().map(|typed| typed.wake_ms()) {
@@ -213,7 +213,8 @@ impl<'a> Turn<'a> {
         }
         group.wake_ms = i64::MAX;
         self.fire_typed_group(group);
-        let expired = group.consumer.as_mut().map(|it| it.take_expired(self.now_ms)).unwrap_or_default();
+        let expired =
+            group.consumer.as_mut().map(|it| it.roster.take_expired(self.now_ms)).unwrap_or_default();
         if !expired.is_empty()
             && let Some(context) = self.context(&group.id)
         {

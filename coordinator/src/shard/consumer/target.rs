@@ -44,7 +44,7 @@ impl<'a> Turn<'a> {
     }
 
     pub(super) fn bump_epoch(&mut self, consumer: &mut ConsumerGroup, reason: String) {
-        let (group_id, generation_id) = (Arc::clone(&consumer.id), consumer.epoch());
+        let (group_id, generation_id) = (Arc::clone(&consumer.roster.id), consumer.roster.epoch);
         self.effects.notices.push(Notice::PreparingRebalance { group_id, generation_id, reason });
         consumer.bump_epoch();
     }
@@ -58,17 +58,17 @@ impl<'a> Turn<'a> {
         consumer: &mut ConsumerGroup,
         context: &Context<'_>,
     ) -> Result<(), GroupError> {
-        let is_outdated = consumer.epoch() != consumer.assignment_epoch();
-        let is_checked = consumer.topics_version == Some(context.topics.version());
+        let is_outdated = consumer.roster.epoch != consumer.roster.assignment_epoch;
+        let is_checked = consumer.roster.topics_version == Some(context.topics.version());
         // A lone member has nobody to wait for.
-        let is_early = self.now_ms < consumer.next_assignment_ms && consumer.member_count() > 1;
+        let is_early = self.now_ms < consumer.roster.next_assignment_ms && consumer.member_count() > 1;
         if is_early || (is_checked && !is_outdated) {
             return Ok(());
         }
         match self.assign(consumer, context, is_outdated) {
             Ok(false) => Ok(()),
             result => {
-                consumer.next_assignment_ms = self.after(context.settings.assignment_interval_ms);
+                consumer.roster.next_assignment_ms = self.after(context.settings.assignment_interval_ms);
                 result.map(drop).or_else(|error| if error.is_retriable() { Ok(()) } else { Err(error) })
             }
         }
@@ -81,7 +81,7 @@ impl<'a> Turn<'a> {
         context: &Context<'_>,
         is_outdated: bool,
     ) -> Result<bool, GroupError> {
-        let group_id = Arc::clone(&consumer.id);
+        let group_id = Arc::clone(&consumer.roster.id);
         let subscriptions = Subscriptions::of(consumer);
         let _for_topics = self.scratch(&group_id, subscriptions.resolve_bytes())?;
         let input = subscriptions.resolve(&*context.topics);
@@ -96,10 +96,10 @@ impl<'a> Turn<'a> {
             }
             consumer.set_targets(targets, metadata_hash, self.wall_ms());
             self.counters.consumer_rebalances += 1;
-            let (generation_id, members) = (consumer.epoch(), consumer.member_count());
+            let (generation_id, members) = (consumer.roster.epoch, consumer.member_count());
             self.effects.notices.push(Notice::GenerationFormed { group_id, generation_id, members });
         }
-        consumer.topics_version = Some(context.topics.version());
+        consumer.roster.topics_version = Some(context.topics.version());
         Ok(is_needed)
     }
 
@@ -108,11 +108,11 @@ impl<'a> Turn<'a> {
         for (member, target) in
             consumer.members().zip(targets).filter(|(member, target)| member.target != **target)
         {
-            let record_bytes = consumer.id.len() + member.id.len() + records::assignment_bytes(target);
+            let record_bytes = consumer.roster.id.len() + member.id.len() + records::assignment_bytes(target);
             self.check_record_size(record_bytes)?;
             more_bytes += record_charge_bytes(record_bytes)
-                + (PARTITION_CHARGE_BYTES * target.len()).saturating_sub(member.partitions_charge_bytes());
+                + (PARTITION_CHARGE_BYTES * target.len()).saturating_sub(member.assignments_charge_bytes());
         }
-        self.admit_bytes(&consumer.id, more_bytes)
+        self.admit_bytes(&consumer.roster.id, more_bytes)
     }
 }

@@ -16,7 +16,7 @@ use crate::consumer_group::{ConsumerEnvironment, ConsumerError};
 use crate::error::{GroupError, ReplayError, Unavailable};
 use crate::group::{Group, GroupState};
 use crate::records::{self, MAX_STRING_BYTES};
-use crate::typed_group::roster::{Member, Part, Protocol, Roster};
+use crate::roster::{GroupProtocol, Member, Part, Roster};
 use crate::typed_group::{Kind, MembershipSettings, TypedGroup, TypedGroupView, TypedRecord};
 
 /// The heartbeat interval of a member that waits for its first assignment.
@@ -223,7 +223,7 @@ impl Turn<'_> {
 
     /// Checks the limits for a member whose previous state is `before`, and returns the memory that the
     /// change takes.
-    fn typed_member_bytes<P: Protocol>(
+    fn typed_member_bytes<P: GroupProtocol>(
         &mut self,
         roster: &Roster<P>,
         (id, metadata): (&str, &P::Metadata),
@@ -246,7 +246,7 @@ impl Turn<'_> {
     }
 
     /// Installs a new target assignment. Without memory, the members keep the old one and a later heartbeat tries again.
-    fn set_typed_targets<P: Protocol>(
+    fn set_typed_targets<P: GroupProtocol>(
         &mut self,
         roster: &mut Roster<P>,
         targets: Vec<P::Target>,

@@ -17,9 +17,9 @@ use crate::consumer_group::heartbeat::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::consumer_group::{ConsumerError, TopicCatalog};
 use crate::error::GroupError;
 use crate::records::decode_budget;
+use crate::roster::Part;
 use crate::shard::Shard;
 use crate::shard::turn::Turn;
-use crate::typed_group::roster::Part;
 use crate::typed_group::streams::{
     Metadata, Problem, ROLES, Role, Status, StreamsGroup, Tasks, Topology, task_count,
 };
@@ -284,6 +284,9 @@ impl Heartbeat<'_, '_> {
         });
         let predecessor = if known_id == id { None } else { roster.remove(known_id) };
         needs_assignment |= predecessor.is_some() && roster.remove(id).is_some();
+        if predecessor.is_some() {
+            roster.topics_version = None;
+        }
         let Metadata { stored, offsets } = metadata;
         roster.set_metadata(id, Metadata { stored, ..Default::default() });
         roster.edit(id, |member| member.metadata.offsets = offsets);

@@ -10,7 +10,7 @@ use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink, Uuid};
 use crate::charge;
 use crate::consumer_group::member::TopicNames;
 use crate::consumer_group::{Assignment, TopicPartition};
-use crate::typed_group::roster::Part;
+use crate::roster::Part;
 use crate::typed_group::strings_charge_bytes;
 
 #[derive(Debug, Default, PartialEq)]
@@ -38,8 +38,6 @@ pub(super) fn of_topic(id: Uuid, indexes: Vec<i32>) -> impl Iterator<Item = Topi
 }
 
 impl Part for Metadata {
-    const KEY_TYPE: i16 = super::METADATA;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let MetadataValue { rack_id, client_id, client_host, subscribed_topic_names, .. } =
             MetadataValue::decode(reader, version)?;
@@ -63,9 +61,8 @@ impl Part for Metadata {
     }
 }
 
+/// The target assignment of a member. Its record has the same format in share and consumer groups.
 impl Part for Assignment {
-    const KEY_TYPE: i16 = super::TARGET;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let topics = TargetValue::decode(reader, version)?.topic_partitions;
         Ok(topics.into_iter().flat_map(|it| of_topic(it.topic_id, it.partitions)).collect())
@@ -84,8 +81,6 @@ impl Part for Assignment {
 }
 
 impl Part for Current {
-    const KEY_TYPE: i16 = super::CURRENT;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let value = CurrentValue::decode(reader, version)?;
         let assigned =

@@ -15,13 +15,13 @@ use weir_protocol::wire::{RawTag, UnknownTags, Uuid};
 
 pub(crate) use self::member::{Current, Metadata};
 use self::member::{by_topic, of_topic};
-use super::roster::{Part, Protocol, Roster};
 use super::{TypedRecord, metadata_hash};
 use crate::charge;
 use crate::command::CoordinatorRecord;
 use crate::consumer_group::records::{read, record};
 use crate::consumer_group::{Assignment, TopicCatalog, TopicPartition};
 use crate::error::ReplayError;
+use crate::roster::{GroupProtocol, Part, Roster};
 
 pub(super) const METADATA: i16 = 10;
 pub(super) const EPOCH: i16 = 11;
@@ -40,11 +40,14 @@ const FIRST_COUNT_BYTES: usize = 20;
 #[derive(Debug, Default)]
 pub(crate) struct Share;
 
-impl Protocol for Share {
+impl GroupProtocol for Share {
     type Metadata = Metadata;
     type Target = Assignment;
     type Current = Current;
 
+    const METADATA: i16 = METADATA;
+    const TARGET: i16 = TARGET;
+    const CURRENT: i16 = CURRENT;
     const TARGET_EPOCH: i16 = 12;
 }
 
@@ -219,6 +222,7 @@ impl ShareGroup {
         for id in ids {
             self.roster.remove(id);
         }
+        self.roster.topics_version = None;
         if self.roster.is_empty() {
             self.roster.set_targets(Vec::new(), 0);
         }
@@ -274,7 +278,7 @@ impl ShareGroup {
                     first_counts: decode_first_counts(&value.unknown_tags),
                 };
             }
-            _ => self.roster.replay(record)?,
+            _ => record.replay_into(&mut self.roster)?,
         }
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::{Role, Streams, StreamsGroup, Tasks, task_count};
 use crate::consumer_group::TopicCatalog;
+use crate::roster::Member;
 use crate::typed_group::StreamsSettings;
-use crate::typed_group::roster::Member;
 
 /// Why a member should get a task, the strongest reason first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,7 @@ use weir_protocol::messages::streams_group_records::{
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink};
 
 use crate::charge;
-use crate::typed_group::roster::Part;
+use crate::roster::Part;
 use crate::typed_group::strings_charge_bytes;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,8 +66,6 @@ impl Tasks {
 }
 
 impl Part for Tasks {
-    const KEY_TYPE: i16 = super::TARGET;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let (value, mut tasks) = (TargetValue::decode(reader, version)?, Tasks::default());
         for (role, list) in
@@ -115,8 +113,6 @@ impl Metadata {
 }
 
 impl Part for Metadata {
-    const KEY_TYPE: i16 = super::METADATA;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         Ok(Metadata { stored: MetadataValue::decode(reader, version)?, ..Default::default() })
     }
@@ -170,8 +166,6 @@ impl Current {
 }
 
 impl Part for Current {
-    const KEY_TYPE: i16 = super::CURRENT;
-
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         let value = CurrentValue::decode(reader, version)?;
         let tasks = |lists: [Vec<CurrentTaskIds>; 3]| {

@@ -17,12 +17,13 @@ pub use self::responses::StreamsHeartbeatReply;
 use self::topology::inputs;
 pub use self::topology::topology_topics;
 pub(crate) use self::topology::{Problem, Status, Topology, task_count};
-use super::roster::{Member, Protocol, Roster};
 use super::{StreamsSettings, TypedRecord, metadata_hash, strings_charge_bytes};
+use crate::command::Missed;
 use crate::command::OffsetCommit;
 use crate::consumer_group::TopicCatalog;
 use crate::consumer_group::records::{read, record};
 use crate::error::{GroupError, ReplayError};
+use crate::roster::{GroupProtocol, Member, Roster};
 
 pub(super) const EPOCH: i16 = 17;
 pub(super) const METADATA: i16 = 19;
@@ -33,11 +34,14 @@ pub(super) const TOPOLOGY: i16 = 23;
 #[derive(Debug, Default)]
 pub(crate) struct Streams;
 
-impl Protocol for Streams {
+impl GroupProtocol for Streams {
     type Metadata = Metadata;
     type Target = Tasks;
     type Current = Current;
 
+    const METADATA: i16 = METADATA;
+    const TARGET: i16 = TARGET;
+    const CURRENT: i16 = CURRENT;
     const TARGET_EPOCH: i16 = 20;
 }
 
@@ -130,6 +134,7 @@ impl StreamsGroup {
     pub(crate) fn remove_members<'a>(&mut self, ids: impl IntoIterator<Item = &'a str>) {
         self.bump_epoch();
         for id in ids {
+            self.roster.topics_version = None;
             if self.roster.remove(id).is_some_and(|member| member.metadata.stored.user_endpoint.is_some()) {
                 self.endpoints_changed();
             }
@@ -231,7 +236,7 @@ impl StreamsGroup {
         let revoking = self.roster.get(id).filter(|member| !member.current.revoking.0.is_empty());
         let deadline_ms =
             revoking.map(|it| now_ms.saturating_add(it.metadata.stored.rebalance_timeout_ms.max(0).into()));
-        self.roster.expect_revocation(id, deadline_ms);
+        self.roster.set_rebalance_deadline(id, deadline_ms.map(|it| (it, Missed::Rejoin)));
     }
 
     /// Checks an offset commit. A member may use an earlier epoch for the tasks that it has owned since that
@@ -265,7 +270,7 @@ impl StreamsGroup {
                 self.roster.epoch = self.stored.epoch;
             }
             TOPOLOGY => self.topology = read(record.value, "StreamsGroupTopologyValue", Topology::decode)?,
-            _ => self.roster.replay(record)?,
+            _ => record.replay_into(&mut self.roster)?,
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use weir_protocol::messages::{CreatableTopic, CreatableTopicConfig};
 use super::topology::{inputs, internal_topics};
 use super::{Status, Streams, StreamsGroup, Tasks, Topology};
 use crate::consumer_group::TopicCatalog;
-use crate::typed_group::roster::Member;
+use crate::roster::Member;
 
 /// The result of a StreamsGroupHeartbeat.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -1,4 +1,4 @@
-//! The members and epochs of a share or streams group. Every change is journaled as the record that replays it.
+//! The members and epochs of a consumer, share or streams group. Every change is journaled as the record that replays it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,18 +7,14 @@ use std::sync::Arc;
 use weir_protocol::messages::ShareGroupTargetAssignmentMetadataValue as TargetEpochValue;
 use weir_protocol::wire::{DecodeError, EncodeError, Reader, Sink, encoded_len};
 
-use super::TypedRecord;
 use crate::charge;
 use crate::command::{CoordinatorRecord, Missed};
 use crate::consumer_group::outbox::record_charge_bytes;
-use crate::consumer_group::records::{read, record, tombstone};
+use crate::consumer_group::records::{record, tombstone};
 use crate::consumer_group::{ConsumerError, FIRST_EPOCH};
-use crate::error::ReplayError;
 
 /// The part of a member that one record type stores.
 pub(crate) trait Part: Debug + Default + PartialEq {
-    const KEY_TYPE: i16;
-
     /// Decodes the record's value. Input is untrusted.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
@@ -33,42 +29,56 @@ pub(crate) trait Part: Debug + Default + PartialEq {
 }
 
 /// The record types of a group protocol.
-pub(crate) trait Protocol: Debug + Default {
+pub(crate) trait GroupProtocol: Debug + Default {
     type Metadata: Part;
     type Target: Part;
     type Current: Part;
 
-    /// The record type of the target assignment epoch, whose value has the same format in both protocols.
+    const METADATA: i16;
+    const TARGET: i16;
+    const CURRENT: i16;
+    /// The record type of the target assignment epoch, whose value has the same format in all protocols.
     const TARGET_EPOCH: i16;
+    /// The bytes charged for a member's entries in the group's maps.
+    const ENTRY_BYTES: usize = charge::tree_entry(size_of::<(Arc<str>, Box<u8>)>());
+
+    /// The bytes charged for a member's assignments. The current one counts as at least the target's size, so that the
+    /// member can always reach its target.
+    fn assignments_charge_bytes(target: &Self::Target, current: &Self::Current) -> usize {
+        let target_bytes = target.charge_bytes();
+        target_bytes + current.charge_bytes().max(target_bytes)
+    }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Member<P: Protocol> {
+pub(crate) struct Member<P: GroupProtocol> {
+    pub(crate) id: Arc<str>,
     pub(crate) metadata: P::Metadata,
     pub(crate) target: P::Target,
     pub(crate) current: P::Current,
-    session_deadline_ms: i64,
-    revocation_deadline_ms: Option<i64>,
+    pub(crate) session_deadline_ms: i64,
+    /// The deadline for the member's next rebalance step, and that step.
+    pub(crate) rebalance_deadline: Option<(i64, Missed)>,
 }
 
-impl<P: Protocol> Member<P> {
+impl<P: GroupProtocol> Member<P> {
     /// The fixed charge of a member. It includes the member's tombstones, so that a member can always be
     /// removed.
     pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
         charge::block(size_of::<Self>())
-            + charge::tree_entry(size_of::<(Arc<str>, Box<Self>)>())
+            + P::ENTRY_BYTES
             + charge::shared(id.len())
             + 3 * record_charge_bytes(6 + group_id.len() + id.len())
     }
 
-    /// The member's whole charge. The current assignment counts as at least the target's size, so that the
-    /// member can always reach its target.
-    fn charge_bytes(&self, group_id: &str, id: &str) -> usize {
-        let target_bytes = self.target.charge_bytes();
-        Self::base_charge_bytes(group_id, id)
+    pub(crate) fn charge_bytes(&self, group_id: &str) -> usize {
+        Self::base_charge_bytes(group_id, &self.id)
             + self.metadata.charge_bytes()
-            + target_bytes
-            + self.current.charge_bytes().max(target_bytes)
+            + self.assignments_charge_bytes()
+    }
+
+    pub(crate) fn assignments_charge_bytes(&self) -> usize {
+        P::assignments_charge_bytes(&self.target, &self.current)
     }
 
     fn is_blank(&self) -> bool {
@@ -79,7 +89,7 @@ impl<P: Protocol> Member<P> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Roster<P: Protocol> {
+pub(crate) struct Roster<P: GroupProtocol> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: i32,
     pub(crate) assignment_epoch: i32,
@@ -88,13 +98,13 @@ pub(crate) struct Roster<P: Protocol> {
     pub(crate) next_assignment_ms: i64,
     /// The next wake-up, no later than the earliest deadline of any member.
     pub(crate) wake_ms: i64,
-    pub(super) journal: Vec<CoordinatorRecord>,
+    pub(crate) journal: Vec<CoordinatorRecord>,
     members: BTreeMap<Arc<str>, Box<Member<P>>>,
     member_bytes: usize,
 }
 
-impl<P: Protocol> Roster<P> {
-    pub(super) fn new(id: Arc<str>) -> Self {
+impl<P: GroupProtocol> Roster<P> {
+    pub(crate) fn new(id: Arc<str>) -> Self {
         Roster {
             id,
             epoch: FIRST_EPOCH,
@@ -112,8 +122,14 @@ impl<P: Protocol> Roster<P> {
         self.member_bytes + charge::tree_node(size_of::<(Arc<str>, Box<Member<P>>)>())
     }
 
-    pub(super) fn is_consistent(&self) -> bool {
-        let bytes: usize = self.members().map(|(id, member)| member.charge_bytes(&self.id, id)).sum();
+    /// The bytes charged for the members, without the first node of their map.
+    pub(crate) fn member_bytes(&self) -> usize {
+        self.member_bytes
+    }
+
+    /// Whether the running byte count equals a recount and the journal is empty.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let bytes: usize = self.members.values().map(|member| member.charge_bytes(&self.id)).sum();
         bytes == self.member_bytes && self.journal.is_empty()
     }
 
@@ -125,7 +141,7 @@ impl<P: Protocol> Roster<P> {
         self.members.is_empty()
     }
 
-    pub(crate) fn members(&self) -> impl Iterator<Item = (&Arc<str>, &Member<P>)> {
+    pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Member<P>)> {
         self.members.iter().map(|(id, member)| (id, &**member))
     }
 
@@ -142,52 +158,82 @@ impl<P: Protocol> Roster<P> {
         self.epoch != self.assignment_epoch && (now_ms >= self.next_assignment_ms || self.len() <= 1)
     }
 
-    pub(super) fn next_epoch(&mut self) -> i32 {
+    pub(crate) fn next_epoch(&mut self) -> i32 {
         self.epoch = self.epoch.checked_add(1).unwrap_or(FIRST_EPOCH);
         self.epoch
     }
 
-    fn take(&mut self, id: &str) -> Option<(Arc<str>, Box<Member<P>>)> {
-        let (id, member) = self.members.remove_entry(id)?;
-        self.member_bytes -= member.charge_bytes(&self.id, &id);
-        Some((id, member))
+    /// Removes a member without journaling a record.
+    pub(crate) fn take(&mut self, id: &str) -> Option<Box<Member<P>>> {
+        let member = self.members.remove(id)?;
+        self.member_bytes -= member.charge_bytes(&self.id);
+        if self.members.is_empty() {
+            // A tree that was emptied keeps its root.
+            self.members = BTreeMap::new();
+        }
+        Some(member)
+    }
+
+    fn put(&mut self, member: Box<Member<P>>) {
+        self.member_bytes += member.charge_bytes(&self.id);
+        self.members.insert(Arc::clone(&member.id), member);
     }
 
     /// Changes or adds a member without journaling a record.
     pub(crate) fn edit(&mut self, id: &str, edit: impl FnOnce(&mut Member<P>)) {
-        let (id, mut member) = self.take(id).unwrap_or_else(|| (id.into(), Box::default()));
+        let mut member =
+            self.take(id).unwrap_or_else(|| Box::new(Member { id: id.into(), ..Member::default() }));
         edit(&mut member);
-        self.member_bytes += member.charge_bytes(&self.id, &id);
-        self.members.insert(id, member);
+        self.put(member);
+    }
+
+    /// Adds a member whose id no other member has, and journals all its parts.
+    pub(crate) fn add(&mut self, member: Member<P>) {
+        let key = [&*self.id, &*member.id];
+        self.journal.push(record(P::METADATA, &key, |sink| member.metadata.encode(sink)));
+        self.journal.push(record(P::TARGET, &key, |sink| member.target.encode(sink)));
+        self.journal.push(record(P::CURRENT, &key, |sink| member.current.encode(sink)));
+        self.wake_ms = self.wake_ms.min(member.session_deadline_ms);
+        self.put(Box::new(member));
     }
 
     /// Sets one part of a member, and returns whether it changed. A change is journaled.
-    fn set<T: Part>(&mut self, id: &str, value: T, part: fn(&mut Member<P>) -> &mut T) -> bool {
+    fn set<T: Part>(
+        &mut self,
+        key_type: i16,
+        id: &str,
+        value: T,
+        part: fn(&mut Member<P>) -> &mut T,
+    ) -> bool {
         let differs = self.members.get_mut(id).is_none_or(|member| *part(member) != value);
         if differs {
-            self.journal.push(record(T::KEY_TYPE, &[&self.id, id], |sink| value.encode(sink)));
+            self.journal.push(record(key_type, &[&self.id, id], |sink| value.encode(sink)));
             self.edit(id, |member| *part(member) = value);
         }
         differs
     }
 
     pub(crate) fn set_metadata(&mut self, id: &str, metadata: P::Metadata) -> bool {
-        self.set(id, metadata, |member| &mut member.metadata)
+        self.set(P::METADATA, id, metadata, |member| &mut member.metadata)
     }
 
     pub(crate) fn set_target(&mut self, id: &str, target: P::Target) -> bool {
-        self.set(id, target, |member| &mut member.target)
+        self.set(P::TARGET, id, target, |member| &mut member.target)
     }
 
     pub(crate) fn set_current(&mut self, id: &str, current: P::Current) -> bool {
-        self.set(id, current, |member| &mut member.current)
+        self.set(P::CURRENT, id, current, |member| &mut member.current)
     }
 
     /// Installs the target assignment of the current epoch, given in the order of the members.
     pub(crate) fn set_targets(&mut self, targets: Vec<P::Target>, wall_ms: i64) {
-        let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
-        for (id, target) in ids.iter().zip(targets) {
-            self.set_target(id, target);
+        for (member, target) in self.members.values_mut().zip(targets) {
+            if member.target != target {
+                self.journal.push(record(P::TARGET, &[&self.id, &member.id], |sink| target.encode(sink)));
+                self.member_bytes -= member.assignments_charge_bytes();
+                member.target = target;
+                self.member_bytes += member.assignments_charge_bytes();
+            }
         }
         self.assignment_epoch = self.epoch;
         let value = TargetEpochValue {
@@ -199,11 +245,10 @@ impl<P: Protocol> Roster<P> {
     }
 
     pub(crate) fn remove(&mut self, id: &str) -> Option<Box<Member<P>>> {
-        let (_, member) = self.take(id)?;
+        let member = self.take(id)?;
         // Kafka's replay requires this order.
-        let key_types = [P::Current::KEY_TYPE, P::Target::KEY_TYPE, P::Metadata::KEY_TYPE];
+        let key_types = [P::CURRENT, P::TARGET, P::METADATA];
         self.journal.extend(key_types.map(|key_type| tombstone(key_type, &[&self.id, id])));
-        self.topics_version = None;
         Some(member)
     }
 
@@ -221,59 +266,42 @@ impl<P: Protocol> Roster<P> {
         }
     }
 
-    pub(crate) fn expect_revocation(&mut self, id: &str, deadline_ms: Option<i64>) {
+    /// Sets the deadline of the member's next rebalance step. `None` cancels it.
+    pub(crate) fn set_rebalance_deadline(&mut self, id: &str, deadline: Option<(i64, Missed)>) {
         if let Some(member) = self.members.get_mut(id) {
-            member.revocation_deadline_ms = deadline_ms;
-            self.wake_ms = self.wake_ms.min(deadline_ms.unwrap_or(i64::MAX));
+            member.rebalance_deadline = deadline;
+            self.wake_ms = self.wake_ms.min(deadline.map_or(i64::MAX, |(deadline_ms, _)| deadline_ms));
         }
     }
 
     /// The members that have missed a deadline. The caller removes them.
-    pub(super) fn take_expired(&mut self, now_ms: i64) -> Vec<(Arc<str>, Missed)> {
+    pub(crate) fn take_expired(&mut self, now_ms: i64) -> Vec<(Arc<str>, Missed)> {
         let mut expired = Vec::new();
         self.wake_ms = i64::MAX;
         for (id, member) in &self.members {
-            let deadline_ms =
-                member.session_deadline_ms.min(member.revocation_deadline_ms.unwrap_or(i64::MAX));
-            if deadline_ms > now_ms {
-                self.wake_ms = self.wake_ms.min(deadline_ms);
-            } else if deadline_ms == member.session_deadline_ms {
-                expired.push((Arc::clone(id), Missed::Heartbeat));
+            let session = (member.session_deadline_ms, Missed::Heartbeat);
+            let (deadline_ms, missed) =
+                member.rebalance_deadline.filter(|it| it.0 < session.0).unwrap_or(session);
+            if deadline_ms <= now_ms {
+                expired.push((Arc::clone(id), missed));
             } else {
-                expired.push((Arc::clone(id), Missed::Rejoin));
+                self.wake_ms = self.wake_ms.min(deadline_ms);
             }
         }
         expired
     }
 
-    /// Replays a record of a member, or the target epoch. After compaction, a member's records come in any order.
-    pub(super) fn replay(&mut self, record: &TypedRecord<'_>) -> Result<(), ReplayError> {
-        if record.key_type == P::TARGET_EPOCH {
-            let value = read(record.value, TargetEpochValue::NAME, TargetEpochValue::decode)?;
-            self.assignment_epoch = value.map_or(self.assignment_epoch, |it| it.assignment_epoch);
-            Ok(())
-        } else if record.key_type == P::Target::KEY_TYPE {
-            self.replay_part(record, |member| &mut member.target)
-        } else if record.key_type == P::Current::KEY_TYPE {
-            self.replay_part(record, |member| &mut member.current)
-        } else if record.value.is_some() {
-            self.replay_part(record, |member| &mut member.metadata)
-        } else {
-            self.take(&record.member_id);
-            Ok(())
-        }
-    }
-
-    fn replay_part<T: Part>(
+    /// Replays one part of a member; `None` is a tombstone. After compaction a member's records come in any order, so any
+    /// part creates the member, and a member without parts is dropped.
+    pub(crate) fn replay_part<T: Part>(
         &mut self,
-        record: &TypedRecord<'_>,
+        id: &str,
+        value: Option<T>,
         part: fn(&mut Member<P>) -> &mut T,
-    ) -> Result<(), ReplayError> {
-        let value = read(record.value, "member record", T::decode)?.unwrap_or_default();
-        self.edit(&record.member_id, |member| *part(member) = value);
-        if self.get(&record.member_id).is_some_and(Member::is_blank) {
-            self.take(&record.member_id);
+    ) {
+        self.edit(id, |member| *part(member) = value.unwrap_or_default());
+        if self.get(id).is_some_and(Member::is_blank) {
+            self.take(id);
         }
-        Ok(())
     }
 }
