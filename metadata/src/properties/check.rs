@@ -189,15 +189,12 @@ fn directories(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &m
             notes.push(note(NoteLevel::Warning, name, text.to_owned()));
         }
     }
-    for (index, dir) in dirs.iter().enumerate() {
-        if dir.is_empty() || dirs.iter().take(index).any(|other| other == dir) {
-            errors.push(MetadataError::InvalidValue {
-                name: keys::LOG_DIRS.name.to_owned(),
-                value: dirs.join(","),
-                reason: "each directory must be listed once, and none may be empty".to_owned(),
-            });
-            return;
-        }
+    if dirs.iter().any(String::is_empty) {
+        errors.push(MetadataError::InvalidValue {
+            name: keys::LOG_DIRS.name.to_owned(),
+            value: dirs.join(","),
+            reason: "no directory's name may be empty".to_owned(),
+        });
     }
 }
 
@@ -335,6 +332,7 @@ mod tests {
         let repeated = PropertySet::parse(b"log.dirs=/a,/b,/a").unwrap();
         let repeated = BrokerConfig::from_properties(&repeated).unwrap();
         assert_eq!(repeated.config.log_dirs(), ["/a", "/b"], "Kafka 4 drops a repeated element");
+        assert!(BrokerConfig::from_properties(&PropertySet::parse(b"log.dirs=/a,,/b").unwrap()).is_err());
         assert!(loaded.notes.iter().any(|note| note.property == "log.dir"), "{:?}", loaded.notes);
     }
 
