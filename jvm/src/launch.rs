@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +14,7 @@ use std::{env, fmt, io};
 use rustix::fs::{Access, access};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-use crate::{Denial, options};
+use crate::{Denial, option_files, options};
 
 /// The child's own classes. The jar is built from `java/` by `build-jar.sh` and committed, so that building weir needs
 /// no JDK.
@@ -148,6 +151,8 @@ pub struct Launch {
     /// How long the child may take to start, and to send each heartbeat.
     pub timeout: Duration,
     installation: Installation,
+    /// Some of `options` came from a file, where they may have been put to keep them off command lines.
+    has_option_files: bool,
 }
 
 impl Launch {
@@ -164,7 +169,29 @@ impl Launch {
             secrets: Vec::new(),
             timeout: Duration::from_secs(120),
             installation,
+            has_option_files: false,
         }
+    }
+
+    /// Adds the options in `text`, and those in the files that it names, to [`Launch::options`].
+    pub fn add_options(&mut self, text: &str, keeps_agents: bool) {
+        let all = options::of_command_line(text, &mut self.has_option_files);
+        self.options.extend(all.into_iter().filter(|it| keeps_agents || !options::is_agent_option(it)));
+    }
+
+    /// The arguments that pass the options of Kafka's scripts and [`Launch::options`]. If any came from a file, all go
+    /// into a file in `dir` that only this user can read.
+    fn option_arguments(&self, dir: &Path) -> io::Result<Vec<String>> {
+        let mut has_files = self.has_option_files;
+        let mut all = options::of_scripts(|name| env::var(name).ok(), &mut has_files);
+        all.extend(options::with_one_collector(&self.options).map(str::to_owned));
+        if !has_files {
+            return Ok(all);
+        }
+        let path = dir.join("options");
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(option_files::format_arguments(&all).as_bytes())?;
+        Ok(vec![format!("@{}", path.display())])
     }
 
     /// A child's message on one line, without secrets.
@@ -196,8 +223,7 @@ impl Launch {
         command
             .args(OPTIONS)
             .args((self.program == Program::StorageTool).then_some("-XX:TieredStopAtLevel=1"))
-            .args(options::of_scripts(|name| env::var(name).ok()))
-            .args(options::with_one_collector(&self.options))
+            .args(self.option_arguments(dir)?)
             .arg(format!("-Xmx{}m", self.heap.0 / MIB))
             .arg(format!("-XX:MaxDirectMemorySize={}", direct_bytes(self.heap.0)))
             .arg("-cp")

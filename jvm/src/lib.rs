@@ -5,6 +5,7 @@
 
 mod frame;
 mod launch;
+mod option_files;
 mod options;
 mod output;
 mod report;

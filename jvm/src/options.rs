@@ -1,5 +1,7 @@
 //! Decides which of the options that were written for one Kafka JVM a child gets.
 
+use crate::option_files::{options_in, quote, unquote, words};
+
 const COLLECTORS: [&str; 9] =
     ["Serial", "Parallel", "ParallelOld", "ParNew", "ConcMarkSweep", "G1", "Z", "Shenandoah", "Epsilon"];
 /// Prefixes of the options that load an agent or configure JMX.
@@ -55,40 +57,37 @@ pub(crate) fn with_one_collector(options: &[String]) -> impl Iterator<Item = &st
     std::iter::once(collector).chain(options.filter(|it| !is_collector(it)))
 }
 
-/// `KAFKA_OPTS` without the options that size a broker's JVM, open its ports or name its log files.
-fn of_kafka_opts(text: &str) -> impl Iterator<Item = &str> {
-    text.split_whitespace().filter(|it| !is_agent_option(it) && !starts_with_any(it, &["-X", "-Dlog4j"]))
+/// Splits `text` as a shell does, and replaces each file with its options. Sets `has_files` if there was one.
+pub(crate) fn of_command_line(text: &str, has_files: &mut bool) -> Vec<String> {
+    let expand =
+        |word: &str| options_in(word).inspect(|_| *has_files = true).unwrap_or_else(|| vec![word.to_owned()]);
+    text.split_whitespace().flat_map(expand).collect()
 }
 
-/// What a child gets of [`SCRIPT_VARIABLES`]. Apart from `KAFKA_OPTS` these are only system properties, which weir reads too.
-pub(crate) fn of_scripts(variable: impl Fn(&str) -> Option<String>) -> Vec<String> {
+/// What a child gets of [`SCRIPT_VARIABLES`]: nothing that sizes a broker's JVM, opens its ports or names its log files.
+/// Apart from `KAFKA_OPTS` these are only system properties, which weir reads too.
+pub(crate) fn of_scripts(variable: impl Fn(&str) -> Option<String>, has_files: &mut bool) -> Vec<String> {
     let mut options = Vec::new();
     for name in SCRIPT_VARIABLES {
-        let text = variable(name).unwrap_or_default();
-        let kept = of_kafka_opts(&text).filter(|it| name == "KAFKA_OPTS" || it.starts_with("-D"));
-        options.extend(kept.map(str::to_owned));
+        let all = of_command_line(&variable(name).unwrap_or_default(), has_files).into_iter();
+        let kept = all.filter(|it| !is_agent_option(it) && !starts_with_any(it, &["-X", "-Dlog4j"]));
+        options.extend(kept.filter(|it| name == "KAFKA_OPTS" || it.starts_with("-D")));
     }
     options
 }
 
 /// One of [`JVM_VARIABLES`] without a collector and sizes. It stays a variable, because it may hold secrets.
 pub(crate) fn of_jvm_variable(text: &str, keeps_agents: bool) -> String {
-    // White space between quotes belongs to the option.
-    let mut quote = None;
-    let is_separator = |char: char| {
-        match quote {
-            None if matches!(char, '"' | '\'') => quote = Some(char),
-            Some(open) if open == char => quote = None,
-            _ => {}
-        }
-        quote.is_none() && char.is_ascii_whitespace()
+    let expand = |word: &str| match options_in(&unquote(word)) {
+        Some(options) => options.iter().map(|it| quote(it)).collect(),
+        None => vec![word.to_owned()],
     };
-    let is_kept = |written: &&str| {
-        let option = written.replace(['"', '\''], "");
-        let is_dropped = written.is_empty() || is_collector(&option) || starts_with_any(&option, &SIZES);
+    let is_kept = |word: &String| {
+        let option = unquote(word);
+        let is_dropped = is_collector(&option) || starts_with_any(&option, &SIZES);
         !is_dropped && (keeps_agents || !is_agent_option(&option))
     };
-    text.split(is_separator).filter(is_kept).collect::<Vec<_>>().join(" ")
+    words(text).flat_map(expand).filter(is_kept).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -99,19 +98,22 @@ mod tests {
     fn a_child_inherits_kerberos_options_but_no_sizes_or_ports() {
         let options =
             "-Xmx16g -Djava.security.krb5.conf=/k  -javaagent:jmx.jar=7071 -XX:+UseG1GC --add-opens a/b=c";
-        let kept: Vec<_> = of_kafka_opts(options).collect();
+        let kept = of_scripts(|name| (name == "KAFKA_OPTS").then(|| options.to_owned()), &mut false);
         assert_eq!(kept, ["-Djava.security.krb5.conf=/k", "--add-opens", "a/b=c"]);
     }
 
     #[test]
     fn a_child_gets_the_system_properties_of_every_variable_of_the_scripts() {
-        let options = of_scripts(|name| match name {
-            "EXTRA_ARGS" => Some("-name kafkaServer -loggc -Da=3".to_owned()),
-            "KAFKA_OPTS" => Some("-ea -Da=2".to_owned()),
-            "KAFKA_JMX_OPTS" => Some("-Dcom.sun.management.jmxremote.port=1".to_owned()),
-            "KAFKA_JVM_PERFORMANCE_OPTS" => Some("-server -XX:+UseG1GC -Da=1".to_owned()),
-            _ => None,
-        });
+        let options = of_scripts(
+            |name| match name {
+                "EXTRA_ARGS" => Some("-name kafkaServer -loggc -Da=3".to_owned()),
+                "KAFKA_OPTS" => Some("-ea -Da=2".to_owned()),
+                "KAFKA_JMX_OPTS" => Some("-Dcom.sun.management.jmxremote.port=1".to_owned()),
+                "KAFKA_JVM_PERFORMANCE_OPTS" => Some("-server -XX:+UseG1GC -Da=1".to_owned()),
+                _ => None,
+            },
+            &mut false,
+        );
         assert_eq!(options, ["-Da=1", "-ea", "-Da=2", "-Da=3"]);
     }
 
@@ -121,6 +123,23 @@ mod tests {
         let (property, flag) = ("-Da=\"b  -Xmx1g it's\"", "-XX:+UseMaximumCompactionOnSystemGC");
         assert_eq!(of_jvm_variable(text, true), format!("{property} -javaagent:a.jar {flag}"));
         assert_eq!(of_jvm_variable(text, false), format!("{property} {flag}"));
+    }
+
+    #[test]
+    fn options_in_files_are_filtered_like_the_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let (arguments, vm) = (dir.path().join("arguments"), dir.path().join("vm"));
+        let text = format!("-Xmx16g \"-Da=b c\" -javaagent:a.jar -XX:VMOptionsFile={}", vm.display());
+        std::fs::write(&arguments, text).unwrap();
+        std::fs::write(&vm, "-XX:+UseG1GC\n-Db=#").unwrap();
+        let (text, mut has_files) = (format!("@{}", arguments.display()), false);
+        for variable in ["KAFKA_OPTS", "KAFKA_HEAP_OPTS"] {
+            let kept = of_scripts(|name| (name == variable).then(|| text.clone()), &mut has_files);
+            assert_eq!(kept, ["-Da=b c", "-Db=#"]);
+        }
+        assert!(has_files);
+        assert_eq!(of_jvm_variable(&text, false), "'-Da=b c' '-Db=#'");
+        assert_eq!(of_jvm_variable("@/missing", false), "@/missing");
     }
 
     #[test]

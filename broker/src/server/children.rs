@@ -112,15 +112,15 @@ pub(super) fn launch(
     let jaas_file =
         written.get("sasl.jaas.config.file").map(|it| it.value.trim_ascii()).filter(|it| !it.is_empty());
     launch.options.extend(jaas_file.map(|path| format!("-Djava.security.auth.login.config={path}")));
-    let options = |name: &str| written.get(name).map_or("", |it| &it.value).split_whitespace();
+    let options = |name: &str| written.get(name).map_or("", |it| &it.value);
     let (inherits_agents, own) = match program {
         Program::Controller => (true, Some("kafka.controller.jvm.options")),
         Program::Plugin => (!config.is_combined_node(), Some("remote.log.storage.plugin.jvm.options")),
         _ => (false, None),
     };
     // Two children cannot listen on one port.
-    let shared = options("kafka.jvm.options").filter(|it| inherits_agents || !is_agent_option(it));
-    launch.options.extend(shared.chain(own.into_iter().flat_map(options)).map(str::to_owned));
+    launch.add_options(options("kafka.jvm.options"), inherits_agents);
+    launch.add_options(own.map_or("", options), true);
     launch.inherits_agents = inherits_agents;
     let is_secret = |name: &str| {
         written.is_provided(name) || SECRET_WORDS.iter().any(|it| name.to_lowercase().contains(it))
