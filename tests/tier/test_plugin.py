@@ -11,7 +11,7 @@ import pytest
 from install.program import contains, run
 from tier.partition import await_offset, check_history, first_result, health, offset_of, small_topic, total, write
 from tier.test_committed import interleaved
-from weirtest import jvm, measure, plugins, records
+from weirtest import frames, jvm, measure, plugins, records
 from weirtest.kit import check, equal, wait_until
 from weirtest.tiered import EARLIEST_LOCAL, Tiered, await_offloaded, tiered_topic
 from weirtest.wire import TIME
@@ -144,6 +144,19 @@ def test_a_copy_that_cannot_be_read_back_is_checked_again_and_not_repeated(test)
         check_history(client, "t", 0, 33)
         equal((total(server, "copyrequests_total"), server.store.base_offsets("t")), (1, [0]), "copies and stored segments")
         test.prove("the plug-in gets the segment once, and the copy counts as soon as it can be read")
+
+
+@pytest.mark.seconds(7)
+def test_the_check_of_a_copy_with_a_sparse_index_may_outlast_the_timeout(test):
+    with hosting(test, {"remote.log.storage.plugin.timeout.ms": 2000}) as server:
+        server.store.set_fault("slow")
+        client = server.wire()
+        tiered_topic(client, "t", config={"internal.segment.bytes": 3 * MIB, "index.interval.bytes": 1 << 30})
+        for _ in range(4):
+            equal(client.produce("t", 0, frames.batch([bytes(1_000_000)], TIME))[0], 0, "Produce")
+        await_offloaded(server, "t")
+        equal(server.metric("weir_child_restarts_total"), 0, "restarts")
+        test.prove("a plug-in that needs more than 4 s to reach a segment's last byte does not count as hung")
 
 
 def test_a_broken_copy_is_replaced_although_it_cannot_be_deleted(test):

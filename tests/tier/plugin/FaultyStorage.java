@@ -1,6 +1,7 @@
 package weirtest;
 
 import java.io.File;
+import java.io.FilterInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -110,7 +111,14 @@ public final class FaultyStorage extends OneFileStorage {
         } else if (fault.equals("unreadable")) {
             throw new IOException("reads are refused");
         }
-        return Channels.newInputStream(FileChannel.open(root.resolve(name)).position(position));
+        InputStream in = Channels.newInputStream(FileChannel.open(root.resolve(name)).position(position));
+        return !fault.equals("slow") ? in : new FilterInputStream(in) {
+            @Override
+            public int read(byte[] bytes, int offset, int length) throws IOException {
+                LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(100));
+                return super.read(bytes, offset, Math.min(length, 64 << 10));
+            }
+        };
     }
 
     @Override

@@ -8,7 +8,7 @@ mod request;
 mod turns;
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tempfile::NamedTempFile;
 use tokio::runtime::Handle;
 use weir_jvm::{Launch, MAX_PAYLOAD_BYTES, Session, Status, Supervisor};
 use weir_storage::SealedSegment;
@@ -42,7 +43,7 @@ pub struct PluginConfig {
     pub timeout: Duration,
     /// `remote.log.metadata.custom.metadata.max.bytes`.
     pub max_custom_bytes: usize,
-    /// The directory from which to remove this broker's partial downloads after a crash.
+    /// The cache's directory. This broker's partial downloads are removed from it after a crash.
     pub cache_dir: Option<PathBuf>,
     pub(super) class_name: String,
     broker_id: i32,
@@ -66,6 +67,7 @@ pub(super) struct Plugin {
     max_custom_bytes: usize,
     /// The prefix of the temporary name that a cache file has while the child writes it.
     download_prefix: String,
+    cache_dir: Option<PathBuf>,
     /// When the current run of failed calls began, and its length.
     failures: Mutex<Option<(Instant, u32)>>,
     running_copies: AtomicUsize,
@@ -96,7 +98,8 @@ impl Plugin {
         let PluginConfig { mut launch, class_name, class_path, broker_id, .. } = config;
         launch.arguments = vec![class_name, class_path, broker_id.to_string()];
         let download_prefix = format!(".weir-download-{broker_id}-");
-        let entries = config.cache_dir.and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
+        let entries =
+            config.cache_dir.as_ref().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
         for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with(&download_prefix)) {
             // A leftover download only wastes space, so a failure is ignored.
             let _ = std::fs::remove_file(entry.path());
@@ -107,6 +110,7 @@ impl Plugin {
             timeout: config.timeout,
             max_custom_bytes: config.max_custom_bytes.min(MAX_PAYLOAD_BYTES - 1),
             download_prefix,
+            cache_dir: config.cache_dir,
             failures: Mutex::default(),
             running_copies: AtomicUsize::new(0),
             turns: Turns::of_copies_and_reads(),
@@ -167,9 +171,27 @@ impl Plugin {
         let log_bytes = u64::from(described.segment.size_bytes);
         let (position, expected) =
             if part == Part::Log { (log_bytes.saturating_sub(1), Some(log_bytes.min(1))) } else { (0, None) };
-        let body = request::read(described, part, position, expected.unwrap_or(u32::MAX.into()), None);
-        let count = count_in(&self.call(body, Call::Read { target: None, expected }, attempt).await?)?;
+        let (target, name) = (part == Part::Log)
+            .then(|| self.progress_file())
+            .flatten()
+            .map(NamedTempFile::into_parts)
+            .unzip();
+        let body =
+            request::read(described, part, position, expected.unwrap_or(u32::MAX.into()), name.as_deref());
+        let count = count_in(&self.call(body, Call::Read { target, expected }, attempt).await?)?;
         Ok(position + count)
+    }
+
+    /// A file for a log's last byte. With a sparse index the child reads much of the log to reach that byte, and shows its
+    /// progress in the file's time. `None` on a full disk, where copies must still finish because they free space.
+    fn progress_file(&self) -> Option<NamedTempFile> {
+        let mut file = self.download_file(self.cache_dir.as_deref()?).ok()?;
+        file.write_all(&[0]).ok().map(|()| file)
+    }
+
+    fn download_file(&self, cache_dir: &Path) -> io::Result<NamedTempFile> {
+        let create = || tempfile::Builder::new().prefix(&self.download_prefix).tempfile_in(cache_dir);
+        create().or_else(|_| std::fs::create_dir_all(cache_dir).and_then(|()| create()))
     }
 
     async fn fetch(
@@ -182,9 +204,7 @@ impl Plugin {
     ) -> Result<Fetched, Failure> {
         let local =
             |error| Failure::local(format!("cannot write to the cache in {}: {error}", cache_dir.display()));
-        let create = || tempfile::Builder::new().prefix(&self.download_prefix).tempfile_in(cache_dir);
-        let created = create().or_else(|_| std::fs::create_dir_all(cache_dir).and_then(|()| create()));
-        let (file, name) = created.map_err(local)?.into_parts();
+        let (file, name) = self.download_file(cache_dir).map_err(local)?.into_parts();
         let length = range.end - range.start;
         // One more byte shows whether the stream in which an index was counted had ended early.
         let max_bytes = length + u64::from(part != Part::Log);
