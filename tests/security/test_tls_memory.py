@@ -15,6 +15,7 @@ from weirtest import measure
 from weirtest.batches import MIB, build, produce_prefix, random_values, same
 from weirtest.budgeted import Server, create
 from weirtest.encrypted import Listeners
+from weirtest.frames import Unanswered
 from weirtest.kit import check, equal, wait_until
 
 pytestmark = pytest.mark.external
@@ -207,3 +208,29 @@ def test_sasl_plaintext_keeps_sendfile(test):
             check(same(listeners.connect(name).fetch("t", 0, 0)[-1], batch), "the fetched batch differs")
             wait_until(lambda before=before, share=share: round((written() - before) / len(batch)) == share, f"sendfile's share on {name}")
         test.prove("the kernel counts the fetched bytes as sendfile on SASL_PLAINTEXT, and not on SASL_SSL")
+
+
+@pytest.mark.seconds(10)
+def test_leaked_sessions_keep_out_neither_clients_nor_a_new_certificate(test):
+    listeners = Listeners(test.scratch, **{LISTENER: "SSL"})
+    renewed, context = listeners.authority.issue("renewed", subject="/CN=broker", days=(-1, 100)), listeners.context()
+    with Server(test, 32, listeners.properties() | {"connections.max.idle.ms": 60_000}, ports=listeners.ports) as server:
+        leaked, expiry = [], server.metric("weir_tls_certificate_expiry_timestamp_seconds")
+
+        def connects():
+            with contextlib.suppress(OSError, Unanswered):
+                client = listeners.connect(LISTENER, context)
+                client.call("ListGroups")
+                leaked.append(client)
+                return True
+            return False
+        while connects() and (len(leaked) % 50 or not server.said("closed the idle connection")):
+            pass
+        check(used(server, "tls") > 2 * MIB, f"only {len(leaked)} connections were served")
+        # Loading this file takes more memory than a few closed connections free.
+        listeners.identity.pem.write_text(renewed.pem.read_text() + "\n" * 20_000)
+        wait_until(lambda: server.metric("weir_tls_certificate_expiry_timestamp_seconds") != expiry, "the new certificate", 30)
+        wait_until(lambda: connects() and server.said("closed the idle connection"), "an idle connection is replaced", 30)
+        for _ in range(20):
+            wait_until(connects, "a new connection", 30)
+        test.prove(f"with the budget full of {len(leaked)} TLS connections, the certificate is renewed and new clients are served")

@@ -323,11 +323,6 @@ impl Registry {
         drop(task);
     }
 
-    /// Ends the longest idle connection of the listeners other than `kept`. Returns its id and peer.
-    pub(crate) fn close_idlest_except(&self, kept: usize) -> Option<(u64, SocketAddr)> {
-        self.close_idlest(|state| state.listener != kept)
-    }
-
     /// Ends the longest idle connection among those that `may_close`. Returns its id and peer.
     pub(crate) fn close_idlest(
         &self,

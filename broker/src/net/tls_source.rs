@@ -2,8 +2,10 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use weir_budget::{Budget, Holder, Lease};
+use weir_budget::{Holder, Lease};
 use weir_net::tls::{TlsConfigError, TlsSettings};
+
+use crate::plan::TlsBudgets;
 
 /// The memory per byte of a store, for the copies that exist while it is decoded.
 const LOADING_BYTES_PER_BYTE: u64 = 8;
@@ -28,18 +30,24 @@ impl Source {
     }
 
     /// Reads the stores, which blocks. The lease covers `heap_bytes` of the result.
+    ///
+    /// Connections can fill the budget of sessions, and that must not keep a certificate from being renewed. The budget of
+    /// handshakes then stands in, because no connection keeps memory of it.
     pub(crate) fn load<T>(
         &self,
-        budget: &Budget,
+        budgets: &TlsBudgets,
         load: impl FnOnce(&TlsSettings) -> Result<T, TlsConfigError>,
         heap_bytes: impl FnOnce(&T) -> u64,
     ) -> Result<(T, Lease), String> {
         let no_memory = |error| format!("no memory for its stores: {error}; raise memory.budget.bytes");
         let holder = Holder::new("tls stores", 0);
-        let mut lease =
-            budget.try_lease(LOADING_BYTES_PER_BYTE * self.file_bytes(), holder).map_err(no_memory)?;
+        let lease = |bytes| {
+            budgets.sessions.try_lease(bytes, holder).or_else(|_| budgets.handshakes.try_lease(bytes, holder))
+        };
+        let loading = lease(LOADING_BYTES_PER_BYTE * self.file_bytes()).map_err(no_memory)?;
         let loaded = load(&self.settings).map_err(|error| error.to_string())?;
-        lease.try_resize(heap_bytes(&loaded)).map_err(no_memory)?;
-        Ok((loaded, lease))
+        drop(loading);
+        let kept = lease(heap_bytes(&loaded)).map_err(no_memory)?;
+        Ok((loaded, kept))
     }
 }

@@ -96,8 +96,8 @@ fn source_of(config: &BrokerConfig, listener: &Listener) -> Source {
     Source::of(settings(config, listener))
 }
 
-fn load(source: &Source, listener: &Listener, budget: &Budget) -> Result<Loaded, String> {
-    let loaded = source.load(budget, load_checked, ServerTls::heap_bytes);
+fn load(source: &Source, listener: &Listener, budgets: &TlsBudgets) -> Result<Loaded, String> {
+    let loaded = source.load(budgets, load_checked, ServerTls::heap_bytes);
     loaded.map(|(tls, _lease)| Loaded { tls, _lease }).map_err(|error| about(listener, error))
 }
 
@@ -140,13 +140,13 @@ impl TlsListener {
         }
     }
 
-    fn reload(&self, config: &ArcSwap<BrokerConfig>, budget: &Budget) {
+    fn reload(&self, config: &ArcSwap<BrokerConfig>, budgets: &TlsBudgets) {
         let mut attempt = self.attempt.lock();
         let config = config.load_full();
         let source = source_of(&config, &self.listener);
         let is_changed = source != attempt.source;
         if is_changed || self.is_stale.load(Ordering::Relaxed) && attempt.at.elapsed() >= RETRY_AFTER {
-            let loaded = load(&source, &self.listener, budget);
+            let loaded = load(&source, &self.listener, budgets);
             (attempt.source, attempt.at) = (source, Instant::now());
             self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
             match loaded {
@@ -187,7 +187,7 @@ impl Tls {
             let source = source_of(config, listener);
             let loaded = TlsListener {
                 listener: listener.clone(),
-                current: ArcSwap::from_pointee(load(&source, listener, &budgets.sessions)?),
+                current: ArcSwap::from_pointee(load(&source, listener, budgets)?),
                 attempt: Mutex::new(Attempt { source, at: Instant::now(), warned_of_expiry: None }),
                 is_stale: AtomicBool::new(false),
                 succeeded: AtomicU64::new(0),
@@ -215,9 +215,14 @@ impl Tls {
         self.listeners.iter().flatten()
     }
 
+    /// The budget of the listener's sessions; `None` for a listener without TLS.
+    pub(crate) fn sessions_of(&self, listener: usize) -> Option<&Budget> {
+        self.listeners.get(listener)?.as_ref().map(|_| &self.budgets.sessions)
+    }
+
     /// Loads again whatever has changed, in the properties or in a file. It blocks.
     pub(crate) fn reload(&self, config: &ArcSwap<BrokerConfig>) {
-        self.listeners().for_each(|listener| listener.reload(config, &self.budgets.sessions));
+        self.listeners().for_each(|listener| listener.reload(config, &self.budgets));
     }
 
     /// Degrades `/health` while a listener's revocation lists have expired or cannot be replaced.
@@ -244,7 +249,7 @@ impl Tls {
         for it in self.listeners() {
             let source = source_of(proposed, &it.listener);
             if source.settings != settings(current, &it.listener) {
-                let new = load(&source, &it.listener, &self.budgets.sessions)?;
+                let new = load(&source, &it.listener, &self.budgets)?;
                 let replaces = new.tls.check_replaces(&it.current.load().tls, &source.settings);
                 replaces.map_err(|error| about(&it.listener, error))?;
             }

@@ -22,6 +22,10 @@ const DISPLACE_TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_DIVISOR: u64 = 10;
 /// How long to wait before repeating a search for an idle connection that found none.
 const IDLE_SEARCH_EVERY: Duration = Duration::from_millis(250);
+/// The memory that a connection may still need after it is accepted: its TLS session, certificates and principal.
+const LOGIN_BYTES: u64 = 16 * 1024;
+/// The most connections that are closed for one connection's login.
+const MAX_DISPLACED_PER_LOGIN: usize = 4;
 
 const RATE: Key<i32> = keys::MAX_CONNECTION_CREATION_RATE;
 
@@ -73,7 +77,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 ) = &registered
                     && arrived >= next_idle_search
                 {
-                    if displace_idle(&broker, refused).await {
+                    if displace_idle(&broker, refused, |_| true).await {
                         registered = broker.network.registry.register(peer, index);
                     } else {
                         next_idle_search = arrived + IDLE_SEARCH_EVERY;
@@ -81,7 +85,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 }
                 while let Err(refused @ (Refused::InAll(..) | Refused::Memory)) = &registered
                     && is_protected
-                    && displace_client(&broker, index, refused).await
+                    && displace_client(&broker, refused, |it| it != index).await
                 {
                     // A lowered limit can be exceeded by many. Memory may be short for reasons other than connections.
                     let was_memory = matches!(refused, Refused::Memory);
@@ -89,6 +93,12 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                     if was_memory {
                         break;
                     }
+                }
+                if registered.is_ok()
+                    && (is_protected || arrived >= next_idle_search)
+                    && !free_login_memory(&broker, index, is_protected).await
+                {
+                    next_idle_search = arrived + IDLE_SEARCH_EVERY;
                 }
                 accept(&broker, stream, peer, registered);
             }
@@ -119,10 +129,42 @@ fn note_rate(broker: &Broker, peer: SocketAddr, rate: i64) {
     broker.telemetry.limit_reached(RATE.name, &what);
 }
 
-/// Closes the longest idle connection of another listener, and waits briefly for its slot to become free. Returns whether
-/// there was one.
-async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bool {
-    let Some((id, client)) = broker.network.registry.close_idlest_except(index) else { return false };
+/// Closes connections while a new one of the listener `index` could be refused the memory for its TLS session or principal.
+/// Otherwise it would be accepted and then closed at every attempt. Returns false if no connection may be closed.
+async fn free_login_memory(broker: &Broker, index: usize, is_protected: bool) -> bool {
+    let sessions_of =
+        |listener: usize| broker.security.tls.as_ref().and_then(|tls| tls.sessions_of(listener));
+    let sessions = sessions_of(index);
+    if sessions.is_none() && broker.security.sasl.listener(index).is_none() {
+        return true;
+    }
+    for _ in 0..MAX_DISPLACED_PER_LOGIN {
+        if sessions
+            .into_iter()
+            .chain([&broker.memory.budgets.connections])
+            .all(|it| it.available() >= LOGIN_BYTES)
+        {
+            break;
+        }
+        // Any connection frees memory of the pool, but only one with TLS helps at the limit of sessions.
+        let needs_tls = sessions.is_some_and(|it| it.used() + LOGIN_BYTES > it.limit());
+        let helps = |listener: usize| !needs_tls || sessions_of(listener).is_some();
+        let is_freed = displace_idle(broker, &Refused::Memory, helps).await
+            || (is_protected
+                && displace_client(broker, &Refused::Memory, |it| it != index && helps(it)).await);
+        if !is_freed {
+            return false;
+        }
+    }
+    true
+}
+
+/// Closes the longest idle connection of the selected listeners, and waits briefly for its slot to become free. Returns
+/// whether there was one.
+async fn displace_client(broker: &Broker, refused: &Refused, is_selected: impl Fn(usize) -> bool) -> bool {
+    let Some((id, client)) = broker.network.registry.close_idlest(|it| is_selected(it.listener)) else {
+        return false;
+    };
     broker.telemetry.state_refused(
         refused.property(),
         &format_args!("closed {client} to admit a connection of the inter-broker listener: {refused}"),
@@ -132,15 +174,17 @@ async fn displace_client(broker: &Broker, index: usize, refused: &Refused) -> bo
 }
 
 /// Closes an idle connection before its idle timeout, so that leaked connections lock out neither clients nor the operator.
-/// Returns whether there was one.
-async fn displace_idle(broker: &Broker, refused: &Refused) -> bool {
+/// Returns whether the selected listeners had one.
+async fn displace_idle(broker: &Broker, refused: &Refused, is_selected: impl Fn(usize) -> bool) -> bool {
     // A negative time means never.
     let Ok(max_idle_ms) = u64::try_from(broker.config.load().get(keys::CONNECTIONS_MAX_IDLE_MS)) else {
         return false;
     };
     let least = Duration::from_millis(max_idle_ms / IDLE_DIVISOR);
     let is_idle = |it: &ConnectionState| it.idle() >= least && it.is_awaiting() && !it.is_ready_to_read();
-    let Some((id, client)) = broker.network.registry.close_idlest(is_idle) else {
+    let Some((id, client)) =
+        broker.network.registry.close_idlest(|it| is_selected(it.listener) && is_idle(it))
+    else {
         return false;
     };
     broker.telemetry.limit_reached(

@@ -48,8 +48,8 @@ pub(super) fn inter_broker_listener(config: &BrokerConfig) -> Result<(String, Se
 pub(super) struct Security {
     pub(super) listener: String,
     mechanism_property: Key<String>,
-    /// The TLS memory, with the budget for the stores.
-    tls_memory: Option<(TlsMemory, Budget)>,
+    /// The TLS memory, with the budgets for the stores.
+    tls_memory: Option<(TlsMemory, TlsBudgets)>,
     tls: Mutex<Option<(Source, ClientTls, Lease)>>,
     login: Mutex<Option<(LoginSource, Arc<Login>)>>,
 }
@@ -65,9 +65,8 @@ impl Security {
         mechanism_property: Key<String>,
         tls: Option<(&TlsBudgets, Budget, Budget)>,
     ) -> Result<Self, String> {
-        let tls_memory = tls.map(|(all, sessions, records)| {
-            (all.memory.with_budgets(sessions, records), all.sessions.clone())
-        });
+        let tls_memory =
+            tls.map(|(all, sessions, records)| (all.memory.with_budgets(sessions, records), all.clone()));
         let security =
             Self { listener, mechanism_property, tls_memory, tls: Mutex::default(), login: Mutex::default() };
         if protocol.uses_tls() {
