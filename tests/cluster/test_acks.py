@@ -204,7 +204,12 @@ def too_few_replicas(test, cluster):
     wait_until(lambda: series(leader, names[1]) == 1 and series(leader, names[0]) > 40, "under-replicated partitions")
     gauges = [of_partition(leader, f"kafka_cluster_partition_{name}", topic) for name in ("underminisr", "insyncreplicascount", "replicascount")]
     equal(gauges, [1, 1, 2], "the partition's gauges")
-    test.prove("NOT_ENOUGH_REPLICAS before and after the append; the metrics follow")
+    # The topic's config changes and is deleted, and then the brokers' default changes.
+    for name, kind, value, code in ((topic, 2, 1, 0), (topic, 2, 2, NOT_ENOUGH_REPLICAS), (topic, 2, None, 0),
+                                    ("", 4, 2, NOT_ENOUGH_REPLICAS), ("", 4, 1, 0)):
+        cluster.alter(name, {"min.insync.replicas": value}, kind=kind)
+        wait_until(lambda code=code: client.send_produce(topic).results()[0][0] == code, f"error {code} with {value} for {name!r}")
+    test.prove("NOT_ENOUGH_REPLICAS before and after the append; the metrics and dynamic changes follow")
 
 
 @pytest.mark.seconds(15)

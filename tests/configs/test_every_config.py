@@ -40,7 +40,7 @@ TABLES = {BROKER: table("broker"), TOPIC: table("topic"), GROUP: table("group")}
 SYNONYMS = {TABLES[TOPIC][name].synonym: name for name in effects.TOPIC} | {f"group.{name}": name for name in effects.GROUP}
 SYNONYMS = {broker: name for broker, name in SYNONYMS.items() if broker in TABLES[BROKER]}
 OF_BROKER = {broker: (effects.TOPIC | effects.GROUP)[name] for broker, name in SYNONYMS.items()} | effects.BROKER
-# Their effects need a cluster or a long load: a value, and the file whose test shows the effect.
+# Their effects need a cluster or a long load: a value, and the file whose test shows the effect of a dynamic change.
 ELSEWHERE = {
     BROKER: {
         "log.cleaner.io.max.bytes.per.second": (1000.0, "workloads/test_compaction.py"),
@@ -48,12 +48,11 @@ ELSEWHERE = {
         "num.replica.fetchers": (2, "cluster/test_follow.py"),
         "remote.log.manager.copy.max.bytes.per.second": (1000, "tier/test_reading.py"),
         "remote.log.manager.fetch.max.bytes.per.second": (1000, "tier/test_reading.py"),
-        # Only its description is tested.
-        "remote.list.offsets.request.timeout.ms": (1000, None)},
+        "remote.list.offsets.request.timeout.ms": (1000, "tier/test_plugin.py")},
     TOPIC: {
-        "errors.deadletterqueue.group.enable": ("true", "groups/test_share.py"),
-        "follower.replication.throttled.replicas": ("*", "cluster/test_follow.py"),
-        "leader.replication.throttled.replicas": ("*", "cluster/test_lead.py"),
+        "errors.deadletterqueue.group.enable": ("true", "groups/test_share_over_time.py"),
+        "follower.replication.throttled.replicas": ("*", "cluster/test_acks.py"),
+        "leader.replication.throttled.replicas": ("*", "cluster/test_acks.py"),
         "min.insync.replicas": (2, "cluster/test_acks.py"),
         "remote.log.copy.disable": ("true", "tier/test_deleting.py"),
         "remote.log.delete.on.disable": ("true", "tier/test_deleting.py")},
@@ -89,7 +88,7 @@ def test_every_config_is_in_one_of_these_tests(test):
     for kind, names in tested.items():
         equal(set(TABLES[kind]) ^ {*names, *ELSEWHERE[kind], *without_effect(kind)}, set(), "untested or unknown configs")
         for name, (_, file) in ELSEWHERE[kind].items():
-            check(file is None or name.split(".")[-2] in (brokers.ROOT / "tests" / file).read_text(), f"{file} does not set {name}")
+            check(".".join(name.split(".")[-3:]) in (brokers.ROOT / "tests" / file).read_text(), f"{file} does not set {name}")
     test.prove(f"{sum(map(len, TABLES.values()))} dynamic configs are covered")
 
 

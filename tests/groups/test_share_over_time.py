@@ -155,6 +155,13 @@ def test_dead_letters_follow_the_configs_of_their_topic(test):
         count, letters = reject("compacted", {"cleanup.policy": "compact"}, [(None, REJECT), (b"its key", REJECT)])
         check(count == 1 and b"its key" in letters and server.said("get no dead letters", "compacted"), letters)
         equal(reject("small", {"max.message.bytes": 100}, [(None, REJECT)])[0], 0, "dead letters above max.message.bytes")
+        equal(reject("closed", dict.fromkeys(DEAD_LETTERS, "false"), [(None, REJECT)])[0], 0, "dead letters in a topic that takes none")
+        equal(client.alter("dlq.closed", DEAD_LETTERS)[0], 0, "opening the topic")
+        equal(client.produce("closed", 0, frames.batch([b"job"], batches.now_ms())), (0, 1), "Produce")
+        session = Session(server.bootstrap, "closed", "b", client.topics()["closed"][0])
+        session.take()
+        equal(session.acknowledge({0: [(1, 1, [REJECT])]}), {0: 0}, "the acknowledgement")
+        wait_until(lambda: client.offset_for("dlq.closed", 0, -1) == (0, 1), "a dead letter after the change")
     test.prove("compression, timestamps, compaction and the size limit apply, and a rejection in the last delivery is named")
 
 

@@ -4,12 +4,13 @@ import json
 import os
 import random
 import signal
+import time
 from pathlib import Path
 
 import pytest
 
 from install.program import contains, run
-from tier.partition import await_offset, check_history, first_result, health, offset_of, small_topic, total, write
+from tier.partition import await_offset, check_history, first_result, health, list_offset, offset_of, small_topic, total, write
 from tier.test_committed import interleaved
 from weirtest import frames, jvm, measure, plugins, records
 from weirtest.kit import check, equal, wait_until
@@ -19,6 +20,7 @@ from weirtest.wire import TIME
 pytestmark = pytest.mark.jvm
 
 MIB = 1 << 20
+REQUEST_TIMED_OUT = 7
 HEAP = "remote.log.storage.plugin.heap.bytes"
 
 
@@ -102,6 +104,21 @@ def test_a_faulty_plugin_costs_only_remote_reads_and_copies(test, fault, reason)
         check(server.store.secret not in shown + server.log.read_text(), "the secret is shown")
         check(server.metric("weir_child_restarts_total") > 0, "no restart is counted")
         test.prove(json.loads(shown)["problems"]["storage_plugin"])
+
+
+@pytest.mark.seconds(4)
+def test_a_changed_timeout_ends_list_offsets_in_a_hung_store(test):
+    name = "remote.list.offsets.request.timeout.ms"
+    with hosting(test, {name: 600_000}) as server:
+        client = with_history(server, "t", 33)
+        server.store.set_fault("hang")
+        for configured_ms, requested_ms, least_s in ((100, 0, 0.1), (1500, 0, 1.5), (600_000, 100, 0.1)):
+            equal(client.alter("", {name: configured_ms}, kind=4)[0], 0, "the change")
+            began = time.monotonic()
+            equal(list_offset(client, "t", TIME, timeout_ms=requested_ms)["error"], REQUEST_TIMED_OUT, "ListOffsets")
+            # The default is 30 s.
+            check(least_s <= (took := time.monotonic() - began) < 25, f"{took:.1f} s with {configured_ms} ms")
+        test.prove("the dynamic config applies unless the request has its own timeout")
 
 
 def test_too_much_custom_metadata_stops_copying(test):
