@@ -93,7 +93,7 @@ def live_traffic(cluster):
         produce(cluster[1], topic, build(random_values(300 << 10, 1000 + index), codec=codec), index)
         if index == 10:
             cluster.alter("", {"num.replica.fetchers": 8}, kind=4)
-            cluster[2].said_soon("restarting the replica fetchers")
+            cluster[2].said_soon("restarting the replica fetchers", "per_leader=8")
     end = produce(cluster[1], topic, wire.batch([b"a"])) + 1
     wait_same_view(cluster, topic)
     with ThreadPoolExecutor(1) as pool:
