@@ -236,17 +236,16 @@ def test_a_child_gets_one_collector_both_compilers_and_sorted_jars(test):
 
 def test_options_in_files_are_filtered_and_stay_off_the_command_line(test):
     broker, own, log = (test.scratch / name for name in ("broker.options", "own.options", "the gc.log"))
-    broker.write_text("# Each of these would keep the child from starting.\n-Xms64g -XX:+UseG1GC -javaagent:/missing.jar\n-Dpassword=in-a-file\n")
-    own.write_text(f'-XX:+UseParallelGC "-Xlog:gc:file={log}"')
+    broker.write_text("# Each of these would keep the child from starting.\n-Xms64g -XX:+UseG1GC -javaagent:/missing.jar\n-Da.hidden=in-a-file\n")
+    own.write_text(f'-XX:+UseParallelGC -XshowSettings:properties "-Xlog:gc:file={log}"')
     sizes = test.scratch / "sizes.options"
-    sizes.write_text("-Xms64g -XX:+UseZGC \"-Dkept=it's\"")
+    sizes.write_text("-Xms64g -XX:+UseZGC \"-Da.kept=it's\"")
     os.environ |= {"KAFKA_OPTS": f"@{broker}", "JDK_JAVA_OPTIONS": f"@{sizes}", "_JAVA_OPTIONS": f"-XX:VMOptionsFile={sizes}"}
     with hosting(test, {"kafka.jvm.options": f"@{own}"}) as server:
         (child,) = jvm.children(server.pid)
-        command = Path(f"/proc/{child}/cmdline").read_text().split("\0")
-        (file,) = [Path(it[1:]) for it in command if it.startswith("@")]
-        check("in-a-file" not in "".join(command) and "in-a-file" in file.read_text(), command)
-        equal(file.stat().st_mode & 0o777, 0o600, "the mode of the child's file")
+        check("in-a-file" not in Path(f"/proc/{child}/cmdline").read_text(), "an option from a file is on the command line")
+        for shown in ("a.hidden = in-a-file", "a.kept = it's"):
+            server.said_soon(shown)
         check("Using Parallel" in log.read_text(), log.read_text())
         test.prove("a child starts with the collector of kafka.jvm.options, whatever the broker's files say")
 
