@@ -10,6 +10,8 @@ pub mod fuzz;
 mod group;
 #[cfg(any(test, doctest))]
 mod guide;
+#[doc(hidden)]
+pub mod origin;
 mod partition;
 mod producer;
 #[doc(hidden)]
@@ -27,8 +29,8 @@ pub use config::{ClientConfig, OAuthToken, SecurityProtocol};
 #[doc(hidden)]
 pub use consumer::embed;
 pub use consumer::{
-    Consumer, ConsumerConfig, ConsumerEvent, ConsumerHandle, ConsumerStatus, HeldPolicy, MemoryPool,
-    OffsetReset, PoolMetrics, RebalanceListener, Record,
+    Consumer, ConsumerConfig, ConsumerEvent, ConsumerHandle, ConsumerStatus, HeldPolicy, LimitMetrics,
+    MemoryLimit, MemoryPool, OffsetReset, PoolMetrics, RebalanceListener, Record,
 };
 pub use error::{Error, Result};
 pub use group::{Assignor, GroupMetadata, GroupProtocol, MemberState};

@@ -39,6 +39,13 @@ def test_memory_of_the_java_and_python_consumers():
 
 
 @pytest.mark.jvm
+@pytest.mark.seconds(30)
+@pytest.mark.timeout(1800)
+def test_memory_of_many_consumers_in_one_process():
+    run("many_consumers.py", "--short", "--check")
+
+
+@pytest.mark.jvm
 @pytest.mark.seconds(220)
 @pytest.mark.timeout(3600)
 @one_at_a_time

@@ -14,7 +14,7 @@ from weirtest import logins
 from weirtest.brokers import INTEROP, QUICK
 from weirtest.certificates import Authority
 from weirtest.kit import check, equal
-from weirtest.weir import Weir
+from weirtest.weir import Weir, fill, topic_of
 
 pytestmark = pytest.mark.jvm
 
@@ -104,6 +104,16 @@ def test_the_consumer_group_protocol(test, weir_jar, classes, consumer):
                                     pytest.param("manyTopics", marks=pytest.mark.full)])
 def test_limits_and_refusals(test, weir_jar, classes, checks):
     test.driver(*java(*activated("system", weir_jar, classes, "4.4.0")), f"produce,{checks}", broker(test), timeout=500)
+
+
+@pytest.mark.parametrize("consumer", ["weir", pytest.param("stock", marks=pytest.mark.full)])
+def test_default_memory_and_the_limit_of_the_process(test, weir_jar, classes, consumer):
+    server = Weir(test, overrides=BROKER)
+    topic = topic_of(test, server)
+    fill(server, topic, 1200, size=10_000, **{"batch.num.messages": 1})
+    agent, checks = [f"-javaagent:{weir_jar}"] * (consumer == "weir"), "pollSizes" + ",defaultMemory,leaks,processLimit" * (consumer == "weir")
+    test.driver(*java(*agent, "-cp", class_path(classes, "4.4.0"), "MemoryChecks"), checks, server.bootstrap, topic, timeout=500)
+    equal(len(test.proved), len(checks.split(",")), "the checks")
 
 
 def secured(test, broker_properties, mechanism, **options):

@@ -45,10 +45,10 @@ def test_a_setting_without_effect_is_refused_or_logged(t):
     lines, handler = [], logging.Handler()
     handler.emit = lambda record: lines.append(record.getMessage())
     logging.getLogger("weir").addHandler(handler)
-    t.consumer(queued_max_messages_kbytes=1, acks="all", throttle_cb=print, socket_nagle_disable=True, api_version_request=True,
+    t.consumer(fetch_queue_backoff_ms=1, acks="all", throttle_cb=print, socket_nagle_disable=True, api_version_request=True,
                sasl_username="alice", sasl_password=logins.CANARY, ssl_ca_location="ca.pem", ssl_key_location=None).close()
     warnings = [it for it in lines if it.startswith("CONFWARN")]
-    names = ("queued.max.messages.kbytes", "acks", "throttle_cb", "sasl.username", "ssl.ca.location")
+    names = ("fetch.queue.backoff.ms", "acks", "throttle_cb", "sasl.username", "ssl.ca.location")
     check(len(warnings) == len(names) and all(name in " ".join(warnings) for name in names) and logins.CANARY not in " ".join(lines), lines)
     t.prove("unsupported settings are named in an error or a warning")
 

@@ -1,6 +1,7 @@
 """The launcher, signals, threads, fork and exit."""
 
 import contextlib
+import json
 import signal
 import threading
 import time
@@ -133,6 +134,41 @@ idle = subscribed("idle")
     t.prove("a child gets an error for the parent's consumer and can create its own; both exit with open consumers and a polling thread")
 
 
+def test_one_limit_for_the_process(t):
+    topic = t.topic()
+    t.produce(topic, [bytes(10_000)] * 600, **{"batch.size": 100_000})
+    program = t.script("""
+import json, multiprocessing, sys, confluent_kafka, weir
+
+def assigned():
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": sys.argv[1], "group.id": "g", "enable.auto.commit": False})
+    consumer.assign([confluent_kafka.TopicPartition(sys.argv[2], 0, 0)])
+    assert consumer.poll().offset() == 0
+    return consumer
+
+if __name__ == "__main__":
+    idle, busy, sizes = [assigned() for _ in range(15)], assigned(), []
+    while sum(sizes) < 599:
+        sizes.append(len(busy.consume(599 - sum(sizes))))
+    children = []
+    for method in ("fork", "spawn"):
+        with multiprocessing.get_context(method).Pool(1) as pool:
+            children.append(pool.apply(weir.status))
+    print(json.dumps([weir.status(), max(sizes), children]))
+""")
+    process, lines = t.start("-m", "weir", "--memory", "4MiB", program, t.bootstrap, topic)
+    wait_until(lambda: process.poll() is not None and lines and (process.returncode or lines[-1].startswith("[")), "the program's end")
+    check(process.returncode == 0, lines)
+    status, largest, children = json.loads(lines[-1])
+    equal([line.strip() for line in lines if line.startswith("weir:")],
+          [f"weir: Using weir's consumer with buffer.memory={3 << 20}, within {4 << 20} bytes for all consumers"], "the log")
+    check(status["installed"] and status["consumers"] == 16 and 1 << 19 < status["peak_bytes"] <= status["limit_bytes"] == 4 << 20, status)
+    equal(largest, 7, "the records in one consumer's share of the copies")
+    equal([(it["limit_bytes"], it["consumers"], it["used_bytes"]) for it in children], [(4 << 20, 0, 0)] * 2, "the children")
+    equal(outcome(t.weir.install, memory="lots"), ("raises", "ValueError"), "an invalid limit")
+    t.prove("--memory bounds 16 consumers, the idle ones starve nobody, and each child process has a limit of its own")
+
+
 def test_a_dropped_consumer_ends_its_thread(t):
     def threads():
         names = []
@@ -145,7 +181,7 @@ def test_a_dropped_consumer_ends_its_thread(t):
     for consumer in consumers:
         consumer.subscribe([topic], on_assign=print)
         read(consumer, 1)
-    check(threads() >= 4, "the consumers have no threads")
+    check(threads() >= 3, "the consumers have no threads")
     consumer.close()
     del consumers
     wait_until(lambda: not threads(), "the end of the threads")

@@ -1,6 +1,6 @@
 //! A blocking form of weir-client's consumer, shared by the Java and Python bindings.
 //!
-//! Each [`Consumer`] has a thread of its own for fetches and heartbeats. The bridge never calls the language: what the
+//! The consumers of a [`Process`] share threads for fetches and heartbeats. The bridge never calls the language: what the
 //! application has to do is an [`Event`] that a blocking call returns, so a callback runs on the application's thread and may
 //! call the consumer. A blocking call ends after the slice that it is given, and repeating it loses nothing.
 //!
@@ -8,6 +8,7 @@
 //! copied and their views released inside the poll, so an application cannot hold the pool. `Dialect` selects the few
 //! behaviours in which Kafka's consumer and librdkafka differ.
 
+mod allocator;
 mod commits;
 mod consumer;
 mod error;
@@ -15,21 +16,25 @@ mod events;
 mod host;
 mod logs;
 mod options;
+mod process;
 mod request;
+mod runtime;
 mod tokens;
 
 pub use weir_client::embed::{
-    BrokerInfo, ClusterInfo, GroupMember, Leave, PartitionInfo, PartitionState, Selection as Subscription,
-    Start, TopicInfo,
+    BrokerInfo, ClusterInfo, GroupMember, Leave, PartitionInfo, PartitionState, Prefetch,
+    Selection as Subscription, Start, TopicInfo,
 };
 pub use weir_client::{
     ConsumerStatus, ErrorCode, GroupMetadata, Header, ListedOffset, MemberState, OAuthToken,
     OffsetAndMetadata, OffsetSpec, Offsets, PoolMetrics, Record, TimestampType, TopicPartition,
 };
 
+pub use self::allocator::Allocator;
 pub use self::consumer::{Consumer, Limits, Metrics, Step};
 pub use self::error::{Error, Kind, Result, guard};
 pub use self::events::{Answer, Event, EventId};
 pub use self::logs::{LogLevel, LogLine};
 pub use self::options::{Dialect, Options, is_property};
+pub use self::process::{Copies, Process, ProcessMetrics, parse_size};
 pub use self::request::Request;

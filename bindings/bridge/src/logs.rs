@@ -1,6 +1,5 @@
 //! Collects the client's log lines for the binding to drain. A line belongs to the consumer that its thread is working for.
 
-use std::cell::RefCell;
 use std::fmt::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
@@ -11,6 +10,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Level, Metadata, Subscriber};
+use weir_client::origin::{self, Entered};
 
 /// Lines beyond this many are only counted, until the binding drains the queue.
 const MAX_WAITING_LINES: usize = 1000;
@@ -45,19 +45,6 @@ pub(crate) struct Logs {
     has_waiting: AtomicBool,
 }
 
-thread_local! {
-    static CURRENT: RefCell<Option<Arc<Logs>>> = const { RefCell::new(None) };
-}
-
-/// Restores the thread's previous log destination when it is dropped.
-pub(crate) struct Entered(Option<Arc<Logs>>);
-
-impl Drop for Entered {
-    fn drop(&mut self) {
-        let _ = CURRENT.try_with(|current| current.replace(self.0.take()));
-    }
-}
-
 impl Logs {
     pub(crate) fn new(level: LogLevel) -> Arc<Self> {
         static INSTALL: Once = Once::new();
@@ -68,12 +55,7 @@ impl Logs {
 
     /// Collects the current thread's log lines here until the result is dropped.
     pub(crate) fn enter(self: &Arc<Self>) -> Entered {
-        Entered(CURRENT.try_with(|current| current.replace(Some(self.clone()))).ok().flatten())
-    }
-
-    /// Collects the current thread's log lines here until the thread ends.
-    pub(crate) fn adopt_thread(self: &Arc<Self>) {
-        CURRENT.set(Some(self.clone()));
+        origin::enter(self.clone())
     }
 
     pub(crate) fn drain(&self) -> Vec<LogLine> {
@@ -112,7 +94,7 @@ fn destination(metadata: &Metadata<'_>) -> Option<(Arc<Logs>, LogLevel)> {
         Level::INFO => LogLevel::Info,
         _ => LogLevel::Debug,
     };
-    let logs = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
+    let logs = origin::current()?.downcast::<Logs>().ok()?;
     (metadata.is_event() && level <= logs.level).then_some((logs, level))
 }
 

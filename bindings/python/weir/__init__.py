@@ -2,6 +2,7 @@
 
 from weir._consumer import Consumer
 from weir._install import install
+from weir._memory import status
 from weir._native import Message, __version__
 
-__all__ = ["Consumer", "Message", "__version__", "install"]
+__all__ = ["Consumer", "Message", "__version__", "install", "status"]

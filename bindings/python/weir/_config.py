@@ -30,6 +30,8 @@ _INTEGERS = {
     "heartbeat.interval.ms": (1, _HOUR_MS, 3000),
     "log_level": (0, 7, 6),
     "max.partition.fetch.bytes": (1, 10**9, 1 << 20),
+    "queued.max.messages.kbytes": (1, 2_097_151, 65_536),
+    "queued.min.messages": (1, 10**7, 100_000),
     "max.poll.interval.ms": (1, _DAY_MS, 300_000),
     "metadata.max.age.ms": (1, _DAY_MS, 900_000),
     "retry.backoff.max.ms": (1, 300_000, 1000),
@@ -108,7 +110,7 @@ _IRRELEVANT = _names("""
 """)
 # A warning for each, unless it has one of the values that describe what weir does anyway.
 _IGNORED: list[tuple[frozenset[str], tuple[str, ...], str]] = [
-    (_names("queued.max.messages.kbytes queued.min.messages fetch.queue.backoff.ms receive.message.max.bytes"), (),
+    (_names("fetch.queue.backoff.ms receive.message.max.bytes"), (),
      "buffer.memory limits what is fetched"),
     (_names("fetch.error.backoff.ms topic.metadata.refresh.fast.interval.ms reconnect.backoff.ms"), ("100",),
      "retry.backoff.ms applies to all retries"),

@@ -9,7 +9,7 @@ from typing import Any
 
 from confluent_kafka import cimpl
 
-from weir import _config
+from weir import _config, _memory
 from weir._consumer import Consumer
 
 _STOCK = cimpl.Consumer
@@ -17,12 +17,15 @@ _STOCK = cimpl.Consumer
 _SUBCLASSES = {"confluent_kafka.deserializing_consumer": "DeserializingConsumer", "confluent_kafka.avro": "AvroConsumer"}
 
 
-def install(*, buffer_memory: int | str | None = None) -> None:
+def install(*, buffer_memory: int | str | None = None, memory: int | str | None = None) -> None:
     """Makes `confluent_kafka.Consumer`, and the classes built on it, weir's consumer in this process and its multiprocessing children.
 
+    `memory` limits all later consumers of a process together; an invalid size raises ValueError.
     `buffer_memory` applies to each consumer whose configuration has no `buffer.memory`. Call this before the program defines its own
     subclasses: one that exists already keeps the stock consumer, and causes a RuntimeWarning.
     """
+    if memory is not None:
+        _memory.set_limit(memory)
     if buffer_memory is not None:
         _config.DEFAULTS["buffer.memory"] = str(buffer_memory)
     if cimpl.Consumer is not _STOCK:
@@ -59,11 +62,11 @@ def _foreign_subclasses(base: type) -> list[str]:
 
 class _InstallWhenUnpickled:
     def __reduce__(self) -> tuple[Any, ...]:
-        return _install_with, (_config.DEFAULTS.get("buffer.memory"),)
+        return _install_with, (_config.DEFAULTS.get("buffer.memory"), _memory.limit())
 
 
-def _install_with(buffer_memory: str | None) -> None:
-    install(buffer_memory=buffer_memory)
+def _install_with(buffer_memory: str | None, memory: str | None) -> None:
+    install(buffer_memory=buffer_memory, memory=memory)
 
 
 def _install_in_children() -> None:

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TypeVar, cast
 
-from weir import _native
+from weir import _memory, _native
 from weir._config import Config
 from weir._types import Cluster, Event
 
@@ -25,9 +25,7 @@ def _nothing() -> None:
 
 class Link:
     def __init__(self, config: Config) -> None:
-        values = config.values
-        native = _native.Consumer(list(config.properties.items()), values["enable.partition.eof"], "oauth_cb" in config.callbacks,
-                                  bool(values["debug"]))
+        native = _memory.open_consumer(config)
         self._native: _native.Consumer | None = native
         self._why_unusable = CLOSED
         self.take: Callable[[], _native.Message | Event | None] = native.take

@@ -55,10 +55,22 @@ class Request(Generic[_T]):
     def __class_getitem__(cls, key: Any) -> GenericAlias: ...
 
 @final
+class Process:
+    """The threads and the memory limit that consumers share. An invalid limit raises ValueError."""
+
+    def __new__(cls, limit: str | None) -> Process: ...
+    def counters(self) -> dict[str, int]: ...
+
+@final
 class Consumer:
     """Times are in seconds, and a negative one means no limit. Offsets may be librdkafka's logical ones."""
 
-    def __new__(cls, properties: list[tuple[str, str]], reports_ends: bool, asks_for_tokens: bool, is_verbose: bool) -> Consumer: ...
+    def __new__(cls, process: Process, properties: list[tuple[str, str]], reports_ends: bool, asks_for_tokens: bool,
+                is_verbose: bool) -> Consumer: ...
+    def limit_prefetch(self, keeps_one_fetch: bool, size_bytes: int) -> None: ...
+    def copy_share_bytes(self) -> int:
+        """The size that the messages of one call may have under the process's limit."""
+
     def take(self) -> Message | Event | None:
         """What is ready now, as long as `allow_take` permits."""
 

@@ -83,7 +83,7 @@ class Session:
 
     def _fill(self, owner: object, messages: list[Message], count: int, deadline: float) -> None:
         """Nothing is revoked, and no callback runs, once the first message has been collected."""
-        link, free_bytes = self._link, self._max_copied_bytes
+        link, free_bytes = self._link, min(self._max_copied_bytes, self._link.native.copy_share_bytes())
         while len(messages) < count and free_bytes > 0 and not self._is_closing:
             if not messages and (message := self._serve(owner)) is not None:
                 messages.append(message)

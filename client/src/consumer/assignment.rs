@@ -231,7 +231,9 @@ impl Assignment {
     }
 
     fn has_data(&self, id: &TopicPartition, partition: &Partition) -> bool {
-        partition.queued_bytes > 0 || self.decoder.current().is_some_and(|(current, _)| current == id)
+        partition.queued_bytes > 0
+            || self.returned.has(id)
+            || self.decoder.current().is_some_and(|(current, _)| current == id)
     }
 
     /// Discards the longest queue among the partitions whose pause is not short. Returns whether there was one.

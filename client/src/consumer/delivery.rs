@@ -138,7 +138,7 @@ impl Assignment {
     }
 
     /// Returns the current chunk to its partition's queue, so that the decoder can serve the others.
-    fn put_back(&mut self, id: &TopicPartition) {
+    pub(super) fn put_back(&mut self, id: &TopicPartition) {
         match (self.decoder.interrupt(), self.partitions.get_mut(id)) {
             (Some(chunk), Some(partition)) => {
                 partition.queued_bytes += chunk.charged_bytes();

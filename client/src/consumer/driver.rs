@@ -14,6 +14,7 @@ use super::partition::Phase;
 use super::shared::Shared;
 use crate::cluster::{Address, Backoff, deadline};
 use crate::group::Group;
+use crate::origin::inherit;
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -107,7 +108,7 @@ impl Driver {
             self.shared.account.pool.wake();
         }
         if let Some(callback) = self.shared.detach_callback() {
-            self.tasks.spawn(callback);
+            self.tasks.spawn(inherit(callback));
         }
         self.shared.account.pool.trim(HOUSEKEEPING_INTERVAL);
     }
@@ -137,7 +138,7 @@ impl Driver {
         self.refresh_after = now + self.refresh_backoff.next_delay();
         self.metadata_expires = deadline(self.shared.config.client.metadata_max_age);
         let shared = self.shared.clone();
-        self.refresh = Some(self.tasks.spawn(async move {
+        self.refresh = Some(self.tasks.spawn(inherit(async move {
             shared.cluster.retain_topics(|topic| topics.contains(topic));
             let result = shared.cluster.refresh(&topics, shared.config.allow_auto_create_topics).await;
             shared.update(|assignment| match result {
@@ -151,7 +152,7 @@ impl Driver {
                     }
                 }
             });
-        }));
+        })));
     }
 
     fn needs(&self, now: Instant, wake_at: &mut Instant) -> Needs {
@@ -195,15 +196,19 @@ impl Driver {
     fn start(&mut self, needs: Needs) {
         let (shared, brokers) = (&self.shared, &self.shared.cluster.metadata().brokers);
         if !needs.committed.is_empty() {
-            self.tasks.spawn(lookups::committed(shared.clone(), self.group.clone(), needs.committed));
+            self.tasks.spawn(inherit(lookups::committed(
+                shared.clone(),
+                self.group.clone(),
+                needs.committed,
+            )));
         }
         // A broker that has just left the metadata gets an empty address, which fails and prompts a refresh.
         let address = |id: i32| brokers.get(&id).cloned().unwrap_or_default();
         for (leader, targets) in needs.resets {
-            self.tasks.spawn(lookups::reset(shared.clone(), address(leader), targets));
+            self.tasks.spawn(inherit(lookups::reset(shared.clone(), address(leader), targets)));
         }
         for (leader, targets) in needs.validations {
-            self.tasks.spawn(lookups::validate(shared.clone(), address(leader), targets));
+            self.tasks.spawn(inherit(lookups::validate(shared.clone(), address(leader), targets)));
         }
         self.fetchers.retain(|id, (old, task)| {
             let is_needed = needs.sources.contains(id) && address(*id) == *old && !task.is_finished();
@@ -214,7 +219,7 @@ impl Driver {
         });
         for id in needs.sources.into_iter().filter(|id| *id >= 0) {
             self.fetchers.entry(id).or_insert_with(|| {
-                (address(id), self.tasks.spawn(fetch::run(shared.clone(), id, address(id))))
+                (address(id), self.tasks.spawn(inherit(fetch::run(shared.clone(), id, address(id)))))
             });
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::Instant;
+pub use weir_budget::parse_size;
 
 use super::assignment::{Assignment, Lookups};
 use super::decode::Position;
@@ -125,6 +126,16 @@ pub struct Totals {
     pub fetches: u64,
 }
 
+/// When a partition that has batches queued is fetched again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Prefetch {
+    /// While it has less than its share of the prefetched bytes.
+    Share,
+    /// Not until its last batches are being read, so that it has about one fetch at a time, as in Kafka's consumer.
+    OneFetch,
+}
+
 /// Changes the part of `config` that all clients have.
 pub fn with_client(
     mut config: ConsumerConfig,
@@ -155,7 +166,7 @@ impl Reader {
         // Java's clients before 4.0 commit with an empty group id.
         let group_id = config.group_id.clone().filter(|id| !id.is_empty());
         ConsumerConfig { group_id, ..config.clone() }.validate()?;
-        let pool = MemoryPool::new(config.buffer_memory)?;
+        let pool = config.pool.clone().map_or_else(|| MemoryPool::new(config.buffer_memory), Ok)?;
         let cluster = Cluster::new(config.client.clone())?;
         let mut consumer = Consumer::start(config, cluster, pool, Some(hosting));
         consumer.shared.state.lock().is_hosted = true;
@@ -225,6 +236,12 @@ impl Deref for Control {
 }
 
 impl Control {
+    /// Prefetches by this rule and at most `bytes`, even if the pool has more. Less than 1 MiB means 1 MiB.
+    pub fn limit_prefetch(&self, rule: Prefetch, bytes: usize) {
+        self.shared.state.lock().keeps_one_fetch = rule == Prefetch::OneFetch;
+        self.shared.account.limit_prefetch(bytes.max(1 << 20));
+    }
+
     /// Whether there is a `group.id`.
     pub fn has_group(&self) -> bool {
         self.group.is_some()

@@ -28,6 +28,7 @@ mod returned;
 mod shared;
 mod status;
 mod stored;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -44,7 +45,7 @@ use self::driver::Driver;
 pub use self::handle::ConsumerHandle;
 pub use self::listener::RebalanceListener;
 use self::member::GroupMember;
-pub use self::memory::{MemoryPool, PoolMetrics};
+pub use self::memory::{LimitMetrics, MemoryLimit, MemoryPool, PoolMetrics};
 use self::poll::{Limits, Poller, Polling};
 pub use self::record::Record;
 use self::shared::Shared;
@@ -127,7 +128,7 @@ impl Consumer {
         let shared = Shared::new(config, cluster.clone(), pool);
         let member = Arc::new(GroupMember { shared: shared.clone(), listener: Mutex::new(None) });
         let group = settings.map(|settings| Group::start(cluster, settings, member.clone()));
-        let driver = tokio::spawn(Driver::new(shared.clone(), group.clone()).run());
+        let driver = tokio::spawn(crate::origin::inherit(Driver::new(shared.clone(), group.clone()).run()));
         let handle = ConsumerHandle { shared, group };
         Self { handle, member, driver, poller: Poller::new(), is_subscribed: false, single: Vec::new() }
     }

@@ -236,6 +236,10 @@ impl Poller {
     ) -> Result<()> {
         match self.attempt(&mut Polling::begin(shared), records, limits, Instant::now()) {
             Attempt::Done(result) => result,
+            Attempt::Starved => {
+                shared.account.make_room();
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -264,6 +268,9 @@ impl Poller {
         self.end = announces_ends.then(|| assignment.next_end()).flatten();
         if may_deliver && self.end.is_none() {
             let effects = assignment.deliver(&mut sink, *polls, &shared.account);
+            if !sink.records.is_empty() {
+                shared.account.progressed();
+            }
             if !effects.must_return {
                 self.next = if sink.is_full() { Next::Records } else { Next::Fetch };
             }

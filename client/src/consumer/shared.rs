@@ -51,6 +51,8 @@ pub(super) struct State {
     pub(super) is_closed: bool,
     /// `poll_batch` has records that it has not returned yet.
     pub(super) is_collecting: bool,
+    /// A partition is fetched only when almost nothing of it is queued, as in Kafka's consumer.
+    pub(super) keeps_one_fetch: bool,
     pub(super) last_fetch: Option<Instant>,
     pub(super) fetches: u64,
     /// A language binding runs the callbacks, between its polls.
@@ -71,6 +73,7 @@ impl Shared {
             is_poll_awaited: false,
             is_closed: false,
             is_collecting: false,
+            keeps_one_fetch: false,
             last_fetch: None,
             fetches: 0,
             is_hosted: false,
@@ -205,6 +208,10 @@ fn offsets<'a>(positions: impl Iterator<Item = (&'a crate::TopicPartition, Optio
 }
 
 impl Reclaim for Shared {
+    fn surrender(&self, urgency: Urgency, turn: Duration) {
+        self.end_turn(urgency, turn);
+    }
+
     fn reclaim(&self, urgency: Urgency) {
         let mut state = self.state.lock();
         if urgency == Urgency::Paused {

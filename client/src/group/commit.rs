@@ -140,7 +140,7 @@ async fn send(
         drop(turn);
         Ok(())
     };
-    tokio::spawn(commit).await.unwrap_or(Err(Error::Closed))
+    tokio::spawn(crate::origin::inherit(commit)).await.unwrap_or(Err(Error::Closed))
 }
 
 async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Option<Error>) -> Result<()> {

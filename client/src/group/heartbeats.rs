@@ -19,7 +19,7 @@ impl Heartbeats {
     /// `beat` sends heartbeats until the membership ends.
     pub(super) fn start(&mut self, shared: &Arc<Shared>, beat: impl Future<Output = End> + Send + 'static) {
         let shared = shared.clone();
-        *self = Self(Some(tokio::spawn(async move {
+        *self = Self(Some(tokio::spawn(crate::origin::inherit(async move {
             let end = tokio::select! {
                 biased;
                 never = warn_of_delays(&shared) => match never {},
@@ -38,7 +38,7 @@ impl Heartbeats {
                 leave(&shared, "max.poll.interval.ms was exceeded").await;
             }
             end.unwrap_or(End::Lost)
-        })));
+        }))));
     }
 
     /// Completes when the membership has ended. Cancel-safe.

@@ -138,7 +138,7 @@ impl Group {
             intent,
             membership: shared.membership.subscribe(),
         };
-        tokio::spawn(task::run(shared));
+        tokio::spawn(crate::origin::inherit(task::run(shared)));
         group
     }
 

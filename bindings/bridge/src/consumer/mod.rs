@@ -9,17 +9,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use weir_client::embed::{Control, Hosting, Reader, with_client};
 
 use self::partitions::Subscribed;
 pub use self::waiting::{Limits, Step};
 use crate::host::Relay;
 use crate::logs::Logs;
+use crate::process::Seat;
+use crate::runtime::Tasks;
 use crate::tokens::Tokens;
 use crate::{
     ConsumerStatus, Dialect, Error, Event, GroupMetadata, Kind, LogLine, OAuthToken, Options, PartitionState,
-    PoolMetrics, Result, guard,
+    PoolMetrics, Prefetch, Process, Result, guard,
 };
 
 /// A consumer that any thread may call, also while it handles an [`Event`]. Only [`poll`](Self::poll) and
@@ -37,8 +39,8 @@ pub struct Consumer {
     is_woken: AtomicBool,
     /// Whether a poll has returned an error that stops a partition, and none has found all partitions running since.
     may_be_stopped: AtomicBool,
-    runtime: Handle,
-    _thread: Thread,
+    runtime: Tasks,
+    seat: Seat,
 }
 
 #[derive(Default)]
@@ -47,17 +49,6 @@ struct Lifecycle {
     departures: AtomicUsize,
     is_closing: AtomicBool,
     is_closed: AtomicBool,
-}
-
-/// Stops the runtime without waiting, because a name lookup may hang.
-struct Thread(Option<Runtime>);
-
-impl Drop for Thread {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
 }
 
 /// A snapshot of a consumer's metrics. The counts begin when the consumer is created.
@@ -80,26 +71,32 @@ pub struct Metrics {
 }
 
 impl Consumer {
-    /// Starts the consumer's thread. It makes no request.
+    /// Starts a consumer that shares nothing with others. It makes no request.
     pub fn new(options: Options) -> Result<Self> {
-        guard(|| Self::start(options))
+        Self::in_process(options, &Arc::default())
     }
 
-    fn start(options: Options) -> Result<Self> {
-        let mut config = options.config()?;
+    /// Starts a consumer on the threads of `process` and within its memory limit. It makes no request.
+    pub fn in_process(options: Options, process: &Arc<Process>) -> Result<Self> {
+        guard(|| Self::start(options, process))
+    }
+
+    /// What this consumer shares with others.
+    pub fn process(&self) -> &Arc<Process> {
+        &self.seat.0
+    }
+
+    /// Prefetches by this rule and at most `bytes`, whatever `buffer.memory` allows.
+    pub fn limit_prefetch(&self, rule: Prefetch, bytes: usize) {
+        self.control.limit_prefetch(rule, bytes);
+    }
+
+    fn start(options: Options, process: &Arc<Process>) -> Result<Self> {
+        let (mut config, seat) = process.admit(&options)?;
         let logs = Logs::new(options.log_level);
-        let thread_logs = logs.clone();
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name("weir-consumer")
-            .on_thread_start(move || thread_logs.adopt_thread())
-            .enable_all()
-            .build()
-            .map_err(|error| {
-                Error::new(Kind::Internal, format!("cannot start the consumer's thread: {error}"))
-            })?;
-        let (runtime, thread) = (runtime.handle().clone(), Thread(Some(runtime)));
-        let (_logs, _runtime) = (logs.enter(), runtime.enter());
+        let runtime = Tasks::new(process.threads()?);
+        let handle = Handle::clone(&runtime);
+        let (_logs, _runtime) = (logs.enter(), handle.enter());
 
         let (relay, tokens) =
             (Relay::new(options.dialect, options.reports_auto_commits), Arc::<Tokens>::default());
@@ -127,8 +124,8 @@ impl Consumer {
             lifecycle: Arc::default(),
             is_woken: AtomicBool::new(false),
             may_be_stopped: AtomicBool::new(false),
-            runtime: runtime.clone(),
-            _thread: thread,
+            runtime,
+            seat,
         })
     }
 

@@ -3,6 +3,7 @@
 //! Java names a consumer by a number, never by an address, so a call after `close` is an error and not a crash. No panic reaches
 //! the JVM, and nothing here calls Java code.
 
+mod memory;
 mod operations;
 mod records;
 mod responses;
@@ -48,7 +49,8 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
     let mut copied = None;
     let step = guard(|| {
         let session = sessions::get(handle)?;
-        let limits = Limits { records: max_records as usize, bytes: max_bytes as usize };
+        let share_bytes = session.consumer.process().copy_share_bytes() / memory::COPIES;
+        let limits = Limits { records: max_records as usize, bytes: share_bytes.min(max_bytes as usize) };
         let mut polled = session.take_polled();
         match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
             Step::Done(()) => {
@@ -58,6 +60,7 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
                 {
                     session.consumer.give_back(vec![last])?;
                 }
+                session.charge_copies(&polled);
                 let array = guard(|| records::copy(&env, buffer, &session.consumer, &polled));
                 session.hold(polled);
                 if !array.as_ref().is_ok_and(|array| !array.is_null()) {

@@ -20,7 +20,7 @@ pub(crate) fn run(handle: i64, request: &[u8]) -> Result<Step<Writer>> {
     let mut out = Writer::default();
     match args.str() {
         "open" => {
-            out.i64(sessions::open(Consumer::new(options(args))?));
+            out.i64(sessions::open(crate::memory::open(options(args))?));
         }
         "free" => sessions::free(handle),
         // As in Kafka, a wakeup has no effect on a closed consumer.

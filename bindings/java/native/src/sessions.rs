@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use weir_bridge::{Consumer, Error, Kind, Record, Request, Result, Step};
+use weir_bridge::{Consumer, Copies, Error, Kind, Record, Request, Result, Step};
 
 use crate::wire::Writer;
 
@@ -18,11 +18,14 @@ pub(crate) struct Session {
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
     /// The records of the last poll, which are kept while Java deserializes their copies.
     polled: Mutex<Vec<Record>>,
+    /// The charge for those copies, if the process has a limit.
+    copies: Mutex<Option<Copies>>,
 }
 
 pub(crate) fn open(consumer: Consumer) -> i64 {
     let handle = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-    let session = Session { consumer, requests: Mutex::default(), polled: Mutex::default() };
+    let session =
+        Session { consumer, requests: Mutex::default(), polled: Mutex::default(), copies: Mutex::default() };
     SESSIONS.write().insert(handle, Arc::new(session));
     handle
 }
@@ -59,6 +62,15 @@ impl Session {
         std::mem::take(&mut *self.polled.lock())
     }
 
+    /// Charges the copies of `records` on the Java heap until they are settled.
+    pub(crate) fn charge_copies(&self, records: &[Record]) {
+        let process = self.consumer.process();
+        if process.copy_share_bytes() < usize::MAX {
+            let bytes: usize = records.iter().map(crate::records::payload_bytes).sum();
+            *self.copies.lock() = process.charge_copies(bytes * crate::memory::COPIES);
+        }
+    }
+
     pub(crate) fn hold(&self, records: Vec<Record>) {
         *self.polled.lock() = records;
     }
@@ -66,6 +78,7 @@ impl Session {
     /// Releases the first `delivered` records of the last poll and gives back the others. Unlike a seek, that
     /// needs no fetch, and it keeps an auto commit before the delivered records.
     pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
+        self.copies.lock().take();
         let mut records = self.take_polled();
         let result = match delivered < records.len() {
             true => self.consumer.give_back(records.split_off(delivered)),

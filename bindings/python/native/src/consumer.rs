@@ -9,11 +9,13 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 use weir_bridge::{
-    Answer, Dialect, Leave, Limits, LogLevel, OAuthToken, OffsetSpec, Options, Record, Step, Subscription,
+    Answer, Dialect, Leave, Limits, LogLevel, OAuthToken, OffsetSpec, Options, Prefetch, Record, Step,
+    Subscription,
 };
 
 use crate::convert::{self, Key, Position, duration, raise};
 use crate::message::Message;
+use crate::process::Process;
 use crate::request::Request;
 
 const ONE_RECORD: Limits = Limits { records: 1, bytes: usize::MAX };
@@ -68,6 +70,7 @@ impl Consumer {
     #[new]
     fn new(
         py: Python<'_>,
+        process: &Process,
         properties: Vec<(String, String)>,
         reports_ends: bool,
         asks_for_tokens: bool,
@@ -81,7 +84,7 @@ impl Consumer {
             log_level,
             ..Options::new(Dialect::Librdkafka)
         };
-        let bridge = py.detach(|| weir_bridge::Consumer::new(options)).map_err(raise)?;
+        let bridge = py.detach(|| weir_bridge::Consumer::in_process(options, &process.0)).map_err(raise)?;
         let delivery = Mutex::new(Delivery { due: Instant::now(), topic: None });
         Ok(Self { bridge, delivery, polls: Mutex::default() })
     }
@@ -99,6 +102,15 @@ impl Consumer {
             Some((message, _)) => message.into_py_any(py).map(Some),
             None => event_of(py, step),
         }
+    }
+
+    fn limit_prefetch(&self, keeps_one_fetch: bool, size_bytes: usize) {
+        self.bridge
+            .limit_prefetch(if keeps_one_fetch { Prefetch::OneFetch } else { Prefetch::Share }, size_bytes);
+    }
+
+    fn copy_share_bytes(&self) -> usize {
+        self.bridge.process().copy_share_bytes()
     }
 
     fn allow_take(&self, seconds: f64) {

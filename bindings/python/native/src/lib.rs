@@ -3,6 +3,7 @@
 mod consumer;
 mod convert;
 mod message;
+mod process;
 mod request;
 
 use pyo3::prelude::*;
@@ -12,5 +13,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<consumer::Consumer>()?;
     module.add_class::<message::Message>()?;
+    module.add_class::<process::Process>()?;
     module.add_class::<request::Request>()
 }

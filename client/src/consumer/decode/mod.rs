@@ -130,6 +130,11 @@ impl Decoder {
         (span.range.len() >= batch.header.size_bytes()).then_some(chunk)
     }
 
+    /// How much of the current chunk has been decompressed, if the codec's state is allocated.
+    pub(super) fn decompressed_bytes(&self) -> Option<usize> {
+        self.workspace.as_ref().and(self.cursor.as_ref()).map(|cursor| cursor.decompressed_bytes)
+    }
+
     /// Frees the codec's state unless a batch is using it.
     pub(super) fn release_unused(&mut self) {
         let batch = self.cursor.as_ref().and_then(|cursor| cursor.batch.as_ref());

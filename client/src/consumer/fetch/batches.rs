@@ -187,7 +187,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         let (mut block, len) = match self.open.take_if(|(block, len)| block.len() - *len >= size) {
             Some(open) => open,
             None => {
-                let capacity = (size * (self.chunk_bytes / size).max(1)).min(left);
+                let shared_bytes = self.shared.account.buffer_bytes(self.chunk_bytes);
+                let capacity = (size * (shared_bytes / size).max(1)).min(left);
                 (self.admit(self.shared.account.pool.cost(capacity), header).await?.allocate(capacity), 0)
             }
         };

@@ -28,6 +28,9 @@ use crate::{Error, Result, TopicPartition};
 
 /// After this many immediate responses without data, the fetcher backs off instead of spinning.
 const MAX_FRUITLESS_FETCHES: u32 = 3;
+/// A consumer that keeps one fetch of each partition does not count one this small, or it would need two requests for each record
+/// at the end of a log.
+const SMALL_FETCH_BYTES: usize = 32 << 10;
 
 struct Fetcher<'a> {
     shared: &'a Shared,
@@ -113,9 +116,11 @@ impl Fetcher<'_> {
         let allowance = self.shared.account.allowance();
         let now = Instant::now();
         let mut state = self.shared.state.lock();
+        let max_share = if state.keeps_one_fetch { SMALL_FETCH_BYTES } else { usize::MAX };
         let partitions = &mut state.assignment.partitions;
         let share =
             allowance / (1 + partitions.values().filter(|partition| partition.queued_bytes > 0).count());
+        let share = share.min(max_share);
         let (mut plan, mut brokers, mut wanted) = (Plan::default(), BTreeSet::new(), Vec::new());
         for (id, partition) in partitions {
             if partition.phase != Phase::Fetching {

@@ -7,6 +7,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::Semaphore;
 
 use super::ledger::{Balance, Ledger, Use};
+use super::limit::Purpose;
 use super::{Block, Charge, MemoryPool};
 use crate::Error;
 
@@ -26,6 +27,8 @@ pub(in crate::consumer) enum Urgency {
     Paused,
     /// The data of all paused partitions, and decompression state that is not in use.
     Unused,
+    /// The state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit) asks for it.
+    Decoding,
     /// Everything that can be fetched again.
     Prefetched,
 }
@@ -33,6 +36,9 @@ pub(in crate::consumer) enum Urgency {
 /// A consumer, as the pool sees it. It is called without any lock held.
 pub(in crate::consumer) trait Reclaim: Send + Sync {
     fn reclaim(&self, urgency: Urgency);
+
+    /// Like `reclaim`, for another pool of the same limit, if a turn of this length is over.
+    fn surrender(&self, urgency: Urgency, turn: Duration);
 }
 
 #[derive(Debug)]
@@ -82,6 +88,7 @@ impl Account {
         let mut ledger = pool.0.ledger.lock();
         let id = ledger.next_id();
         ledger.accounts.insert(id, Balance::default());
+        ledger.report();
         drop(ledger);
         let mut consumers = pool.0.consumers.lock();
         consumers.push((id, consumer));
@@ -103,6 +110,26 @@ impl Account {
 
     pub(in crate::consumer) fn allowance(&self) -> usize {
         self.ledger().allowance()
+    }
+
+    /// Limits the prefetch of each consumer of the pool to `bytes`, except for one batch at a time.
+    pub(in crate::consumer) fn limit_prefetch(&self, bytes: usize) {
+        self.ledger().max_allowance = bytes;
+    }
+
+    /// How many of `bytes` of small batches may share a buffer, which under a shared limit should fit in the reserve.
+    pub(in crate::consumer) fn buffer_bytes(&self, bytes: usize) -> usize {
+        self.pool.0.loan.as_ref().map_or(bytes, |loan| bytes.min(loan.reserve() / 2))
+    }
+
+    /// Notes that a poll has returned records.
+    pub(in crate::consumer) fn progressed(&self) {
+        self.pool.0.loan.iter().for_each(|loan| loan.progressed());
+    }
+
+    /// Takes what this consumer waits for from the other pools of its limit, and returns whether that was enough.
+    pub(in crate::consumer) fn make_room(&self) -> bool {
+        self.pool.0.loan.as_ref().is_some_and(|loan| loan.make_room())
     }
 
     /// Waits until there is memory for a fetch from one of `brokers`. Two fetches per broker fit in the allowance, so that
@@ -157,7 +184,12 @@ impl Account {
                 let balance = self.balance(&ledger);
                 let promised = self.promised(&ledger);
                 let is_allowed = balance.prefetched == 0 || balance.prefetched + bytes <= ledger.allowance();
-                if !balance.is_decoder_waiting && is_allowed && bytes + promised <= ledger.free() {
+                let purpose = if balance.prefetched == 0 { Purpose::Batch } else { Purpose::Prefetch };
+                if !balance.is_decoder_waiting
+                    && is_allowed
+                    && bytes + promised <= ledger.free()
+                    && ledger.borrow(purpose, bytes)
+                {
                     let spent = bytes.min(grant.bytes);
                     grant.bytes -= spent;
                     self.update(&mut ledger, |balance| balance.granted -= spent);
@@ -199,7 +231,10 @@ impl Account {
             Urgency::Unused
         };
         self.reclaim(Urgency::Unused, Some(others));
-        let _ = tokio::time::timeout(EVICTION_DELAY, changed).await;
+        if !self.make_room() {
+            let delay = self.pool.0.loan.as_ref().map_or(EVICTION_DELAY, |loan| loan.retry_after());
+            let _ = tokio::time::timeout(delay, changed).await;
+        }
     }
 
     /// Whether this consumer may evict other consumers' data. Only an active consumer with the oldest demand
@@ -217,7 +252,10 @@ impl Account {
     }
 
     pub(in crate::consumer) fn set_active(&self, is_active: bool) {
-        self.update(&mut self.ledger(), |balance| balance.is_active = is_active);
+        let mut ledger = self.ledger();
+        self.update(&mut ledger, |balance| balance.is_active = is_active);
+        ledger.report();
+        drop(ledger);
         self.pool.wake();
     }
 
@@ -244,7 +282,11 @@ impl Account {
 
     /// Charges decompression state.
     pub(in crate::consumer) fn charge_decoding(&self, bytes: usize) -> Result<Charge, Shortage> {
-        self.pool.charge_decoding(self.id, bytes)?;
+        self.charge(Purpose::State, bytes)
+    }
+
+    fn charge(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Shortage> {
+        self.pool.charge_decoding(self.id, purpose, bytes)?;
         Ok(Charge::new(&self.pool, self.id, Use::Decoding, bytes))
     }
 
@@ -255,13 +297,15 @@ impl Account {
             return Ok(Block::uncharged(&self.pool, self.id, len));
         }
         let cost = self.pool.cost(len);
-        Ok(self.charge_decoding(cost)?.allocate(len))
+        Ok(self.charge(Purpose::Output, cost)?.allocate(len))
     }
 
     /// Whether evicting this consumer's prefetched data could end the shortage.
     pub(in crate::consumer) fn could_fit(&self, Shortage(bytes): Shortage) -> bool {
         let ledger = self.ledger();
-        bytes <= ledger.free() + self.balance(&ledger).prefetched
+        // What a shared limit refuses comes from the other pools.
+        let is_own = self.pool.0.loan.is_none() || bytes > ledger.free();
+        is_own && bytes <= ledger.free() + self.balance(&ledger).prefetched
     }
 
     /// While the decoder waits, this consumer prefetches nothing and the others leave its bytes free.
@@ -287,7 +331,8 @@ impl Account {
         let needed_bytes = self.promised(&ledger) + ledger.demands[self.demand(&ledger)?].1;
         let evictable = ledger.prefetched - self.balance(&ledger).prefetched;
         let metrics = ledger.metrics();
-        (needed_bytes > ledger.free() + evictable).then_some(Error::BudgetHeld {
+        let is_hoarding = self.pool.0.loan.as_ref().is_some_and(|loan| loan.is_hoarding());
+        (needed_bytes > ledger.free() + evictable || is_hoarding).then_some(Error::BudgetHeld {
             held_bytes: metrics.held_bytes,
             leases: metrics.held_buffers,
             oldest_age: ledger.oldest_hold()?,
@@ -329,9 +374,14 @@ impl Account {
 impl MemoryPool {
     /// Charges memory for decoding. It may take all free memory, because the decoder frees prefetched memory
     /// as it progresses.
-    pub(super) fn charge_decoding(&self, account: u64, bytes: usize) -> Result<(), Shortage> {
+    pub(super) fn charge_decoding(
+        &self,
+        account: u64,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<(), Shortage> {
         let mut ledger = self.0.ledger.lock();
-        if bytes > ledger.free() {
+        if bytes > ledger.free() || !ledger.borrow(purpose, bytes) {
             return Err(Shortage(bytes));
         }
         ledger.add(account, Use::Decoding, bytes);

@@ -6,6 +6,7 @@ use memmap2::MmapMut;
 use parking_lot::Mutex;
 
 use super::ledger::Use;
+use super::limit::Purpose;
 use super::{MemoryPool, Shortage};
 use crate::storage::{PAGE_BYTES, Storage};
 
@@ -53,6 +54,7 @@ impl Drop for Charge {
         if let Some(map) = self.freed.take() {
             ledger.keep_idle(map);
         }
+        ledger.report();
         drop(ledger);
         if self.bytes > 0 {
             self.pool.wake();
@@ -82,7 +84,7 @@ impl Block {
         let bytes = len.next_multiple_of(PAGE_BYTES).min(self.len()) + OVERHEAD_BYTES;
         let charge = &mut self.charge;
         if bytes > charge.bytes {
-            charge.pool.charge_decoding(charge.account, bytes - charge.bytes)?;
+            charge.pool.charge_decoding(charge.account, Purpose::Output, bytes - charge.bytes)?;
             charge.bytes = bytes;
         }
         Ok(())

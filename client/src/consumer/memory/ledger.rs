@@ -1,11 +1,13 @@
 //! The pool's counters and its idle buffers.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use memmap2::MmapMut;
 
 use super::PoolMetrics;
+use super::limit::{Loan, Purpose, Usage};
 
 /// What charged bytes are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +23,9 @@ pub(super) enum Use {
 #[derive(Debug)]
 pub(super) struct Ledger {
     pub(super) limit: usize,
+    loan: Option<Arc<Loan>>,
+    /// The most that one consumer may prefetch, however much is free.
+    pub(super) max_allowance: usize,
     pub(super) used: usize,
     peak: usize,
     pub(super) prefetched: usize,
@@ -53,9 +58,11 @@ pub(super) struct Balance {
 }
 
 impl Ledger {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(super) fn new(limit: usize, loan: Option<Arc<Loan>>) -> Self {
         Self {
             limit,
+            loan,
+            max_allowance: usize::MAX,
             used: 0,
             peak: 0,
             prefetched: 0,
@@ -84,7 +91,37 @@ impl Ledger {
 
     /// The most that one consumer may prefetch.
     pub(super) fn allowance(&self) -> usize {
-        (self.free() + self.prefetched) / 2 / self.accounts.len().max(1)
+        let reserve = self.loan.as_ref().map_or(usize::MAX, |loan| loan.reserve());
+        (((self.free() + self.prefetched) / 2).min(reserve) / self.accounts.len().max(1))
+            .min(self.max_allowance)
+    }
+
+    /// Gets free `bytes` from the pool's limit, if it has one. [`Self::add`] must follow under the same lock.
+    pub(super) fn borrow(&mut self, purpose: Purpose, bytes: usize) -> bool {
+        let Some(loan) = self.loan.clone() else { return true };
+        // Idle buffers are part of the loan, and `add` frees those that would take it beyond the pool's own limit.
+        let growth = |ledger: &Self| bytes.min(ledger.free() - ledger.idle_bytes);
+        if loan.borrow(purpose, growth(self)) {
+            return true;
+        }
+        if purpose == Purpose::Prefetch || self.idle_bytes == 0 {
+            return false;
+        }
+        self.trim(Duration::ZERO);
+        loan.borrow(purpose, growth(self))
+    }
+
+    /// Tells the pool's limit what the pool has now.
+    pub(super) fn report(&self) {
+        if let Some(loan) = &self.loan {
+            loan.report(Usage {
+                bytes: self.used + self.idle_bytes,
+                prefetched: self.prefetched,
+                held: self.held_bytes,
+                is_open: !self.accounts.is_empty(),
+                is_active: self.accounts.values().any(|balance| balance.is_active),
+            });
+        }
     }
 
     /// Charges `bytes`, which must be free, and frees the idle buffers that no longer fit.
@@ -93,6 +130,9 @@ impl Ledger {
         debug_assert!(self.used <= self.limit);
         self.peak = self.peak.max(self.used);
         while self.idle_bytes > self.free() && self.free_oldest(Duration::ZERO) {}
+        if usage != Use::Detached {
+            self.report();
+        }
     }
 
     pub(super) fn remove(&mut self, account: u64, usage: Use, bytes: usize) {
@@ -129,6 +169,7 @@ impl Ledger {
 
     pub(super) fn trim(&mut self, age: Duration) {
         while self.free_oldest(age) {}
+        self.report();
     }
 
     fn free_oldest(&mut self, age: Duration) -> bool {
@@ -144,12 +185,13 @@ impl Ledger {
     pub(super) fn take_idle(&mut self, size: usize) -> Option<MmapMut> {
         let (map, _) = self.idle.get_mut(&size)?.pop_back()?;
         self.idle_bytes -= size;
+        self.report();
         Some(map)
     }
 
     /// Keeps a buffer whose charge has just been removed. Without a consumer, nobody would trim it.
     pub(super) fn keep_idle(&mut self, map: MmapMut) {
-        if !self.accounts.is_empty() {
+        if !self.accounts.is_empty() && !self.loan.as_ref().is_some_and(|loan| loan.is_contended()) {
             self.idle_bytes += map.len();
             self.idle.entry(map.len()).or_default().push_back((map, Instant::now()));
         }

@@ -12,6 +12,7 @@
 mod account;
 mod block;
 mod ledger;
+mod limit;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,6 +23,8 @@ use tokio::sync::Notify;
 pub(super) use self::account::{Account, Grant, Reclaim, Shortage, Urgency};
 pub(super) use self::block::{Block, Charge};
 use self::ledger::Ledger;
+use self::limit::Loan;
+pub use self::limit::{LimitMetrics, MemoryLimit};
 use crate::Result;
 use crate::config::at_least;
 
@@ -38,7 +41,9 @@ struct Inner {
     limit: usize,
     ledger: Mutex<Ledger>,
     /// Notified when a waiter's condition may have changed.
-    changed: Notify,
+    changed: Arc<Notify>,
+    /// The pool's membership of a [`MemoryLimit`].
+    loan: Option<Arc<Loan>>,
     consumers: Mutex<Vec<(u64, Weak<dyn Reclaim>)>>,
 }
 
@@ -75,13 +80,16 @@ impl MemoryPool {
     /// [`Error::Config`](crate::Error::Config) for less than 1 MiB.
     pub fn new(limit_bytes: usize) -> Result<Self> {
         at_least("buffer.memory", limit_bytes, MIN_LIMIT_BYTES)?;
-        let ledger = Mutex::new(Ledger::new(limit_bytes));
-        Ok(Self(Arc::new(Inner {
-            limit: limit_bytes,
-            ledger,
-            changed: Notify::new(),
-            consumers: Mutex::default(),
-        })))
+        Ok(Self::build(limit_bytes, |_, _| None))
+    }
+
+    fn build(limit: usize, join: impl FnOnce(Weak<Inner>, Arc<Notify>) -> Option<Arc<Loan>>) -> Self {
+        Self(Arc::new_cyclic(|this| {
+            let changed = Arc::<Notify>::default();
+            let loan = join(this.clone(), changed.clone());
+            let ledger = Mutex::new(Ledger::new(limit, loan.clone()));
+            Inner { limit, ledger, changed, loan, consumers: Mutex::default() }
+        }))
     }
 
     /// The pool's gauges.

@@ -12,6 +12,7 @@ mod hostile;
 mod large;
 mod leaders;
 mod lifecycle;
+mod limit;
 mod membership;
 mod model;
 mod pauses;

@@ -1,11 +1,13 @@
 package weir.consumer;
 
+import java.lang.ref.Cleaner;
 import java.security.GeneralSecurityException;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import org.apache.kafka.clients.CommonClientConfigs;
 import org.apache.kafka.clients.consumer.ConsumerConfig;
@@ -25,6 +27,7 @@ import org.apache.kafka.common.metrics.MetricsReporter;
 import org.apache.kafka.common.serialization.Deserializer;
 import org.apache.kafka.common.utils.Time;
 import org.apache.kafka.common.utils.Utils;
+import weir.jni.Memory;
 
 /** Owns the native consumer and the application's plug-ins, and runs the loops in which the calling thread waits and handles events. */
 final class Engine<K, V> {
@@ -56,6 +59,7 @@ final class Engine<K, V> {
         try {
             log = new Log(config);
             settings = new Settings(config);
+            ProcessMemory.configure(config, settings, log);
             if (settings.securityProtocol.endsWith("SSL")) {
                 Tls.translate(config.values(), settings);
             }
@@ -69,6 +73,7 @@ final class Engine<K, V> {
             List<MetricsReporter> reporters = CommonClientConfigs.metricsReporters(settings.clientId, config);
             registry = own(ConsumerUtils.createMetrics(config, Time.SYSTEM, reporters));
             metrics = new ConsumerMetrics(registry, session);
+            ProcessMemory.addMetrics(registry);
             List<ConsumerInterceptor<K, V>> interceptorList = ConsumerUtils.configuredConsumerInterceptors(config);
             interceptors = own(Releases.interceptors(interceptorList, registry));
             Deserializers<K, V> deserializers = own(Releases.deserializers(config, givenKeys, givenValues, registry));
@@ -85,7 +90,7 @@ final class Engine<K, V> {
             Releases.appInfo("registerAppInfo", JMX_PREFIX, settings.clientId, registry, System.currentTimeMillis());
             resources.push(() -> Releases.appInfo("unregisterAppInfo", JMX_PREFIX, settings.clientId, registry));
             log.info("Using weir's consumer with buffer.memory=" + session.call("pool").int64()
-                + " and max.poll.bytes=" + settings.maxPollBytes);
+                + " and max.poll.bytes=" + settings.maxPollBytes + ProcessMemory.describe());
         } catch (UnsupportedException e) {
             release(null);
             throw e;
@@ -93,6 +98,24 @@ final class Engine<K, V> {
             release(null);
             throw new KafkaException(Settings.CONSTRUCTION_FAILED, e);
         }
+    }
+
+    /** Frees the native consumer if {@code owner} is collected without having been closed. JMX keeps the session itself reachable. */
+    void freeWith(Object owner) {
+        // The action must not refer to this engine, whose listener may refer to the owner.
+        Session leaked = session;
+        Sasl login = sasl;
+        AtomicBoolean isClosed = new AtomicBoolean();
+        Cleaner.Cleanable cleanable = Memory.CLEANER.register(owner, () -> {
+            if (!isClosed.get()) {
+                login.close();
+                leaked.free();
+            }
+        });
+        resources.push(() -> {
+            isClosed.set(true);
+            cleanable.clean();
+        });
     }
 
     private <T extends AutoCloseable> T own(T resource) {

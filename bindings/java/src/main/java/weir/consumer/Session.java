@@ -1,13 +1,16 @@
 package weir.consumer;
 
+import java.lang.ref.WeakReference;
 import java.util.function.Consumer;
 import org.apache.kafka.common.errors.InterruptException;
+import weir.jni.Memory;
 import weir.jni.Native;
 
 /** One consumer in the native library. Any thread may call it; after {@link #free}, calls fail with IllegalStateException. */
 final class Session {
     /** The longest native wait, after which a thread notices an interrupt. */
     private static final long SLICE_NS = 100_000_000;
+    private static final byte[] NO_BUFFER = new byte[0];
     private static final int DONE = 0;
     private static final int EVENT = 1;
     private static final int PENDING = 2;
@@ -15,7 +18,8 @@ final class Session {
     private final Log log;
     private final String groupId;
     private final long handle;
-    private byte[] pollBuffer = new byte[1024];
+    /** Polls reuse it, but a consumer that is slow or forgotten does not keep it from the collector. */
+    private WeakReference<byte[]> pollBuffer = new WeakReference<>(null);
 
     Session(Output open, Log log, String groupId) {
         this.log = log;
@@ -54,10 +58,13 @@ final class Session {
 
     /** Records, which {@link #settle} must follow, or null after an event or a part of the timeout. */
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
-        byte[] response = Native.poll(handle, pollBuffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
-        // One huge record does not enlarge the buffer for good.
-        if (response.length > pollBuffer.length && response.length / 2 <= maxBytes) {
-            pollBuffer = response;
+        byte[] kept = pollBuffer.get();
+        byte[] buffer = kept == null ? NO_BUFFER : kept;
+        byte[] response = Native.poll(handle, buffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
+        if (response != buffer) {
+            // One huge record does not enlarge the buffer for good, and the share shrinks as consumers are added.
+            byte[] larger = response.length > buffer.length ? response : buffer;
+            pollBuffer = new WeakReference<>(larger.length / 2 <= Math.min(maxBytes, Memory.PROCESS.pollShareBytes()) ? larger : null);
         }
         return step(response, events);
     }
@@ -69,7 +76,6 @@ final class Session {
 
     void free() {
         call("free");
-        pollBuffer = new byte[0];
     }
 
     private Input step(byte[] response, Consumer<Input> events) {

@@ -113,12 +113,11 @@ final class Settings {
         return Math.max(1, config.getInt(name));
     }
 
-    /** An application that lowers a fetch size expects smaller polls. */
+    /** Kafka's consumer returns no more than one fetch of a partition, and applications size their work by that. */
     private static int pollBytes(ConsumerConfig config) {
         String text = own(config, MAX_POLL_BYTES);
         if (text == null) {
-            return FETCH_SIZES.stream().filter(config.originals()::containsKey).mapToInt(name -> fetchSize(config, name))
-                .reduce(DEFAULT_POLL_BYTES, Math::min);
+            return FETCH_SIZES.stream().mapToInt(name -> fetchSize(config, name)).reduce(DEFAULT_POLL_BYTES, Math::min);
         }
         long bytes = text.trim().matches("\\d{1,10}") ? Long.parseLong(text.trim()) : 0;
         if (bytes < 1 || bytes > MOST_POLL_BYTES) {

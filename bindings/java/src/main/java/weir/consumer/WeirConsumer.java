@@ -1,5 +1,6 @@
 package weir.consumer;
 
+import java.lang.ref.Reference;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.Collections;
@@ -58,7 +59,9 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     }
 
     static Object create(ConsumerConfig config, Deserializer<?> keys, Deserializer<?> values) throws UnsupportedException {
-        return new WeirConsumer<>(new Engine<>(config, keys, values));
+        WeirConsumer<?, ?> consumer = new WeirConsumer<>(new Engine<>(config, keys, values));
+        consumer.engine.freeWith(consumer);
+        return consumer;
     }
 
     @Override
@@ -510,6 +513,7 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
             return call.get();
         } finally {
             guard.leave();
+            Reference.reachabilityFence(this);
         }
     }
 

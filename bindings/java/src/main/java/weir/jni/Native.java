@@ -50,6 +50,15 @@ public final class Native {
     /** Waits for records or an event. The response is in {@code buffer}, or in a new array if it does not fit. */
     public static native byte[] poll(long consumer, byte[] buffer, int maxRecords, int maxBytes, long timeoutNs);
 
+    /** The bytes of a size in UTF-8, or -1. */
+    static native long parseSize(byte[] size);
+
+    /** Sets the memory limit of later consumers, and returns whether it is valid. */
+    static native boolean limitMemory(byte[] size);
+
+    /** One attribute of {@link MemoryMXBean}, by its position there. */
+    static native long memory(int index);
+
     /** Releases the first {@code delivered} records of the last poll, and gives back the others. It needs no room in the heap. */
     public static native void settle(long consumer, int delivered);
 }

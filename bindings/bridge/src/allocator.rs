@@ -1,0 +1,48 @@
+//! The allocator of the bindings' native libraries. The application's own allocations do not pass through it.
+//!
+//! The C library keeps freed blocks in an arena for each thread, so a codec's state that moves among many polling threads
+//! would stay resident in all of them. Large blocks are therefore mappings of their own, which end when they are freed.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ptr::null_mut;
+
+const MIN_MAPPED_BYTES: usize = 64 << 10;
+/// The alignment that a mapping has on every platform.
+const PAGE_BYTES: usize = 4096;
+
+/// Maps large blocks, and takes the others from the C library.
+pub struct Allocator;
+
+fn is_mapped(layout: Layout) -> bool {
+    layout.size() >= MIN_MAPPED_BYTES && layout.align() <= PAGE_BYTES
+}
+
+// SAFETY: the layout alone decides where a block comes from, and a block is freed with the layout that allocated it.
+#[expect(unsafe_code, reason = "an allocator is an unsafe trait")]
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if !is_mapped(layout) {
+            // SAFETY: the caller's guarantees are those that `System` needs.
+            return unsafe { System.alloc(layout) };
+        }
+        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        // SAFETY: an anonymous mapping at an address of the kernel's choice affects no other memory.
+        let block = unsafe { libc::mmap(null_mut(), layout.size(), access, flags, -1, 0) };
+        if block == libc::MAP_FAILED { null_mut() } else { block.cast() }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's guarantees are passed on, and a new mapping is zeroed.
+        unsafe { if is_mapped(layout) { self.alloc(layout) } else { System.alloc_zeroed(layout) } }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if is_mapped(layout) {
+            // SAFETY: `alloc` mapped exactly this range, and the caller no longer uses it.
+            unsafe { libc::munmap(block.cast(), layout.size()) };
+        } else {
+            // SAFETY: `System` allocated the block with this layout.
+            unsafe { System.dealloc(block, layout) }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! What the consumers of one process share: their threads, and one memory limit.
+//!
+//! Three quarters of the limit are for the consumers' pools. The last quarter is for the copies that polls make in the
+//! language's heap.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use weir_client::{ConsumerConfig, MemoryLimit};
+
+use crate::runtime::Threads;
+use crate::{Error, Kind, Options, Result};
+
+const MIN_LIMIT_BYTES: usize = 2 << 20;
+/// If no poll finishes its copies for this long, a deserializer is blocked, and the next poll goes ahead without it.
+const STALLED_COPIES: Duration = Duration::from_secs(1);
+
+/// The threads and the memory limit of a process. A forked child needs a new one.
+#[derive(Default)]
+pub struct Process {
+    threads: Mutex<Weak<Threads>>,
+    limit: Option<Limit>,
+    consumers: AtomicUsize,
+}
+
+struct Limit {
+    bytes: usize,
+    pools: MemoryLimit,
+    copies: Mutex<Copied>,
+    released: Condvar,
+}
+
+#[derive(Default)]
+struct Copied {
+    bytes: usize,
+    /// The highest sum of `bytes` and the pools' use.
+    peak_bytes: usize,
+    /// Counts the times that stalled copies were written off.
+    epoch: u64,
+    releases: u64,
+}
+
+/// The state of a [`Process`] at one instant. Without a limit, only the consumers are counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProcessMetrics {
+    /// The limit, or 0 if there is none.
+    pub limit_bytes: usize,
+    /// The consumers' pools, and the copies that polls are making.
+    pub used_bytes: usize,
+    /// The highest `used_bytes` so far.
+    pub peak_bytes: usize,
+    /// The consumers that have not been freed.
+    pub consumers: usize,
+    /// The consumers that wait for memory which others have.
+    pub waiters: usize,
+}
+
+impl Process {
+    /// A process whose consumers together stay within `size`, such as `32MiB`.
+    pub fn with_limit(size: &str) -> Result<Self> {
+        let bytes = parse_size(size).filter(|bytes| *bytes >= MIN_LIMIT_BYTES).ok_or_else(|| {
+            Error::new(
+                Kind::Config,
+                format!("the memory limit {size:?} is not a size of at least 2 MiB, such as 32MiB"),
+            )
+        })?;
+        let pools = MemoryLimit::new(bytes - bytes / 4)?;
+        let limit = Limit { bytes, pools, copies: Mutex::default(), released: Condvar::new() };
+        Ok(Self { limit: Some(limit), ..Self::default() })
+    }
+
+    /// The gauges of the limit.
+    pub fn metrics(&self) -> ProcessMetrics {
+        let consumers = self.consumers.load(Ordering::Relaxed);
+        let Some(limit) = &self.limit else {
+            return ProcessMetrics { consumers, ..ProcessMetrics::default() };
+        };
+        let (mut copies, pools) = (limit.copies.lock(), limit.pools.metrics());
+        let used_bytes = pools.used_bytes + copies.bytes;
+        copies.peak_bytes = copies.peak_bytes.max(pools.peak_bytes).max(used_bytes);
+        let peak_bytes = copies.peak_bytes;
+        ProcessMetrics { limit_bytes: limit.bytes, used_bytes, peak_bytes, consumers, waiters: pools.waiters }
+    }
+
+    /// The size that the copies of one consumer's poll may have, so that all consumers can poll at once.
+    pub fn copy_share_bytes(&self) -> usize {
+        let consumers = self.consumers.load(Ordering::Relaxed).max(1);
+        self.limit.as_ref().map_or(usize::MAX, |limit| limit.bytes / 4 / consumers)
+    }
+
+    /// Charges the copies of one poll. It waits only if single records exceed their consumers' shares, and copies that
+    /// exceed all shares together are made alone.
+    pub fn charge_copies(self: &Arc<Self>, bytes: usize) -> Option<Copies> {
+        let limit = self.limit.as_ref()?;
+        let mut copies = limit.copies.lock();
+        while copies.bytes > 0 && copies.bytes + bytes > limit.bytes / 4 {
+            let seen = (copies.epoch, copies.releases);
+            if limit.released.wait_for(&mut copies, STALLED_COPIES).timed_out()
+                && seen == (copies.epoch, copies.releases)
+            {
+                (copies.bytes, copies.epoch) = (0, copies.epoch + 1);
+            }
+        }
+        copies.bytes += bytes;
+        copies.peak_bytes = copies.peak_bytes.max(copies.bytes + limit.pools.metrics().used_bytes);
+        Some(Copies { process: self.clone(), bytes, epoch: copies.epoch })
+    }
+
+    pub(crate) fn threads(&self) -> Result<Arc<Threads>> {
+        let mut shared = self.threads.lock();
+        let threads = shared.upgrade().map_or_else(|| Threads::start().map(Arc::new), Ok)?;
+        *shared = Arc::downgrade(&threads);
+        Ok(threads)
+    }
+
+    /// Puts the consumer under the limit. Without a `buffer.memory` of its own, it may use all of it.
+    pub(crate) fn admit(self: &Arc<Self>, options: &Options) -> Result<(ConsumerConfig, Seat)> {
+        let mut config = options.config()?;
+        if let Some(limit) = &self.limit {
+            let own = options.properties.iter().rfind(|(name, _)| name == "buffer.memory");
+            let own_bytes = own.and_then(|(_, size)| parse_size(size)).unwrap_or(usize::MAX);
+            config = config.memory_pool(limit.pools.pool(own_bytes)?);
+        }
+        self.consumers.fetch_add(1, Ordering::Relaxed);
+        Ok((config, Seat(self.clone())))
+    }
+}
+
+/// Parses a size as the consumer's properties write it.
+pub fn parse_size(text: &str) -> Option<usize> {
+    usize::try_from(weir_client::embed::parse_size(text.trim())?).ok()
+}
+
+/// Counts a consumer of a process until it is dropped.
+pub(crate) struct Seat(pub(crate) Arc<Process>);
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.0.consumers.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The charge for one poll's copies. Dropping it releases them.
+pub struct Copies {
+    process: Arc<Process>,
+    bytes: usize,
+    epoch: u64,
+}
+
+impl Drop for Copies {
+    fn drop(&mut self) {
+        let Some(limit) = &self.process.limit else { return };
+        let mut copies = limit.copies.lock();
+        if copies.epoch == self.epoch {
+            copies.bytes -= self.bytes;
+            copies.releases += 1;
+            limit.released.notify_all();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_wait_for_each_other_but_not_for_a_blocked_deserializer() {
+        let process = Arc::new(Process::with_limit("4MiB").unwrap());
+        let blocked = process.charge_copies(1 << 20);
+        let began = std::time::Instant::now();
+        let next = process.charge_copies(1 << 19);
+        assert!(began.elapsed() >= STALLED_COPIES);
+        drop(blocked);
+        assert_eq!(process.metrics().used_bytes, 1 << 19);
+        drop(next);
+        assert_eq!((process.metrics().used_bytes, process.metrics().peak_bytes), (0, 1 << 20));
+        assert!(["", "lots", "1MiB", "-1"].iter().all(|size| Process::with_limit(size).is_err()));
+    }
+}

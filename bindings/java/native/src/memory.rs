@@ -1,0 +1,65 @@
+//! The process that all consumers of the JVM belong to, and the native methods for its memory limit.
+
+use std::sync::{Arc, LazyLock};
+
+use jni::JNIEnv;
+use jni::objects::{JByteArray, JClass};
+use jni::sys::{jboolean, jint, jlong};
+use parking_lot::Mutex;
+use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse_size};
+
+/// A poll is on the heap twice: in the array that Java reads it from, and as the deserialized records.
+pub(crate) const COPIES: usize = 2;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+static PROCESS: LazyLock<Mutex<Arc<Process>>> = LazyLock::new(Mutex::default);
+
+/// The property `prefetch.bytes` is the binding's own. With it, the consumer prefetches as Kafka's does, up to that size.
+pub(crate) fn open(mut options: Options) -> Result<Consumer> {
+    let own = options.properties.iter().position(|(name, _)| name == "prefetch.bytes");
+    let prefetch_bytes = own.and_then(|index| parse_size(&options.properties.remove(index).1));
+    let process = PROCESS.lock().clone();
+    let consumer = Consumer::in_process(options, &process)?;
+    if let Some(bytes) = prefetch_bytes {
+        consumer.limit_prefetch(Prefetch::OneFetch, bytes);
+    }
+    Ok(consumer)
+}
+
+fn text(env: &JNIEnv<'_>, bytes: &JByteArray<'_>) -> Option<String> {
+    String::from_utf8(env.convert_byte_array(bytes).ok()?).ok()
+}
+
+/// The bytes of a size such as `32MiB`, or -1.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+extern "system" fn Java_weir_jni_Native_parseSize(
+    env: JNIEnv<'_>,
+    _: JClass<'_>,
+    size: JByteArray<'_>,
+) -> jlong {
+    text(&env, &size).and_then(|size| parse_size(&size)).map_or(-1, |bytes| bytes as jlong)
+}
+
+/// Sets the limit of later consumers, and returns whether it is valid.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+extern "system" fn Java_weir_jni_Native_limitMemory(
+    env: JNIEnv<'_>,
+    _: JClass<'_>,
+    size: JByteArray<'_>,
+) -> jboolean {
+    let Some(Ok(process)) = text(&env, &size).map(|size| Process::with_limit(&size)) else { return 0 };
+    *PROCESS.lock() = Arc::new(process);
+    1
+}
+
+/// One gauge, in the order of Java's `MemoryMXBean`.
+#[expect(unsafe_code, reason = "the JVM finds it by this name")]
+#[unsafe(no_mangle)]
+extern "system" fn Java_weir_jni_Native_memory(_: JNIEnv<'_>, _: JClass<'_>, index: jint) -> jlong {
+    let it = PROCESS.lock().metrics();
+    let gauges = [it.limit_bytes, it.used_bytes, it.peak_bytes, it.consumers, it.waiters];
+    gauges.get(index as usize).map_or(0, |value| *value as jlong)
+}

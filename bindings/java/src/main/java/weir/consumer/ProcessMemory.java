@@ -1,0 +1,59 @@
+package weir.consumer;
+
+import java.util.Map;
+import java.util.function.LongSupplier;
+import javax.management.JMException;
+import org.apache.kafka.clients.consumer.ConsumerConfig;
+import org.apache.kafka.common.config.ConfigException;
+import org.apache.kafka.common.metrics.Measurable;
+import org.apache.kafka.common.metrics.Metrics;
+import weir.jni.Memory;
+
+/** Decides which memory limits apply to a consumer, and shows that of the process in its metrics and its log. */
+final class ProcessMemory {
+    private static final long MIN_BUFFER_BYTES = 1 << 20;
+
+    private ProcessMemory() {
+    }
+
+    /** Applies -Dweir.memory, and sets how much the consumer may buffer and prefetch. */
+    static void configure(ConsumerConfig config, Settings settings, Log log) {
+        String size = System.getProperty(Memory.PROPERTY);
+        if (!Memory.PROCESS.apply(size)) {
+            throw new ConfigException(Memory.PROPERTY, size, "it must be a size of at least 2 MiB, such as 32MiB");
+        }
+        try {
+            Memory.PROCESS.register();
+        } catch (JMException | SecurityException e) {
+            log.warn("Cannot register the MBean of the memory limit", e);
+        }
+        Map<String, Object> given = config.originals();
+        Object own = given.get(Settings.BUFFER_MEMORY);
+        long ownBytes = own == null ? -1 : Memory.parseSize(own.toString());
+        if (ownBytes >= 0 && ownBytes < MIN_BUFFER_BYTES) {
+            log.warn("Ignoring buffer.memory=" + own + " as a producer's property, because a consumer needs at least 1 MiB", null);
+            settings.properties.remove(Settings.BUFFER_MEMORY);
+            settings.put(Settings.BUFFER_MEMORY, System.getProperty("weir." + Settings.BUFFER_MEMORY));
+        }
+        // In properties that a producer shares, buffer.memory is no request to prefetch more than Kafka's consumer does.
+        boolean isShared = own != null && (given.containsKey("key.serializer") || given.containsKey("value.serializer"));
+        if (isShared || !settings.properties.containsKey(Settings.BUFFER_MEMORY)) {
+            settings.put("prefetch.bytes", config.getInt("fetch.max.bytes"));
+        }
+    }
+
+    static void addMetrics(Metrics registry) {
+        gauge(registry, "process-memory-limit", "The value of -Dweir.memory in bytes, or 0.", Memory.PROCESS::getLimitBytes);
+        gauge(registry, "process-memory-used", "The bytes of -Dweir.memory that all consumers use.", Memory.PROCESS::getUsedBytes);
+    }
+
+    /** The end of the consumer's first log line. */
+    static String describe() {
+        long bytes = Memory.PROCESS.getLimitBytes();
+        return bytes == 0 ? "" : ", within weir.memory=" + bytes + " for all consumers";
+    }
+
+    private static void gauge(Metrics registry, String name, String description, LongSupplier read) {
+        registry.addMetric(registry.metricName(name, "consumer-metrics", description), (Measurable) (config, now) -> read.getAsLong());
+    }
+}

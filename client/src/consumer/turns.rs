@@ -1,0 +1,46 @@
+//! When a consumer's turn at a shared [`MemoryLimit`](super::MemoryLimit) is over, and what it then gives back.
+
+use std::time::Duration;
+
+use super::memory::{Reclaim, Urgency};
+use super::shared::Shared;
+
+/// For a codec's state and for batches: the time since the last poll, and the length of a turn, after which they are given up.
+const STATE_LIMITS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+const BATCH_LIMITS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+/// An interrupted batch is decompressed again from its start, so each MiB of that work extends both times.
+const EXTENSION_PER_MIB: Duration = Duration::from_millis(10);
+const MAX_EXTENDING_MIB: usize = 40;
+
+impl Shared {
+    pub(super) fn end_turn(&self, urgency: Urgency, turn: Duration) {
+        // A rebalance can take minutes, in which nothing is delivered.
+        let urgency = if self.state.lock().is_suspended { Urgency::Prefetched } else { urgency };
+        let (max_idle, max_turn) = match urgency {
+            Urgency::Paused | Urgency::Unused => return self.reclaim(urgency),
+            Urgency::Decoding => STATE_LIMITS,
+            Urgency::Prefetched => BATCH_LIMITS,
+        };
+        let mut state = self.state.lock();
+        let idle = state.idle_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let assignment = &mut state.assignment;
+        let decompressed = assignment.decoder.decompressed_bytes();
+        let extension = EXTENSION_PER_MIB * (decompressed.unwrap_or(0) >> 20).min(MAX_EXTENDING_MIB) as u32;
+        if idle < max_idle + extension && turn < max_turn + extension {
+            return;
+        }
+        let has_changed = match assignment.decoder.current().map(|(id, _)| id.clone()) {
+            _ if urgency == Urgency::Prefetched => assignment.evict(|_| true),
+            Some(id) if decompressed.is_some() => {
+                assignment.put_back(&id);
+                true
+            }
+            _ => false,
+        };
+        assignment.decoder.release_unused();
+        drop(state);
+        if has_changed {
+            self.update(|_| ());
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! One `MemoryLimit` over the pools of many consumers.
+
+use std::sync::Arc;
+
+use weir_client::MemoryLimit;
+
+use super::support::*;
+
+async fn member(cluster: &Cluster, limit: &MemoryLimit, max_poll_records: u32) -> Consumer {
+    let pool = limit.pool(100 * MIB).unwrap();
+    assigned(cluster, config(cluster, 100 * MIB).memory_pool(pool).max_poll_records(max_poll_records)).await
+}
+
+async fn assert_returned(limit: &MemoryLimit) {
+    wait_until("nothing is borrowed", || limit.metrics().used_bytes == 0).await;
+    let metrics = limit.metrics();
+    assert!(metrics.peak_bytes <= metrics.limit_bytes && metrics.pools == 0, "{metrics:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_that_need_many_times_the_limit_all_read_everything() {
+    let cluster = Arc::new(cluster(2, 2));
+    Codec::ALL.into_iter().for_each(|codec| Data::new(10, 5000).codec(codec).random().fill(&cluster, 1));
+    Data::new(50, 20_000).codec(Codec::Zstd).fill(&cluster, 1);
+    Data::new(1, MIB).codec(Codec::Zstd).append(&cluster, 0, 1);
+    Data::new(1, MIB).append(&cluster, 1, 1);
+    let limit = MemoryLimit::new(4 * MIB).unwrap();
+    let mut readers = tokio::task::JoinSet::new();
+    for _ in 0..24 {
+        let (cluster, limit) = (cluster.clone(), limit.clone());
+        readers.spawn(async move {
+            let mut consumer = member(&cluster, &limit, 20).await;
+            Progress::default().read_to_end(&mut consumer, &cluster).await;
+            finish(consumer).await;
+        });
+    }
+    readers.join_all().await;
+    assert!(limit.metrics().peak_bytes > 2 * MIB);
+    assert_returned(&limit).await;
+}
+
+#[tokio::test]
+async fn one_task_can_poll_more_consumers_in_turn_than_the_limit_has_state_for() {
+    let cluster = cluster(1, 1);
+    Data::new(40, 20_000).codec(Codec::Zstd).fill(&cluster, 2);
+    let limit = MemoryLimit::new(3 * MIB).unwrap();
+    let mut readers = Vec::new();
+    for _ in 0..12 {
+        readers.push((member(&cluster, &limit, 10).await, Progress::default()));
+    }
+    let began = Instant::now();
+    while readers.iter().any(|(_, progress)| progress.of(0) < 80) {
+        assert!(began.elapsed() < TIMEOUT, "{:?}", limit.metrics());
+        for (consumer, progress) in &mut readers {
+            progress.accept(&consumer.poll(Duration::from_millis(1)).await.unwrap());
+        }
+    }
+    drop(readers);
+    assert_returned(&limit).await;
+}
+
+#[tokio::test]
+async fn consumers_that_are_paused_or_not_polled_give_way_to_a_batch_of_most_of_the_limit() {
+    let cluster = cluster(1, 1);
+    Data::new(20, 20_000).codec(Codec::Zstd).fill(&cluster, 1);
+    Data::new(1, 3 * MIB).fill(&cluster, 1);
+    let limit = MemoryLimit::new(4 * MIB).unwrap();
+    let mut idle = Vec::new();
+    for number in 0..6 {
+        let (mut consumer, mut progress) = (member(&cluster, &limit, 1).await, Progress::default());
+        if number % 3 > 0 {
+            progress.poll(&mut consumer).await;
+        }
+        if number % 3 == 2 {
+            consumer.pause(&[tp(0)]).unwrap();
+        }
+        idle.push((consumer, progress));
+    }
+    let mut busy = member(&cluster, &limit, 500).await;
+    Progress::default().read_to_end(&mut busy, &cluster).await;
+    finish(busy).await;
+    for (mut consumer, mut progress) in idle {
+        consumer.resume(&[tp(0)]).unwrap();
+        progress.read_to_end(&mut consumer, &cluster).await;
+        finish(consumer).await;
+    }
+    assert_returned(&limit).await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_keeps_its_records_leaves_memory_to_the_others() {
+    let cluster = cluster(1, 1);
+    Data::new(10, 10_000).fill(&cluster, 60);
+    let limit = MemoryLimit::new(4 * MIB).unwrap();
+    let (mut keeper, mut other) = (member(&cluster, &limit, 500).await, member(&cluster, &limit, 500).await);
+    let (held, _) = Progress::default().hold_all(&mut keeper).await;
+    assert!((MIB..3 * MIB).contains(&value_bytes(&held)), "{}", value_bytes(&held));
+    Progress::default().read_to_end(&mut other, &cluster).await;
+    drop((held, keeper, other));
+    assert_returned(&limit).await;
+}
+
+#[tokio::test]
+async fn the_lower_of_the_two_limits_applies() {
+    let cluster = cluster(1, 1);
+    Data::new(10, 10_000).fill(&cluster, 30);
+    Data::new(1, 3 * MIB).fill(&cluster, 1);
+    for (shared, own) in [(64 * MIB, 2 * MIB), (2 * MIB, 64 * MIB)] {
+        let limit = MemoryLimit::new(shared).unwrap();
+        let mut consumer =
+            assigned(&cluster, config(&cluster, own).memory_pool(limit.pool(own).unwrap())).await;
+        let error = Progress::default().read_to_error(&mut consumer).await;
+        assert!(
+            matches!(error, Error::RecordTooLarge { limit_bytes, .. } if limit_bytes == 2 * MIB),
+            "{error}"
+        );
+        finish(consumer).await;
+        assert!(limit.metrics().peak_bytes <= 2 * MIB);
+    }
+    assert!(MemoryLimit::new(MIB - 1).is_err());
+}
