@@ -4,7 +4,7 @@ import json
 import os
 import urllib.request
 
-from weirtest import access, brokers
+from weirtest import access, brokers, wire
 from weirtest.kit import check, equal, wait_until
 from weirtest.weir import Weir
 
@@ -26,7 +26,9 @@ def test_every_change_is_logged_with_its_principal(test):
     alice.call("CreateTopics", topics=made, timeout_ms=60_000, validate=False)
     client = server.wire()
     wait_until(lambda: client.find_coordinator("g\nforged") == 0 and client.commit("g\nforged", "kept", 0, 0) == 0, "a commit")
-    equal(client.delete_records("kept", 0, 0)[0], 0, "DeleteRecords")
+    equal(client.produce("kept", 0, wire.batch([b"record"])), (0, 0), "an append")
+    # Only the second request deletes anything.
+    equal([client.delete_records("kept", 0, offset) for offset in (0, 1, 1, 0)], [(0, 0), (0, 1), (0, 1), (0, 1)], "DeleteRecords")
     equal(client.alter("1", {"listener.name.users.ssl.key.password": CANARY, "plugin.token": CANARY}, BROKER)[0], 0, "the secret configs")
     acl = ["--allow-principal", "User:bob", "--operation", "Read", "--topic", "kept"]
     for command in (["topic", "--delete", "--topic", ",".join(topics)],
@@ -47,7 +49,7 @@ def test_every_change_is_logged_with_its_principal(test):
                   ["config set", 'ssl.key.password" new="[hidden]" by="User:ANONYMOUS"'],
                   [f"ACL created {rule}", ALICE], [f"ACL deleted {rule}", ALICE],
                   ['quota set entity="client-id=slow" quota="producer_byte_rate" new=1024', ALICE],
-                  ['records deleted topic="kept" partition=0 before_offset=0'],
+                  ['records deleted topic="kept" partition=0 before_offset=1 by="User:ANONYMOUS"'], ["records deleted"],
                   ['group deleted group="g\\nforged"', ALICE]):
         equal(len(audited(server, *words)), 1, f"the lines with {words} in\n{server.tail(20)}")
     check(CANARY not in server.log.read_text(), "a secret is in the log")

@@ -48,10 +48,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let disk = first_disk(&broker, &asked);
     // Without a permit the directory is hung, and its partitions get that error.
     let permit = OptionFuture::from(disk.as_ref().map(|disk| disk.syncs.admit())).await.and_then(Result::ok);
-    let access = request.access();
-    let mut response = request.block(move || delete(&broker, &access, &asked)).await?;
+    let (access, caller) = (request.access(), Caller::of(&request.connection));
+    let mut response = request.block(move || delete(&broker, &access, &caller, &asked)).await?;
     drop(permit);
-    log_deletions(&Caller::of(&request.connection), &response);
     let waiting_lease;
     if request.broker.role.is_member() && !is_replicated(&request.broker, &mut response, false) {
         // Without memory to wait, the request times out at once.
@@ -70,15 +69,6 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         is_replicated(&request.broker, &mut response, true);
     }
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
-}
-
-fn log_deletions(caller: &Caller, response: &DeleteRecordsResponse) {
-    for topic in &response.topics {
-        for result in topic.partitions.iter().filter(|it| it.error_code.is_ok()) {
-            let (partition, before_offset) = (result.partition_index, result.low_watermark);
-            audit!(Some(caller), "records deleted", topic = topic.name, partition, before_offset);
-        }
-    }
 }
 
 /// Whether all live replicas have reached the log starts in `response`. A partition that is no longer led here gets its error,
@@ -114,14 +104,14 @@ fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQ
         .map(|it| Arc::clone(&it.disk))
 }
 
-fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+fn delete(broker: &Broker, access: &Access, caller: &Caller, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     // Move all log start offsets first, so that those of one directory are written together.
     let asked_partitions =
         || asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let moved: Vec<Moved> = asked_partitions()
         .map(|(topic, partition)| {
             access.check(Operation::Delete, Resource::Topic(&topic.name))?;
-            move_one(broker, &topic.name, partition.partition_index, partition.offset)
+            move_one(broker, caller, &topic.name, partition.partition_index, partition.offset)
         })
         .collect();
     let mut moved = moved.into_iter();
@@ -147,7 +137,7 @@ fn delete(broker: &Broker, access: &Access, asked: &DeleteRecordsRequest) -> Del
     DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() }
 }
 
-fn move_one(broker: &Broker, name: &str, index: i32, offset: i64) -> Moved {
+fn move_one(broker: &Broker, caller: &Caller, name: &str, index: i32, offset: i64) -> Moved {
     let topic = broker.replicas.topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let partition = broker.replicas.topics.led_partition(name, index, -1)?;
     if topic.internal || tiering::is_protected(&broker.config.load(), name) {
@@ -156,8 +146,14 @@ fn move_one(broker: &Broker, name: &str, index: i32, offset: i64) -> Moved {
     if !topic.settings.load().config.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let moved = partition.move_log_start(offset);
-    moved.map_err(|error| failed(broker, &partition, &error)).map(|moved| (partition, moved))
+    let old_start = partition.log_start_offset().get();
+    let moved = partition.move_log_start(offset).map_err(|error| failed(broker, &partition, &error))?;
+    let before_offset = partition.log_start_offset().get();
+    // Kafka Streams repeats its request for every repartition topic twice a minute, even if there is nothing to delete.
+    if before_offset > old_start {
+        audit!(Some(caller), "records deleted", topic = name, partition = index, before_offset);
+    }
+    Ok((partition, moved))
 }
 
 fn persist_one(
