@@ -172,6 +172,23 @@ def test_a_full_disk(test):
 
 
 @pytest.mark.full
+@pytest.mark.seconds(30)
+@pytest.mark.root
+def test_the_only_disk_is_full(test):
+    test.expect_errors(*DIRECTORY_ERRORS)
+    with Mount(test.scratch / "small", "-t", "tmpfs", "-o", "size=4m", "none") as small:
+        if not small.allowed:
+            raise Skipped("cannot mount a tmpfs")
+        with Cluster(test, [WEIR, WEIR], overrides={1: {"log.dirs": str(small.path)}}) as cluster:
+            load = IdempotentProducer(cluster, cluster.create_topic([[1, 2]]), 1, size=20_000).start()
+            try:
+                wait_exit(cluster[1], "its disk is full, so restart the broker")
+            finally:
+                load.stop()
+            test.prove("a leader that exits because its disk is full names the remedy, and does not advise replacing the disk")
+
+
+@pytest.mark.full
 @pytest.mark.seconds(15)
 def test_a_failure_that_the_controller_does_not_acknowledge(test):
     test.expect_errors(*DIRECTORY_ERRORS)

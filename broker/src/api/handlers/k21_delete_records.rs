@@ -104,7 +104,12 @@ fn first_disk(broker: &Broker, asked: &DeleteRecordsRequest) -> Option<Arc<DiskQ
         .map(|it| Arc::clone(&it.disk))
 }
 
-fn delete(broker: &Broker, access: &Access, caller: &Caller, asked: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+fn delete(
+    broker: &Broker,
+    access: &Access,
+    caller: &Caller,
+    asked: &DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     // Move all log start offsets first, so that those of one directory are written together.
     let asked_partitions =
         || asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));

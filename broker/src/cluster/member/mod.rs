@@ -259,8 +259,12 @@ impl Member {
     pub(crate) fn check_metadata_dir(&self, dir: &LogDir) {
         if let Some(reason) = dir.offline_reason() {
             let path = dir.path().display();
+            let remedy = match dir.is_nearly_full() {
+                true => "its disk is full, so restart the broker, then delete a topic or lower its retention",
+                false => "repair or replace it",
+            };
             self.fail(format!(
-                "the log directory of the metadata log has failed, {path}: {reason}; repair or replace it"
+                "the log directory of the metadata log has failed, {path}: {reason}; {remedy}"
             ));
         }
     }
