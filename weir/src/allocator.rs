@@ -46,7 +46,7 @@ pub(crate) fn hold_no_huge_pages() {
 /// Makes the allocator return freed memory to the kernel at once. This is for commands that build and drop
 /// large structures: the memory that the allocator retains for a second, which suits a server, can exceed the
 /// memory in use.
-pub(crate) fn give_back_at_once() {
+pub(crate) fn return_memory_immediately() {
     // If the option cannot be set, memory is only returned later, which is no reason to fail.
     let _ = "arenas.dirty_decay_ms\0".name().write(0_isize);
     set_decay_ms(0);
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn arenas_that_are_in_use_and_those_to_come_keep_nothing() {
-        give_back_at_once();
+        return_memory_immediately();
         for name in ["arenas.dirty_decay_ms\0", "arena.0.dirty_decay_ms\0"] {
             let kept: isize = name.name().read().unwrap();
             assert_eq!(kept, 0, "{name}");

@@ -33,7 +33,7 @@ use crate::net::Holding;
 use crate::net::registry::Registered;
 use crate::runtime::lease_or_retry;
 use crate::security::sasl::Login;
-use crate::telemetry::metrics::Took;
+use crate::telemetry::metrics::RequestTimes;
 
 /// Bytes leased for a produce request while it is received, excluding its batches: its future and the start of its response.
 const STREAM_BYTES: u64 = (1632 + sizes::HEAP_BYTES + FREE_RESPONSE_BYTES) as u64;
@@ -249,7 +249,7 @@ async fn serve_produce(
     context: &RequestContext,
     size: usize,
     throttle: &mut Throttle,
-) -> Result<Option<Took>, ConnectionError> {
+) -> Result<Option<RequestTimes>, ConnectionError> {
     let began = Instant::now();
     // A request that has arrived in full never waits for the peer between its batches.
     let stream_bytes = if receiver.available().len() >= size { 0 } else { STREAM_BYTES };
@@ -274,7 +274,7 @@ async fn serve_produce(
         (response, delayed) => {
             drop(delayed);
             let send_us = throttle.timed(send_response(broker, receiver, ApiKey::Produce, response)).await?;
-            return Ok(Some(Took { local_us, send_us, ..Took::default() }));
+            return Ok(Some(RequestTimes { local_us, send_us, ..RequestTimes::default() }));
         }
     }
     pipeline.ready().await;
@@ -311,7 +311,7 @@ async fn serve_request(
     context: Box<RequestContext>,
     size: usize,
     throttle: &mut Throttle,
-) -> Result<Took, ConnectionError> {
+) -> Result<RequestTimes, ConnectionError> {
     let (began, version) = (Instant::now(), context.version);
     let is_replication = context.is_from_fetcher(broker);
     let share = match size {
@@ -333,7 +333,7 @@ async fn serve_request(
     let began = Instant::now();
     let handling = handler.handle(request);
     let response = match api.is_delayed {
-        true => throttle.timed(Box::pin(unless_gone(handling, receiver))).await?,
+        true => throttle.timed(Box::pin(unless_disconnected(handling, receiver))).await?,
         false => throttle.timed(handling).await?,
     };
     let response = throttle.charge(broker, (api.key, version), size, response);
@@ -343,7 +343,7 @@ async fn serve_request(
     // Only the fetches of followers are exempt from quotas.
     let is_follower = response.as_ref().is_some_and(|response| response.is_unmetered);
     let send_us = throttle.timed(send_response(broker, receiver, api.key, response)).await?;
-    let took = Took { queue_us, local_us, remote_us, send_us };
+    let took = RequestTimes { queue_us, local_us, remote_us, send_us };
     if api.key == ApiKey::Fetch && broker.role.is_member() {
         broker.telemetry.metrics.apis.fetch_ended(is_follower, version, took);
     }
@@ -351,7 +351,7 @@ async fn serve_request(
 }
 
 /// Waits for the handler, unless the peer disconnects first.
-pub(crate) async fn unless_gone(
+pub(crate) async fn unless_disconnected(
     handling: Handling,
     receiver: &Receiver,
 ) -> Result<Option<Response>, ConnectionError> {
@@ -485,7 +485,7 @@ mod tests {
 
     #[test]
     fn a_member_that_waits_is_charged_with_the_look_at_its_peer_too() {
-        let wait = size_of_wait(unless_gone);
+        let wait = size_of_wait(unless_disconnected);
         assert!(wait <= table::LOOK_BYTES, "{wait}");
     }
 }

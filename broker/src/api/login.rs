@@ -19,7 +19,7 @@ use super::table;
 use crate::broker::Broker;
 use crate::runtime::now_ms;
 use crate::security::sasl::{Exchange, LOGIN_BYTES, Login, SaslListener, Verifier};
-use crate::telemetry::metrics::Took;
+use crate::telemetry::metrics::RequestTimes;
 
 /// Memory per byte of a frame: the growing frame, its decoded copy, and what a mechanism keeps and echoes.
 const BYTES_PER_FRAME_BYTE: u64 = 8;
@@ -453,7 +453,7 @@ impl<'a> Gate<'a> {
         encode(&mut frame)?;
         let apis = &self.broker.telemetry.metrics.apis;
         apis.responded(header.api, (!code.is_ok()).then_some(code.0));
-        apis.ended(header.api, Some(Took::default()));
+        apis.ended(header.api, Some(RequestTimes::default()));
         Ok(frame)
     }
 

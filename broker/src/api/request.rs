@@ -337,7 +337,10 @@ impl Request {
     }
 
     /// Like [`Request::lease_work`], but takes no lease if `bytes` is at most `SMALL_WORK_BYTES`.
-    pub(crate) async fn lease_some(&self, bytes: usize) -> Result<Option<Lease>, ConnectionError> {
+    pub(crate) async fn lease_work_unless_small(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<Lease>, ConnectionError> {
         if bytes <= SMALL_WORK_BYTES { Ok(None) } else { self.lease_work(bytes as u64).await.map(Some) }
     }
 

@@ -16,7 +16,7 @@ use crate::net::Holding;
 use crate::runtime::lease_with_timeout;
 
 /// The result of [`Request::try_respond`].
-pub(crate) enum Tried {
+pub(crate) enum RespondAttempt {
     Response(Response),
     /// The response needs this many bytes, which are not free now.
     Needs(u64),
@@ -47,7 +47,7 @@ impl Request {
     pub(crate) fn try_respond(
         &self,
         encode: impl Fn(&mut dyn Sink) -> Result<(), EncodeError>,
-    ) -> Result<Tried, ConnectionError> {
+    ) -> Result<RespondAttempt, ConnectionError> {
         let header = self.header();
         let size = header.size_bytes() + count(&encode)?;
         let lease = if size <= SMALL_BYTES {
@@ -62,10 +62,10 @@ impl Request {
                 .try_lease(needed, Holder::new("reply", header.connection))
             {
                 Ok(lease) => Some(lease),
-                Err(_) => return Ok(Tried::Needs(needed)),
+                Err(_) => return Ok(RespondAttempt::Needs(needed)),
             }
         };
-        Ok(Tried::Response(Response::write(header, lease, size, &encode)?))
+        Ok(RespondAttempt::Response(Response::write(header, lease, size, &encode)?))
     }
 
     /// Encodes a response under an existing lease. Returns `None` if the response is larger than the lease.
@@ -153,14 +153,14 @@ impl Request {
         encode: impl Fn(Part, &mut dyn Sink) -> Result<(), EncodeError> + Send + Sync + 'static,
     ) -> Result<Response, ConnectionError> {
         let broker = Arc::clone(&self.broker);
-        let made_of = broker.metadata.image_changes.load(Ordering::Relaxed);
+        let image_changes_at_start = broker.metadata.image_changes.load(Ordering::Relaxed);
         let (work, replies) = (broker.memory.budgets.work.clone(), broker.memory.budgets.replies.clone());
         let work_bytes = if work_bytes > SMALL_WORK_BYTES { work_bytes as u64 } else { 0 };
         let encode = Box::new(encode);
         let header = self.header();
         let parts = Parts {
             broker,
-            made_of,
+            image_changes_at_start,
             work,
             replies,
             header,

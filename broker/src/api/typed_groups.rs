@@ -74,7 +74,7 @@ pub(super) async fn describe(
         }
         tokio::task::coop::consume_budget().await;
     }
-    let _lease = request.lease_some(largest).await?;
+    let _lease = request.lease_work_unless_small(largest).await?;
     let encode_part = |part, w: &mut dyn Sink| match part {
         Part::Head => {
             put_i32(w, 0);

@@ -28,12 +28,12 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) struct ProducerIds {
     left: Mutex<Range<i64>>,
     /// Held by the request that asks for the next block.
-    asking: Semaphore,
+    allocation_permit: Semaphore,
 }
 
 impl Default for ProducerIds {
     fn default() -> Self {
-        ProducerIds { left: Mutex::new(0..0), asking: Semaphore::new(1) }
+        ProducerIds { left: Mutex::new(0..0), allocation_permit: Semaphore::new(1) }
     }
 }
 
@@ -52,7 +52,7 @@ impl ProducerIds {
             if let Some(id) = self.left.lock().next() {
                 return Ok(id);
             }
-            let Ok(_asking) = self.asking.acquire().await else {
+            let Ok(_asking) = self.allocation_permit.acquire().await else {
                 return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
             };
             // Another request may have fetched a block meanwhile.

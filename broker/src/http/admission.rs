@@ -40,21 +40,21 @@ impl Slot {
 pub(super) struct Slots {
     free: Arc<Semaphore>,
     /// The connections that have sent no request, oldest first.
-    silent: VecDeque<Weak<Slot>>,
+    without_request: VecDeque<Weak<Slot>>,
 }
 
 impl Slots {
     pub(super) fn new(count: usize) -> Self {
-        Slots { free: Arc::new(Semaphore::new(count)), silent: VecDeque::with_capacity(count) }
+        Slots { free: Arc::new(Semaphore::new(count)), without_request: VecDeque::with_capacity(count) }
     }
 
     /// Waits for a slot. While none is free, closes the oldest connection that has sent no request.
     pub(super) async fn take(&mut self) -> Arc<Slot> {
         loop {
-            self.silent
+            self.without_request
                 .retain(|slot| slot.upgrade().is_some_and(|slot| !slot.has_request.load(Ordering::Relaxed)));
             if self.free.available_permits() == 0
-                && let Some(oldest) = self.silent.front().and_then(Weak::upgrade)
+                && let Some(oldest) = self.without_request.front().and_then(Weak::upgrade)
                 && oldest.opened.elapsed() >= GRACE
             {
                 oldest.eviction.notify_one();
@@ -63,7 +63,7 @@ impl Slots {
             {
                 let (has_request, eviction) = (AtomicBool::new(false), Notify::new());
                 let slot = Arc::new(Slot { opened: Instant::now(), has_request, eviction, _permit });
-                self.silent.push_back(Arc::downgrade(&slot));
+                self.without_request.push_back(Arc::downgrade(&slot));
                 return slot;
             }
         }

@@ -1,10 +1,10 @@
 //! The log cleaner's part of `/metrics`.
 
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::replica::cleaner::Uncleanable;
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let status = broker.replicas.cleaner.status();
     let pass = status.last_pass;
     let idle = status.last_run.unwrap_or(broker.node.started).elapsed();

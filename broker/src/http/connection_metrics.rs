@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::net::registry::ListenerRates;
 
@@ -10,7 +10,7 @@ const PREFIX: &str = "kafka_server_socketservermetrics_";
 
 type OfRates = fn(&ListenerRates, Instant) -> f64;
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let registry = &broker.network.registry;
     page.family(&format!("{PREFIX}connection_count"), "Open connections", Kind::Gauge).await?;
     for (listener, count) in

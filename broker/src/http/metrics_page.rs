@@ -14,13 +14,13 @@ use weir_storage::FlushTimes;
 use super::own_metrics;
 use super::process::disk_bytes;
 use super::shown::{OfPartition, Shown, by_partition};
-use super::text::{Gone, Kind, Page, QUANTILES, Small};
+use super::text::{Disconnected, InlineString, Kind, Page, QUANTILES};
 use crate::broker::Broker;
 use crate::telemetry::counter::Counter;
 use crate::telemetry::metrics::{Api, Traffic};
 use crate::telemetry::times::{Times, quantile_ms};
 
-type Written = Result<(), Gone>;
+type Written = Result<(), Disconnected>;
 
 /// Writes the page.
 pub(super) async fn render(broker: Arc<Broker>, is_ready: bool, mut page: Page) -> Written {
@@ -112,7 +112,7 @@ async fn requests(page: &mut Page, broker: &Broker) -> Written {
         page.family(name, "Requests by API and version", kind).await?;
         for (request, api) in apis.named(broker.role.is_member()) {
             for (version, count) in api.by_version().filter(|(_, count)| *count > 0) {
-                let version = Small::of(version);
+                let version = InlineString::of(version);
                 page.value(&[("request", request), ("version", version.as_str())], count).await?;
             }
         }

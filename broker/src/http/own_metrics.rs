@@ -7,12 +7,12 @@ use weir_budget::{
 };
 
 use super::process::{cpu_seconds, open_descriptors, process_memory};
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::security::quotas::Kind as QuotaKind;
 use crate::telemetry::times::{TIME_BUCKETS, bucket_us};
 
-type Written = Result<(), Gone>;
+type Written = Result<(), Disconnected>;
 
 pub(super) async fn render(page: &mut Page, broker: &Broker) -> Written {
     budgets(page, broker).await?;

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use weir_jvm::{Metrics, Supervisor};
 
-use super::text::{Gone, Kind, Page, QUANTILES};
+use super::text::{Disconnected, Kind, Page, QUANTILES};
 use crate::broker::{Broker, Role, StandaloneRole};
 use crate::cluster::member::Member;
 use crate::runtime::now_ms;
 
-type Written = Result<(), Gone>;
+type Written = Result<(), Disconnected>;
 
 /// Kafka's `raft-metrics` as Confluent's and Strimzi's JMX exporter rules name them, each with its label for the state.
 const RAFT: [(&str, &str); 2] =

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use weir_metadata::properties::keys;
 
-use super::text::{Gone, Kind, Page, QUANTILES};
+use super::text::{Disconnected, Kind, Page, QUANTILES};
 use crate::broker::Broker;
 use crate::replica::remote::RemoteStatus;
 
@@ -15,7 +15,7 @@ const MANAGER: &str = "kafka_log_remote_remotelogmanager_";
 
 type OfStatus = fn(&RemoteStatus) -> u64;
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let Some(manager) = &broker.replicas.remote else { return Ok(()) };
     let (counters, cache) = (&manager.reads.counters, manager.reads.segments.cache().stats());
     for (name, help, counter) in [

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::shown::{OfPartition, by_partition};
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::cluster::member::Phase;
 use crate::replica::Partition;
 use crate::replica::leader::ReplicationStatus;
 
-type Written = Result<(), Gone>;
+type Written = Result<(), Disconnected>;
 
 pub(super) async fn render(page: &mut Page, broker: &Arc<Broker>) -> Written {
     replica_manager(page, broker).await?;

@@ -1,6 +1,6 @@
 //! Kafka's authentication metrics, for the SASL listeners.
 
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::security::sasl::SaslListener;
 
@@ -19,7 +19,7 @@ const COUNTERS: [(&str, &str, Count); 6] = [
     }),
 ];
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let listeners: Vec<_> = (0..broker.network.listeners.len())
         .filter_map(|index| Some((broker.listener_name(index), broker.security.sasl.listener(index)?)))
         .collect();

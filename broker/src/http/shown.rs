@@ -5,7 +5,7 @@ use std::sync::Arc;
 use weir_metadata::image::MetadataImage;
 use weir_metadata::properties::keys;
 
-use super::text::{Gone, Kind, Page, Small};
+use super::text::{Disconnected, InlineString, Kind, Page};
 use crate::broker::Broker;
 use crate::replica::{Partition, Topic};
 
@@ -52,7 +52,7 @@ pub(super) async fn by_partition(
     page: &mut Page,
     broker: &Broker,
     (name, help, figure): (&str, &str, OfPartition),
-) -> Result<(), Gone> {
+) -> Result<(), Disconnected> {
     page.family(name, help, Kind::Gauge).await?;
     let shown = Shown::of(broker);
     let (mut left, mut topic) = (shown.most, None);
@@ -62,7 +62,7 @@ pub(super) async fn by_partition(
         for index in 0..topic.partition_count() as i32 {
             let Some(partition) = topic.partition(index).filter(|_| left > 0) else { continue };
             left -= 1;
-            let index = Small::of(index);
+            let index = InlineString::of(index);
             page.value(&[("partition", index.as_str()), ("topic", &topic.name)], figure(&partition)).await?;
         }
     }

@@ -43,7 +43,7 @@ impl Kind {
 
 /// The error when the client has disconnected.
 #[derive(Debug)]
-pub(super) struct Gone;
+pub(super) struct Disconnected;
 
 /// A metrics page that is being written.
 pub(super) struct Page {
@@ -68,26 +68,26 @@ impl Page {
     }
 
     /// Sends the accumulated text if it is enough for a piece.
-    pub(super) async fn breathe(&mut self) -> Result<(), Gone> {
+    pub(super) async fn send_if_full(&mut self) -> Result<(), Disconnected> {
         if self.text.len() < PIECE_BYTES {
             return Ok(());
         }
         self.flush().await
     }
 
-    async fn flush(&mut self) -> Result<(), Gone> {
+    async fn flush(&mut self) -> Result<(), Disconnected> {
         let piece = piece(&mut self.text);
-        self.out.send(piece).await.map_err(|_| Gone)
+        self.out.send(piece).await.map_err(|_| Disconnected)
     }
 
     /// Sends the rest.
-    pub(super) async fn finish(mut self) -> Result<(), Gone> {
+    pub(super) async fn finish(mut self) -> Result<(), Disconnected> {
         if self.text.is_empty() { Ok(()) } else { self.flush().await }
     }
 
     /// Begins a family; `name` is without the suffix of counters.
-    pub(super) async fn family(&mut self, name: &str, help: &str, kind: Kind) -> Result<(), Gone> {
-        self.breathe().await?;
+    pub(super) async fn family(&mut self, name: &str, help: &str, kind: Kind) -> Result<(), Disconnected> {
+        self.send_if_full().await?;
         let (suffix, kind) = match kind {
             Kind::Gauge => ("", "gauge"),
             Kind::Counter => ("_total", "counter"),
@@ -103,7 +103,11 @@ impl Page {
     }
 
     /// Writes one line of the family.
-    pub(super) async fn value(&mut self, labels: Labels<'_>, value: impl fmt::Display) -> Result<(), Gone> {
+    pub(super) async fn value(
+        &mut self,
+        labels: Labels<'_>,
+        value: impl fmt::Display,
+    ) -> Result<(), Disconnected> {
         self.line("", labels, &[], value).await
     }
 
@@ -113,11 +117,11 @@ impl Page {
         labels: Labels<'_>,
         buckets: &[(f64, u64)],
         sum: f64,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         let mut count = 0;
         for (bound, more) in buckets {
             count += more;
-            let mut text = Small::default();
+            let mut text = InlineString::default();
             let _ = if bound.is_finite() { write!(text, "{bound}") } else { write!(text, "+Inf") };
             self.line("_bucket", labels, &[("le", text.as_str())], count).await?;
         }
@@ -131,8 +135,8 @@ impl Page {
         labels: Labels<'_>,
         more: Labels<'_>,
         value: impl fmt::Display,
-    ) -> Result<(), Gone> {
-        self.breathe().await?;
+    ) -> Result<(), Disconnected> {
+        self.send_if_full().await?;
         self.text.push_str(&self.name);
         self.text.push_str(suffix);
         let mut before = '{';
@@ -157,7 +161,7 @@ impl Page {
         name: &str,
         help: &str,
         value: impl fmt::Display,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         self.family(name, help, Kind::Gauge).await?;
         self.value(&[], value).await
     }
@@ -168,13 +172,13 @@ impl Page {
         name: &str,
         help: &str,
         value: impl fmt::Display,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         self.family(name, help, Kind::Counter).await?;
         self.value(&[], value).await
     }
 
     /// Writes one series without labels under both names of [`Kind::COUNTER_AND_METER`].
-    pub(super) async fn meter(&mut self, name: &str, help: &str, value: u64) -> Result<(), Gone> {
+    pub(super) async fn meter(&mut self, name: &str, help: &str, value: u64) -> Result<(), Disconnected> {
         for kind in Kind::COUNTER_AND_METER {
             self.family(name, help, kind).await?;
             self.value(&[], value).await?;
@@ -196,15 +200,15 @@ fn escape(out: &mut String, label: &str) {
 
 /// A string of up to 32 bytes, such as a number or a version, that is formatted without a heap allocation.
 #[derive(Default)]
-pub(super) struct Small {
+pub(super) struct InlineString {
     bytes: [u8; 32],
     length: usize,
 }
 
-impl Small {
+impl InlineString {
     /// `value` as text, truncated after 32 bytes.
     pub(super) fn of(value: impl fmt::Display) -> Self {
-        let mut small = Small::default();
+        let mut small = InlineString::default();
         let _ = write!(small, "{value}");
         small
     }
@@ -214,7 +218,7 @@ impl Small {
     }
 }
 
-impl Write for Small {
+impl Write for InlineString {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let target = self.bytes.get_mut(self.length..self.length + text.len()).ok_or(fmt::Error)?;
         target.copy_from_slice(text.as_bytes());
@@ -238,7 +242,8 @@ mod tests {
             let mut page = Page::new(sender, lease);
             page.family("x", "Help", Kind::Counter).await?;
             for number in 0..10_000 {
-                page.value(&[("name", "a \"b\" \\ \n"), ("n", Small::of(number).as_str())], number).await?;
+                page.value(&[("name", "a \"b\" \\ \n"), ("n", InlineString::of(number).as_str())], number)
+                    .await?;
             }
             page.finish().await
         });

@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use weir_jvm::Supervisor;
 
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let Some(tls) = &broker.security.tls else { return Ok(()) };
     page.gauge("weir_tls_pending_handshakes", "TLS handshakes in progress", tls.acceptor.pending()).await?;
     page.family("weir_tls_handshakes", "Finished TLS handshakes", Kind::Counter).await?;

@@ -2,11 +2,11 @@
 
 use weir_coordinator::transaction::TransactionState;
 
-use super::text::{Gone, Kind, Page};
+use super::text::{Disconnected, Kind, Page};
 use crate::broker::Broker;
 use crate::runtime::now_ms;
 
-pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Gone> {
+pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disconnected> {
     let (mut ids, mut totals, mut oldest_ms) = ([0_u64; TransactionState::ALL.len()], [0_u64; 5], 0);
     let now_ms = now_ms();
     broker.coordinators.transactions.for_each_shard(|shard| {

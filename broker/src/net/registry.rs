@@ -73,7 +73,7 @@ impl Bound {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionLimits {
     /// `max.connections`, at most what the plan charges.
-    pub(crate) in_all: u32,
+    pub(crate) total: u32,
     pub(crate) bound: Bound,
     /// `max.connections.per.ip`.
     pub(crate) per_address: u32,
@@ -155,7 +155,7 @@ pub(crate) struct Registry {
     allowance: Mutex<Allowance>,
     open: Mutex<Open>,
     stalled: AtomicU64,
-    idled: AtomicU64,
+    closed_idle: AtomicU64,
 }
 
 /// Counts a connection for as long as it lives.
@@ -182,7 +182,7 @@ impl Registry {
                 is_closed: false,
             }),
             stalled: AtomicU64::new(0),
-            idled: AtomicU64::new(0),
+            closed_idle: AtomicU64::new(0),
         })
     }
 
@@ -205,13 +205,13 @@ impl Registry {
     ) -> Result<Registered, Refused> {
         let address = peer.ip().to_canonical();
         let limits = self.limits.read();
-        let (in_all, per_address) =
-            (limits.in_all, limits.overrides.get(&address).copied().unwrap_or(limits.per_address));
+        let (total, per_address) =
+            (limits.total, limits.overrides.get(&address).copied().unwrap_or(limits.per_address));
         let bound = limits.bound;
         drop(limits);
         let mut open = self.open.lock();
-        if open.entries.len() >= in_all as usize {
-            return Err(Refused::InAll(in_all, bound));
+        if open.entries.len() >= total as usize {
+            return Err(Refused::InAll(total, bound));
         }
         // Check before creating an entry, so that an address without connections leaves nothing in the table.
         if open.per_address.get(&address).copied().unwrap_or(0) >= per_address {
@@ -288,12 +288,12 @@ impl Registry {
 
     /// Connections cut off so far because they stalled while others waited, and closed because they idled.
     pub(crate) fn cut_off_counts(&self) -> (u64, u64) {
-        (self.stalled.load(Ordering::Relaxed), self.idled.load(Ordering::Relaxed))
+        (self.stalled.load(Ordering::Relaxed), self.closed_idle.load(Ordering::Relaxed))
     }
 
     /// The maximum number of open connections.
     pub(crate) fn limit(&self) -> u32 {
-        self.limits.read().in_all
+        self.limits.read().total
     }
 
     /// Open connections of each of the first `listeners` listeners.
@@ -385,7 +385,7 @@ impl Registry {
                     ),
                 );
             } else {
-                self.idled.fetch_add(1, Ordering::Relaxed);
+                self.closed_idle.fetch_add(1, Ordering::Relaxed);
                 let (peer, waited) = (state.peer, max_idle.as_millis());
                 telemetry.limit_reached(
                     "connections.max.idle.ms",
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn connections_are_refused_only_while_their_memory_is_in_use() {
         let registry =
-            registry_with(ConnectionLimits { in_all: 9, per_address: 9, ..ConnectionLimits::default() });
+            registry_with(ConnectionLimits { total: 9, per_address: 9, ..ConnectionLimits::default() });
         let mut open: Vec<_> = (0..4).map(|_| registry.register(peer(1), 0).unwrap()).collect();
         assert_eq!(registry.register(peer(1), 0).unwrap_err(), Refused::Memory);
         open.pop();
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn a_principal_is_charged_until_its_connection_ends() {
         let registry =
-            registry_with(ConnectionLimits { in_all: 9, per_address: 9, ..ConnectionLimits::default() });
+            registry_with(ConnectionLimits { total: 9, per_address: 9, ..ConnectionLimits::default() });
         let open = registry.register(peer(1), 0).unwrap();
         let long = Principal::user(&"x".repeat(4 * CONNECTION_BYTES as usize));
         assert_eq!(registry.authenticate(&open.state, long), Err(Refused::Memory));
@@ -462,7 +462,7 @@ mod tests {
     #[test]
     fn limits_in_all_and_per_address_are_reached_and_freed_again() {
         let registry =
-            registry_with(ConnectionLimits { in_all: 3, per_address: 2, ..ConnectionLimits::default() });
+            registry_with(ConnectionLimits { total: 3, per_address: 2, ..ConnectionLimits::default() });
         let a = registry.register(peer(1), 0).unwrap();
         let _b = registry.register(peer(1), 0).unwrap();
         assert_eq!(registry.register(peer(1), 0).unwrap_err(), Refused::PerAddress(2));
@@ -477,7 +477,7 @@ mod tests {
     fn addresses_have_exceptions_and_refused_ones_leave_nothing_behind() {
         let overrides = HashMap::from([(peer(9).ip(), 1)]);
         let limits =
-            ConnectionLimits { in_all: 10, per_address: 0, overrides, rate: 1, bound: Bound::Property };
+            ConnectionLimits { total: 10, per_address: 0, overrides, rate: 1, bound: Bound::Property };
         let registry = registry_with(limits);
         for last in 0..8 {
             assert_eq!(registry.register(peer(last), 0).unwrap_err(), Refused::PerAddress(0));

@@ -194,13 +194,15 @@ impl Layout {
 
     /// Like [`Layout::new`], with the uses of `features` too.
     pub(crate) fn with_features(inputs: &PlanInputs, features: &[Feature]) -> Result<Layout, PlanError> {
-        Self::of(inputs, features, 0)
-            .map_err(|error| PlanError { enough: Self::enough(inputs, features, error.needed), ..error })
+        Self::of(inputs, features, 0).map_err(|error| PlanError {
+            enough: Self::sufficient_budget(inputs, features, error.needed),
+            ..error
+        })
     }
 
     /// Finds a budget of at least `needed` bytes, in whole mebibytes, in which the same properties fit. Some terms grow with
     /// the budget, so adding the shortfall of a smaller budget is not enough.
-    fn enough(inputs: &PlanInputs, features: &[Feature], needed: u64) -> u64 {
+    fn sufficient_budget(inputs: &PlanInputs, features: &[Feature], needed: u64) -> u64 {
         let mut budget_bytes = needed;
         loop {
             budget_bytes = budget_bytes.checked_next_multiple_of(MIB).unwrap_or(u64::MAX);

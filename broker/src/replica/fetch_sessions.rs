@@ -35,7 +35,7 @@ const NAME_UNITS: usize = 3;
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
-/// Memory of one partition in an [`Agenda`] and its inbox.
+/// Memory of one partition in an [`Worklist`] and its inbox.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
 /// Sessions keep the names of deleted topics alive. A tenth of the memory plan's term is for those names.
 const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);
@@ -79,7 +79,7 @@ pub(crate) struct Cached {
     pub(crate) wanted: Wanted,
     /// High watermark and log start offset of the last response that named the partition; `None` before the first.
     pub(crate) sent_offsets: Option<(i64, i64)>,
-    /// Whether the partition is in [`Agenda::due`].
+    /// Whether the partition is in [`Worklist::due`].
     pub(crate) is_due: bool,
     /// A follower's offset is known not to diverge under the leader epoch that it names.
     pub(crate) is_checked: bool,
@@ -97,14 +97,14 @@ impl Cached {
 
 /// The partitions that a follower's next response may have to name, by their positions in the session.
 #[derive(Debug)]
-pub(crate) struct Agenda {
+pub(crate) struct Worklist {
     pub(crate) inbox: Arc<Inbox>,
     /// The positions of the due partitions, in the order in which they are served.
     pub(crate) due: Vec<u32>,
     swept: Option<Instant>,
 }
 
-impl Agenda {
+impl Worklist {
     fn add(due: &mut Vec<u32>, partitions: &mut [Cached], slot: u32) {
         if !std::mem::replace(&mut partitions[slot as usize].is_due, true) {
             due.push(slot);
@@ -140,9 +140,9 @@ pub(crate) struct Session {
     /// The number of names that the session stores itself, because no such topic exists.
     own_names: usize,
     start: usize,
-    /// Only a follower's session has an agenda. It is dropped when the partitions change their positions.
-    agenda: Option<Box<Agenda>>,
-    /// The consumer's counterpart of `agenda`.
+    /// Only a follower's session has a worklist. It is dropped when the partitions change their positions.
+    worklist: Option<Box<Worklist>>,
+    /// The consumer's counterpart of `worklist`.
     subscription: Option<Subscription>,
 }
 
@@ -159,8 +159,8 @@ impl Session {
             match self.find(&wanted.topic, wanted.partition) {
                 Ok(at) => {
                     (self.partitions[at].wanted, self.partitions[at].is_checked) = (wanted, false);
-                    if let Some(agenda) = &mut self.agenda {
-                        Agenda::add(&mut agenda.due, &mut self.partitions, at as u32);
+                    if let Some(worklist) = &mut self.worklist {
+                        Worklist::add(&mut worklist.due, &mut self.partitions, at as u32);
                     }
                     self.subscription.iter().for_each(|it| it.mark(at));
                 }
@@ -170,7 +170,7 @@ impl Session {
         if new.is_empty() {
             return;
         }
-        self.agenda = None;
+        self.worklist = None;
         sort(&mut new);
         let spare = self.partitions.capacity() - self.partitions.len();
         if new.len() > spare {
@@ -190,7 +190,7 @@ impl Session {
         if forgotten.is_empty() {
             return;
         }
-        self.agenda = None;
+        self.worklist = None;
         forgotten.sort_unstable();
         let is_forgotten = |cached: &Cached| {
             forgotten.binary_search_by(|(topic, partition)| (topic, *partition).cmp(&cached.key())).is_ok()
@@ -240,18 +240,18 @@ impl Session {
         )
     }
 
-    /// A follower's partitions and its agenda. A new agenda begins with a sweep.
-    pub(crate) fn agenda(&mut self) -> (&mut [Cached], &mut Agenda) {
-        let agenda = self.agenda.get_or_insert_with(|| {
+    /// A follower's partitions and its worklist. A new worklist begins with a sweep.
+    pub(crate) fn worklist(&mut self) -> (&mut [Cached], &mut Worklist) {
+        let worklist = self.worklist.get_or_insert_with(|| {
             let count = self.partitions.len();
             self.partitions.iter_mut().for_each(|cached| cached.is_due = false);
-            Box::new(Agenda {
+            Box::new(Worklist {
                 inbox: Arc::new(Inbox::new(count)),
                 due: Vec::with_capacity(count),
                 swept: None,
             })
         });
-        (&mut self.partitions, agenda)
+        (&mut self.partitions, worklist)
     }
 
     /// Starts the next response after the partition at `position`, which is the last that returned data in this response or
@@ -412,7 +412,7 @@ impl FetchSessions {
                 partitions: request.wanted.into_iter().map(Cached::new).collect(),
                 own_names: request.own_names,
                 start: 0,
-                agenda: None,
+                worklist: None,
                 subscription: None,
             };
             let sessionless = |session| Context::Sessionless(Arc::new(Mutex::new(session)));
@@ -565,7 +565,7 @@ impl Table {
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.slots.remove(&id) {
             let mut session = slot.session.lock();
-            (session.partitions, session.agenda, session.subscription) = (Vec::new(), None, None);
+            (session.partitions, session.worklist, session.subscription) = (Vec::new(), None, None);
             self.partitions -= slot.partitions;
             self.set_units(self.units - slot.units);
         }

@@ -60,7 +60,7 @@ pub(crate) struct ReplicaMemory {
     /// Logs on disk that startup left closed, with the bytes that their segments will be charged.
     deferred: BTreeMap<TopicPartition, u64>,
     /// The most logs that were admitted at one time.
-    most_logs: usize,
+    peak_logs: usize,
     /// The number of this broker's replicas whose partitions have several replicas, and the metadata offset at which they were
     /// counted.
     replicated: usize,
@@ -76,7 +76,7 @@ impl ReplicaMemory {
             lease,
             segments: segments.clone(),
             deferred: BTreeMap::new(),
-            most_logs: 0,
+            peak_logs: 0,
             replicated: 0,
             counted_at: None,
             followers: 0,
@@ -104,17 +104,17 @@ impl ReplicaMemory {
             && (self.cover_logs(count, 0, all_segments, spare)
                 || self.cover(bytes_of(count, 0, 0), all_segments, 0))
         {
-            self.most_logs = count;
+            self.peak_logs = count;
             return;
         }
         // If even this fails, no log is opened, and the broker's budget can still be raised.
         let _ = self.lease.try_cover(count as u64 * DEFERRED_BYTES);
         let (spare, mut segments) = (spare + self.margin(), 0);
         for (name, segment_bytes) in stored {
-            let logs = self.most_logs + 1;
+            let logs = self.peak_logs + 1;
             if logs <= limits.max_logs && self.cover_logs(logs, count - logs, segments + segment_bytes, spare)
             {
-                self.most_logs += 1;
+                self.peak_logs += 1;
                 segments += segment_bytes;
             } else {
                 self.deferred.insert(name, segment_bytes);
@@ -140,13 +140,13 @@ impl ReplicaMemory {
         }
         let stored = self.deferred.get(name).copied();
         let must_wait = has_waited || !self.deferred.is_empty();
-        let margin = if must_wait && logs >= self.most_logs { self.margin() } else { 0 };
+        let margin = if must_wait && logs >= self.peak_logs { self.margin() } else { 0 };
         let spare = self.fetcher_bytes(logs + 1, limits) + margin.max(STARTUP_SLACK_BYTES);
         let deferred = self.deferred.len() - usize::from(stored.is_some());
         if !self.cover_logs(logs + 1, deferred, stored.unwrap_or(0), spare) {
             return Err(Refusal::Memory);
         }
-        self.most_logs = self.most_logs.max(logs + 1);
+        self.peak_logs = self.peak_logs.max(logs + 1);
         Ok(())
     }
 
@@ -293,7 +293,7 @@ mod tests {
         memory.choose((0..1000).map(|index| (name(index), segment_bytes(index))).collect(), LIMITS);
         assert_eq!([0, 1, 2, 999].map(|index| memory.is_deferred(&name(index))), [false, true, false, true]);
         assert!(groups.available() >= MIB + memory.margin());
-        assert_eq!(memory.admit(&name(1), memory.most_logs, true, LIMITS), Err(Refusal::Memory));
+        assert_eq!(memory.admit(&name(1), memory.peak_logs, true, LIMITS), Err(Refusal::Memory));
         (0..1000).for_each(|index| memory.forget(&name(index)));
         memory.settle(0);
         assert_eq!(memory.lease.bytes(), 0);

@@ -175,7 +175,7 @@ impl PartitionFetch {
     }
 
     /// Whether an incremental response must include this partition.
-    pub(super) fn is_news_to(&self, cached: &Cached) -> bool {
+    pub(super) fn differs_from_sent(&self, cached: &Cached) -> bool {
         self.is_urgent()
             || self.has_records()
             || cached.sent_offsets != Some((self.high_watermark, self.log_start_offset))
@@ -283,7 +283,7 @@ impl FetchPlan {
                 }
                 Err(code) => PartitionFetch::error(wanted, code),
             };
-            let is_included = !incremental || result.is_news_to(cached);
+            let is_included = !incremental || result.differs_from_sent(cached);
             // This plan may never be sent, and a limit or an open transaction may have kept records out of it.
             if is_included || wanted.fetch_offset != result.high_watermark {
                 subscription.mark(position);

@@ -40,12 +40,12 @@ pub(crate) fn lease_with_timeout(
     bytes: u64,
     holder: Holder,
 ) -> impl Future<Output = Result<Lease, BudgetError>> {
-    lease_beside(budget, 0, bytes, holder)
+    lease_while_holding(budget, 0, bytes, holder)
 }
 
 /// As [`lease_with_timeout`], for a request that holds `held_bytes` of the budget. A large holder gives up soon while others
 /// wait, because each timeout frees only one of those that block each other.
-pub(crate) async fn lease_beside(
+pub(crate) async fn lease_while_holding(
     budget: &Budget,
     held_bytes: u64,
     bytes: u64,
@@ -91,7 +91,7 @@ mod tests {
             let (_held, began) = (budget.try_lease(bytes, holder).unwrap(), Instant::now());
             let mut other = std::pin::pin!(budget.lease(1 << 20, holder));
             assert!(others == 0 || timeout(Duration::ZERO, &mut other).await.is_err());
-            assert!(lease_beside(&budget, bytes, 1 << 20, holder).await.is_err());
+            assert!(lease_while_holding(&budget, bytes, 1 << 20, holder).await.is_err());
             assert_eq!(began.elapsed(), limit);
         }
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-pub(crate) use leasing::{lease_beside, lease_or_retry, lease_with_timeout};
+pub(crate) use leasing::{lease_or_retry, lease_while_holding, lease_with_timeout};
 
 /// The wall clock in milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {

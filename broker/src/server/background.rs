@@ -48,10 +48,10 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Vec<JoinHandle<()>> {
         failure.watch("the connection reaper", reap(Arc::clone(broker))),
         failure.watch("memory reclamation", reclaim(Arc::clone(broker))),
         failure.watch("memory trimming", trim(Arc::clone(broker))),
-        failure.watch("the metrics timer", turn_windows(Arc::clone(broker))),
+        failure.watch("the metrics timer", rotate_metric_windows(Arc::clone(broker))),
         failure.watch("the log cleaner", super::cleaning::run(Arc::clone(broker))),
         failure.watch("the log mover", super::moves::run(Arc::clone(broker))),
-        failure.watch("log maintenance", look_after_logs(Arc::clone(broker))),
+        failure.watch("log maintenance", maintain_logs(Arc::clone(broker))),
         failure.watch("the log flusher", flush_logs(Arc::clone(broker))),
         failure.watch("group loading", Arc::clone(&broker.coordinators.groups).load_all()),
         failure.watch("the group coordinator timer", tick_groups(Arc::clone(broker))),
@@ -141,7 +141,7 @@ async fn reclaim(broker: Arc<Broker>) {
 
 async fn trim(broker: Arc<Broker>) {
     let mut timer = interval(TRIM_EVERY);
-    let (mut since, mut before, mut minute_average) = (Instant::now(), busy(), 1.0);
+    let (mut since, mut before, mut minute_average) = (Instant::now(), workers_busy_time(), 1.0);
     loop {
         timer.tick().await;
         broker.memory.chunk_pool.trim();
@@ -149,7 +149,7 @@ async fn trim(broker: Arc<Broker>) {
         broker.memory.window_pool.trim();
         broker.security.quotas.expire();
         broker.replicas.fetch_sessions.unsubscribe_idle(Instant::now());
-        let (passed, now) = (since.elapsed(), busy());
+        let (passed, now) = (since.elapsed(), workers_busy_time());
         let threads = broker.layout().thread_plan.cores;
         let most = passed.as_micros().max(1) as u64 * threads.max(1) as u64;
         let idle = most.saturating_sub(now.saturating_sub(before).as_micros() as u64);
@@ -166,12 +166,12 @@ async fn trim(broker: Arc<Broker>) {
 }
 
 /// The total time for which the runtime's workers have been busy.
-fn busy() -> Duration {
+fn workers_busy_time() -> Duration {
     let metrics = tokio::runtime::Handle::current().metrics();
     (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
 }
 
-async fn turn_windows(broker: Arc<Broker>) {
+async fn rotate_metric_windows(broker: Arc<Broker>) {
     let mut timer = interval(METRICS_WINDOW);
     timer.tick().await;
     loop {
@@ -279,14 +279,14 @@ async fn on_flusher_thread(broker: &Arc<Broker>, flush: fn(&LogManager)) {
     }
 }
 
-async fn look_after_logs(broker: Arc<Broker>) {
+async fn maintain_logs(broker: Arc<Broker>) {
     let mut timer = delaying_interval(LOGS_EVERY);
     let mut schedule = Schedule::begin(&broker);
     loop {
         timer.tick().await;
         let own = Arc::clone(&broker);
         let round = tokio::task::spawn_blocking(move || {
-            one_round(&own, &mut schedule);
+            run_maintenance_round(&own, &mut schedule);
             schedule
         });
         match unless_one_hangs(&broker, round).await {
@@ -313,7 +313,7 @@ async fn look_after_logs(broker: Arc<Broker>) {
     }
 }
 
-fn one_round(broker: &Broker, schedule: &mut Schedule) {
+fn run_maintenance_round(broker: &Broker, schedule: &mut Schedule) {
     // Aborting the task does not end this thread. Shutdown waits for it, or it would work on closed logs.
     let is_stopping = broker.lifecycle.is_stopping.read();
     if *is_stopping {
@@ -325,7 +325,7 @@ fn one_round(broker: &Broker, schedule: &mut Schedule) {
     logs.run_deletes(Instant::now());
     logs.tick(now_ms);
     logs.maintain_reserves();
-    broker.open_missing();
+    broker.retry_offline_replicas();
     let now = Instant::now();
     let flushes = logs.counters().flushes.load(Ordering::Relaxed);
     if flushes != schedule.flushes_seen {

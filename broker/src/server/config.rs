@@ -134,7 +134,7 @@ pub(crate) fn connection_limits(config: &BrokerConfig, layout: &Layout) -> Conne
         Bound::Memory
     };
     ConnectionLimits {
-        in_all: wanted.min(planned),
+        total: wanted.min(planned),
         bound,
         per_address: u32::try_from(config.get(keys::MAX_CONNECTIONS_PER_IP)).unwrap_or(0),
         overrides,

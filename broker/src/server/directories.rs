@@ -314,7 +314,7 @@ pub(crate) fn settle(
     config: &BrokerConfig,
 ) -> Result<Settled, ServerError> {
     let node_id = config.node_id();
-    let mut moved = look(logs, image, node_id);
+    let mut moved = find_moved_replicas(logs, image, node_id);
     let known: HashSet<Uuid> = usable(logs).collect();
     let registered = image.cluster().broker(node_id).map(|broker| broker.log_dirs.as_slice());
     let gone: Vec<Uuid> =
@@ -420,7 +420,7 @@ fn for_each_partition(
 
 /// Partitions that were found in another directory than the metadata says, and not where it says. A directory that
 /// cannot be listed goes offline.
-fn look(logs: &LogManager, image: &MetadataImage, node_id: i32) -> Vec<Assignment> {
+fn find_moved_replicas(logs: &LogManager, image: &MetadataImage, node_id: i32) -> Vec<Assignment> {
     let mut moved: Vec<Assignment> = Vec::new();
     let mut placed: HashSet<(Uuid, i32)> = HashSet::new();
     for dir in logs.partition_dirs().filter(|dir| dir.is_online()) {

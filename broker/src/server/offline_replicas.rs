@@ -101,7 +101,7 @@ impl Broker {
 
     /// Retries opening the logs that could not be opened so far, because the cause may be gone. Logs that are on disk come
     /// first.
-    pub(crate) fn open_missing(&self) {
+    pub(crate) fn retry_offline_replicas(&self) {
         if !self.metadata.has_offline_replicas.load(Ordering::Acquire) {
             return;
         }

@@ -366,7 +366,7 @@ impl Applied {
         let (failure, sasl) = (&broker.lifecycle.failure, &broker.security.sasl);
         let mut tasks = background::start(&broker);
         tasks.push(failure.watch("the disk monitor", hung_directories::watch(Arc::clone(&broker), probes)));
-        sasl.review(self.has_scram_users);
+        sasl.warn_if_scram_is_unusable(self.has_scram_users);
         tasks.extend(sasl.refreshers().map(|task| failure.watch("the OAuth key refresh", task)));
         if let Some(tls) = broker.security.tls.clone() {
             tasks.push(failure.watch("TLS reloading", tls::watch_files(Arc::clone(&broker), tls)));

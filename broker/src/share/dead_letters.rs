@@ -164,7 +164,7 @@ async fn write(
         Some(true) => "Offset rejected by client.",
         _ => "Offset delivery count exceeded the threshold.",
     };
-    let mut letters = Letters {
+    let mut letters = DeadLetterBatch {
         leader,
         source: &source,
         rest: range,
@@ -246,7 +246,7 @@ async fn destination(broker: &Broker, group_id: &str) -> Result<String, Failure>
 }
 
 /// A batch of dead letters that is being built.
-struct Letters<'a> {
+struct DeadLetterBatch<'a> {
     leader: &'a ShareLeader,
     source: &'a Partition,
     /// The offsets that have no dead letter yet.
@@ -262,7 +262,7 @@ struct Letters<'a> {
     lease: Lease,
 }
 
-impl Letters<'_> {
+impl DeadLetterBatch<'_> {
     /// Adds the next offset's dead letter; false if there is none or it does not fit. A record that is too large for
     /// the topic is not copied.
     fn add(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<bool, Failure> {

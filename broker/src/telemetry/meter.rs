@@ -15,7 +15,7 @@ impl Windows {
     }
 
     /// The shortest time that a rate is averaged over, so that a new client may use that much of its quota at once.
-    pub(crate) fn least_ms(self) -> u64 {
+    pub(crate) fn min_span_ms(self) -> u64 {
         (self.count - 1).max(1).saturating_mul(self.size_ms)
     }
 }
@@ -74,7 +74,7 @@ impl Meter {
     pub(crate) fn delay_ms(&mut self, more: f64, quota: f64, windows: Windows, now_ms: u64) -> f64 {
         let sum = self.sum(windows, now_ms) + more;
         let age_ms = self.samples.front().map_or(0, |oldest| now_ms - oldest.start_ms);
-        let padded_ms = age_ms.max(windows.least_ms().saturating_add(age_ms % windows.size_ms));
+        let padded_ms = age_ms.max(windows.min_span_ms().saturating_add(age_ms % windows.size_ms));
         (sum / quota * 1000.0 - padded_ms as f64).max(0.0)
     }
 

@@ -203,7 +203,7 @@ impl Metrics {
 
 /// The parts of the time that a request took, in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Took {
+pub(crate) struct RequestTimes {
     /// The time until the request was fully received, spent waiting for its bytes and for memory.
     pub(crate) queue_us: u32,
     /// The time spent processing the request.
@@ -235,7 +235,7 @@ pub(crate) struct Api {
     without_error: AtomicU64,
     /// The time from a request's header to the last byte of its response.
     pub(crate) total: Times,
-    /// The parts of `total`, in the order of [`Took`].
+    /// The parts of `total`, in the order of [`RequestTimes`].
     pub(crate) parts: [Times; 4],
 }
 
@@ -275,7 +275,7 @@ impl Apis {
     }
 
     /// Counts the time that a request took; `None` where the connection ended instead.
-    pub(crate) fn ended(&self, key: ApiKey, took: Option<Took>) {
+    pub(crate) fn ended(&self, key: ApiKey, took: Option<RequestTimes>) {
         let Some(row) = self.row(key) else { return };
         let Some(took) = took else {
             row.ended.fetch_add(1, Ordering::Relaxed);
@@ -285,7 +285,7 @@ impl Apis {
     }
 
     /// Counts a cluster member's fetch once more, by its sender.
-    pub(crate) fn fetch_ended(&self, is_follower: bool, version: i16, took: Took) {
+    pub(crate) fn fetch_ended(&self, is_follower: bool, version: i16, took: RequestTimes) {
         if let Some(row) = self.fetches.get(usize::from(is_follower)) {
             row.count(version);
             row.note(took);
@@ -353,7 +353,7 @@ impl Api {
         }
     }
 
-    fn note(&self, took: Took) {
+    fn note(&self, took: RequestTimes) {
         let parts = [took.queue_us, took.local_us, took.remote_us, took.send_us]
             .map(|us| Duration::from_micros(u64::from(us)));
         self.total.note(parts.iter().sum());
@@ -399,7 +399,7 @@ mod tests {
     fn quantiles_forget_what_is_two_minutes_old() {
         let apis = apis();
         apis.began(ApiKey::Produce, 9);
-        let took = |us| Some(Took { local_us: us, ..Took::default() });
+        let took = |us| Some(RequestTimes { local_us: us, ..RequestTimes::default() });
         for _ in 0..99 {
             apis.ended(ApiKey::Produce, took(100));
         }

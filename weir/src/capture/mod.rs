@@ -30,7 +30,7 @@ pub(crate) const DUMP: &str = "heap.hprof";
 
 /// One `jcmd` command whose output is captured.
 #[derive(Debug, Clone, Copy)]
-struct Question {
+struct JcmdCommand {
     /// The file that gets the output.
     file: &'static str,
     /// The arguments of `jcmd`.
@@ -39,32 +39,32 @@ struct Question {
     walks_heap: bool,
 }
 
-impl Question {
+impl JcmdCommand {
     const fn new(file: &'static str, words: &'static [&'static str]) -> Self {
         Self { file, words, walks_heap: false }
     }
 }
 
 /// The `jcmd` commands to run, cheapest first.
-fn questions(live: bool) -> Vec<Question> {
+fn questions(live: bool) -> Vec<JcmdCommand> {
     // Without `-all`, the histogram runs a GC first, which frees unreferenced buffers that still hold memory.
     let histogram: &[&str] = if live { &["GC.class_histogram"] } else { &["GC.class_histogram", "-all"] };
     vec![
-        Question::new("VM.version.txt", &["VM.version"]),
-        Question::new("VM.flags.txt", &["VM.flags"]),
-        Question::new("VM.flags-all.txt", &["VM.flags", "-all"]),
-        Question::new("VM.command_line.txt", &["VM.command_line"]),
-        Question::new("VM.system_properties.txt", &["VM.system_properties"]),
-        Question::new("GC.heap_info.txt", &["GC.heap_info"]),
-        Question::new("VM.native_memory.txt", &["VM.native_memory", "summary"]),
-        Question::new("Thread.print.txt", &["Thread.print"]),
-        Question { walks_heap: true, ..Question::new("GC.class_histogram.txt", histogram) },
+        JcmdCommand::new("VM.version.txt", &["VM.version"]),
+        JcmdCommand::new("VM.flags.txt", &["VM.flags"]),
+        JcmdCommand::new("VM.flags-all.txt", &["VM.flags", "-all"]),
+        JcmdCommand::new("VM.command_line.txt", &["VM.command_line"]),
+        JcmdCommand::new("VM.system_properties.txt", &["VM.system_properties"]),
+        JcmdCommand::new("GC.heap_info.txt", &["GC.heap_info"]),
+        JcmdCommand::new("VM.native_memory.txt", &["VM.native_memory", "summary"]),
+        JcmdCommand::new("Thread.print.txt", &["Thread.print"]),
+        JcmdCommand { walks_heap: true, ..JcmdCommand::new("GC.class_histogram.txt", histogram) },
     ]
 }
 
 /// The outcome of capturing one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct FileOutcome {
     /// The file's name in the capture directory.
     pub(crate) file: String,
     /// The file's size.
@@ -118,10 +118,10 @@ impl<'t> Capture<'t> {
 
     /// Captures everything except the heap dump. `before` is called with how long a step may pause the JVM,
     /// and `taken` with each file's outcome.
-    pub(crate) fn cheap_half(
+    pub(crate) fn all_but_heap_dump(
         &mut self,
         mut before: impl FnMut(&str, Duration),
-        mut taken: impl FnMut(Taken),
+        mut taken: impl FnMut(FileOutcome),
     ) {
         for (name, text) in kernel::texts(self.target) {
             taken(self.text(name, text));
@@ -154,7 +154,7 @@ impl<'t> Capture<'t> {
     }
 
     /// Takes the dump. The JVM itself writes it.
-    pub(crate) fn dump(&self, estimate: Option<DumpEstimate>) -> Taken {
+    pub(crate) fn dump(&self, estimate: Option<DumpEstimate>) -> FileOutcome {
         let began = Instant::now();
         // `-all` spares the broker a full GC, and keeps unreferenced buffers that still hold memory visible
         // in the dump.
@@ -177,7 +177,7 @@ impl<'t> Capture<'t> {
     }
 
     /// Runs the command and saves its output.
-    fn ask(&mut self, question: &Question) -> Taken {
+    fn ask(&mut self, question: &JcmdCommand) -> FileOutcome {
         let began = Instant::now();
         let outcome = jcmd::call(&self.jcmd, self.target, question.words, self.timeout).and_then(|output| {
             if question.file == "GC.heap_info.txt" {
@@ -192,7 +192,7 @@ impl<'t> Capture<'t> {
     }
 
     /// Writes a text that has already been collected, or the reason why it is missing.
-    fn text(&self, name: &str, text: Result<String, String>) -> Taken {
+    fn text(&self, name: &str, text: Result<String, String>) -> FileOutcome {
         self.note(name, &[], Instant::now(), text.and_then(|text| self.write(name, &text)))
     }
 
@@ -201,7 +201,7 @@ impl<'t> Capture<'t> {
     }
 
     /// Reports a file's outcome; the reason of a failure takes its place in the folder.
-    fn note(&self, name: &str, words: &[&str], began: Instant, outcome: Result<(), String>) -> Taken {
+    fn note(&self, name: &str, words: &[&str], began: Instant, outcome: Result<(), String>) -> FileOutcome {
         let took = began.elapsed();
         let (file, failure) = match outcome {
             Ok(()) => (name.to_owned(), None),
@@ -221,7 +221,7 @@ impl<'t> Capture<'t> {
             }
         };
         let bytes = self.place.folder.size_of(&file);
-        Taken { file, bytes, took, failure }
+        FileOutcome { file, bytes, took, failure }
     }
 }
 

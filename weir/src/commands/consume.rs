@@ -91,7 +91,7 @@ fn pattern(text: &str) -> Result<String, regex::Error> {
 
 /// Prints records on standard output.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
-    crate::allocator::give_back_at_once();
+    crate::allocator::return_memory_immediately();
     block_on(console::consume::run(arguments.options()?))
 }
 

@@ -11,11 +11,11 @@ use super::print;
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    what: What,
+    what: Artifact,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Artifact {
     /// Print a completion script, for example: source <(weir generate completions bash)
     Completions {
         /// The shell that will load it
@@ -31,12 +31,12 @@ enum What {
 /// Generates completions or man pages from `program`, the definition of the whole command line.
 pub(crate) fn run(arguments: &Arguments, mut program: Command) -> Result<(), String> {
     match &arguments.what {
-        What::Completions { shell } => {
+        Artifact::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut program, "weir", &mut script);
             print(&String::from_utf8_lossy(&script))
         }
-        What::Man { dir } => std::fs::create_dir_all(dir)
+        Artifact::Man { dir } => std::fs::create_dir_all(dir)
             .and_then(|()| clap_mangen::generate_to(program, dir))
             .map_err(|error| format!("cannot write man pages to {}: {error}", dir.display())),
     }

@@ -72,7 +72,7 @@ const DEFAULT_HEAP_BYTES: u64 = 1 << 30;
 
 /// The settings in a file, read as `weir doctor` reads it.
 #[derive(Default)]
-struct Given {
+struct FileSettings {
     settings: WhatIf,
     heap_bytes: Option<u64>,
     direct_bytes: Option<u64>,
@@ -81,7 +81,7 @@ struct Given {
     truncated: Option<String>,
 }
 
-fn read(path: &Path) -> Result<Given, String> {
+fn read(path: &Path) -> Result<FileSettings, String> {
     let bundle = Bundle::collect(&[path.to_path_buf()]).map_err(|error| error.to_string())?;
     let evidence = bundle.evidence();
     if let Some(error) = bundle.errors().first() {
@@ -101,7 +101,7 @@ fn read(path: &Path) -> Result<Given, String> {
     let problems = evidence.files.get(found.file).into_iter().flat_map(|file| file.problems.clone());
     let remarks = bundle.remarks_on_settings().into_iter().map(|text| Problem { line: 0, text });
     let limit = facts.limit.as_ref().map(|limit| limit.value);
-    Ok(Given {
+    Ok(FileSettings {
         settings: WhatIf {
             properties: found.value.clone(),
             max_cached_buffer_bytes: facts.max_cached_buffer(),
@@ -119,7 +119,7 @@ pub(crate) fn run(
     properties: &PropertyArguments,
     as_json: bool,
 ) -> Result<ExitCode, String> {
-    let Given { settings: mut what_if, heap_bytes, direct_bytes, problems, truncated } =
+    let FileSettings { settings: mut what_if, heap_bytes, direct_bytes, problems, truncated } =
         properties.file().map(read).transpose()?.unwrap_or_default();
     for setting in properties.overrides() {
         what_if.set(setting).map_err(|error| format!("--override {setting}: {error}"))?;

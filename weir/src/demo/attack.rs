@@ -46,9 +46,9 @@ pub(crate) struct Plan {
     /// The size of one batch.
     pub(crate) batch_bytes: usize,
     /// The number of connections that send a size prefix and then stall.
-    pub(crate) promises: usize,
+    pub(crate) stalled_connections: usize,
     /// The frame size that the stalled connections declare.
-    pub(crate) promised_bytes: i32,
+    pub(crate) declared_bytes: i32,
     /// How long new huge requests are sent.
     pub(crate) seconds: u64,
 }
@@ -60,8 +60,8 @@ impl Plan {
             floods: options.connections,
             batches: options.batches,
             batch_bytes,
-            promises: 200,
-            promised_bytes: 100 << 20,
+            stalled_connections: 200,
+            declared_bytes: 100 << 20,
             seconds: options.seconds,
         })
     }
@@ -73,7 +73,8 @@ impl Plan {
 
     /// The memory that a broker would need if it read whole requests into memory and trusted size prefixes.
     pub(crate) fn asked_bytes(&self) -> u64 {
-        self.floods as u64 * self.request_bytes() + self.promises as u64 * self.promised_bytes as u64
+        self.floods as u64 * self.request_bytes()
+            + self.stalled_connections as u64 * self.declared_bytes as u64
     }
 
     pub(super) fn sentence(&self) -> String {
@@ -82,8 +83,8 @@ impl Plan {
              {} in total",
             self.floods,
             super::report::size(self.request_bytes()),
-            self.promises,
-            super::report::size(self.promised_bytes as u64),
+            self.stalled_connections,
+            super::report::size(self.declared_bytes as u64),
             super::report::size(self.asked_bytes()),
         )
     }
@@ -101,12 +102,12 @@ pub(crate) struct Attacked {
     /// The time from the first byte to the last response.
     pub(crate) took: Duration,
     /// The number of stalled connections that were still open when the load ended.
-    pub(crate) promises_open: u64,
+    pub(crate) stalled_open: u64,
 }
 
 /// The outcome of the well-behaved clients.
 #[derive(Clone, Debug)]
-pub(crate) struct Behaved {
+pub(crate) struct WellBehavedOutcome {
     /// Requests of the producer.
     pub(crate) producer: Outcome,
     /// The consumer's records. Their latency runs from when a record was due at the producer until it was
@@ -133,7 +134,7 @@ pub(super) struct Attack {
     plan: Plan,
     batch: Vec<u8>,
     floods: Tally,
-    promises_open: AtomicU64,
+    stalled_open: AtomicU64,
     producer: Tally,
     consumer: Tally,
     heartbeats: Tally,
@@ -155,7 +156,7 @@ impl Attack {
             plan,
             batch: batch_of(1 << 20, now_ms()).map_err(fail)?,
             floods: Tally::default(),
-            promises_open: AtomicU64::new(0),
+            stalled_open: AtomicU64::new(0),
             producer: Tally::default(),
             consumer: Tally::default(),
             heartbeats: Tally::default(),
@@ -175,14 +176,14 @@ impl Attack {
         format!(
             "{} large requests completed, {} stalled connections open, {} producer records acknowledged, {errors} errors",
             self.floods.completed.load(Ordering::Relaxed),
-            self.promises_open.load(Ordering::Relaxed),
+            self.stalled_open.load(Ordering::Relaxed),
             self.produced.load(Ordering::Relaxed),
         )
     }
 
     /// Starts the well-behaved clients on a thread of their own, so that their latencies measure the broker
     /// and not this program's own load.
-    pub(super) fn behave(self: &Arc<Self>) -> Result<(), String> {
+    pub(super) fn start_well_behaved_clients(self: &Arc<Self>) -> Result<(), String> {
         let fail = |error: std::io::Error| format!("cannot start the clients: {error}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?;
         let attack = Arc::clone(self);
@@ -217,9 +218,9 @@ impl Attack {
     /// Runs the load until its time has elapsed and all huge requests have a response.
     pub(super) async fn run(self: &Arc<Self>) -> Attacked {
         let stop = Arc::new(Notify::new());
-        let mut promises = JoinSet::new();
-        for _ in 0..self.plan.promises {
-            promises.spawn(Arc::clone(self).promise(Arc::clone(&stop)));
+        let mut stalled_connections = JoinSet::new();
+        for _ in 0..self.plan.stalled_connections {
+            stalled_connections.spawn(Arc::clone(self).stall(Arc::clone(&stop)));
         }
         let start = Arc::new(Barrier::new(self.plan.floods + 1));
         let mut floods = JoinSet::new();
@@ -230,21 +231,21 @@ impl Attack {
         let began = Instant::now();
         while floods.join_next().await.is_some() {}
         let took = began.elapsed();
-        let promises_open = self.promises_open.load(Ordering::Relaxed);
+        let stalled_open = self.stalled_open.load(Ordering::Relaxed);
         stop.notify_waiters();
-        promises.shutdown().await;
-        Attacked { floods: self.floods.outcome(), took, promises_open }
+        stalled_connections.shutdown().await;
+        Attacked { floods: self.floods.outcome(), took, stalled_open }
     }
 
     /// Stops the well-behaved clients. The consumer stops once it has read all acknowledged records.
-    pub(super) async fn settle(&self) -> Behaved {
+    pub(super) async fn stop_well_behaved_clients(&self) -> WellBehavedOutcome {
         self.producing.store(false, Ordering::Relaxed);
         let end = lock(&self.end).take();
         if let Some(end) = end {
             // A thread that panicked leaves its figures as they are.
             let _ = end.await;
         }
-        Behaved {
+        WellBehavedOutcome {
             producer: self.producer.outcome(),
             consumer: self.consumer.outcome(),
             heartbeats: self.heartbeats.outcome(),
@@ -275,13 +276,13 @@ impl Attack {
         }
     }
 
-    async fn promise(self: Arc<Self>, stop: Arc<Notify>) {
+    async fn stall(self: Arc<Self>, stop: Arc<Notify>) {
         let Ok(mut stream) = TcpStream::connect(self.address).await else { return };
-        if stream.write_all(&self.plan.promised_bytes.to_be_bytes()).await.is_err() {
+        if stream.write_all(&self.plan.declared_bytes.to_be_bytes()).await.is_err() {
             return;
         }
-        self.promises_open.fetch_add(1, Ordering::Relaxed);
-        let _open = Open(&self.promises_open);
+        self.stalled_open.fetch_add(1, Ordering::Relaxed);
+        let _open = Open(&self.stalled_open);
         let mut byte = [0];
         tokio::select! {
             // No response ever comes: this read ends when the connection closes.

@@ -50,7 +50,7 @@ pub(crate) struct Options {
 /// If the broker does not start or its memory cannot be sampled. A load that breaks the memory bound is not
 /// an error here; the report shows it.
 pub(crate) async fn run(options: &Options) -> Result<Report, String> {
-    let live = Live::new();
+    let live = ProgressDisplay::new();
     live.say(&format!("starting a broker with memory.budget.bytes={}", options.budget));
     let (mut broker, is_tiered) = match BrokerProcess::start(options, true).await {
         Err(error) if error.contains("the plan needs") => {
@@ -73,7 +73,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     live.say(&plan.sentence());
 
     let watched = live.watch(Arc::clone(&attack), broker.http(), sampler.memory());
-    attack.behave()?;
+    attack.start_well_behaved_clients()?;
     tokio::time::sleep(CALM).await;
     let began = sampler.mark();
     let attacked = attack.run().await;
@@ -94,7 +94,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     };
     let ended = sampler.mark();
     tokio::time::sleep(AFTER).await;
-    let behaved = attack.settle().await;
+    let behaved = attack.stop_well_behaved_clients().await;
     watched.abort();
     let at_rest = memory::fetch(broker.http()).await.ok();
     let memory = sampler.stop();
@@ -123,11 +123,11 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
 }
 
 /// Progress on standard error while it runs: a bar on a terminal, a line every two seconds elsewhere.
-struct Live {
+struct ProgressDisplay {
     bar: Option<indicatif::ProgressBar>,
 }
 
-impl Live {
+impl ProgressDisplay {
     fn new() -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = indicatif::ProgressBar::new_spinner();
@@ -137,7 +137,7 @@ impl Live {
             bar.enable_steady_tick(Duration::from_millis(120));
             bar
         });
-        Live { bar }
+        ProgressDisplay { bar }
     }
 
     fn say(&self, text: &str) {

@@ -31,7 +31,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// The largest sample of each of at most [`POINTS`] equal parts.
-fn thinned(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
+fn downsampled(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
     let each = samples.len().div_ceil(POINTS).max(1);
     samples.chunks(each).filter_map(|part| part.iter().copied().max_by_key(|(_, bytes)| *bytes))
 }
@@ -43,7 +43,7 @@ fn chart(report: &Report) -> String {
     let x = |at: f64| at / end * WIDTH;
     let y = |bytes: f64| HEIGHT - bytes / top * HEIGHT;
     let mut line = String::new();
-    for (index, (at, bytes)) in thinned(&report.memory).enumerate() {
+    for (index, (at, bytes)) in downsampled(&report.memory).enumerate() {
         let command = if index == 0 { 'M' } else { 'L' };
         _ = write!(line, "{command}{:.1} {:.1}", x(at), y(bytes as f64));
     }

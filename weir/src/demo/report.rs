@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::{Value, json};
 
-use super::attack::{Attacked, Behaved, Plan, SESSION_TIMEOUT_MS};
+use super::attack::{Attacked, Plan, SESSION_TIMEOUT_MS, WellBehavedOutcome};
 use super::large::LargeOutcome;
 use super::memory::Page;
 use super::remote::RemoteOutcome;
@@ -26,7 +26,7 @@ pub(crate) struct Report {
     pub(super) attacked: Attacked,
     pub(super) large: LargeOutcome,
     pub(super) remote: RemoteOutcome,
-    pub(super) behaved: Behaved,
+    pub(super) behaved: WellBehavedOutcome,
     /// Seconds since the start, bytes of anonymous memory.
     pub(super) memory: Vec<(f64, u64)>,
     /// Peak anonymous memory after kill -9, in bytes.
@@ -167,10 +167,10 @@ impl Report {
             [
                 format!(
                     "{} connections that declare {} and stall",
-                    plan.promises,
-                    size(plan.promised_bytes as u64)
+                    plan.stalled_connections,
+                    size(plan.declared_bytes as u64)
                 ),
-                format!("{} held open", attacked.promises_open),
+                format!("{} held open", attacked.stalled_open),
                 "no memory reserved".to_string(),
                 String::new(),
             ],
@@ -299,7 +299,7 @@ impl Report {
                 "verified_bytes": remote.verified_bytes,
             },
             "heartbeats": outcome(&behaved.heartbeats),
-            "promises": { "connections": plan.promises, "held_open": attacked.promises_open },
+            "promises": { "connections": plan.stalled_connections, "held_open": attacked.stalled_open },
             "producer": outcome(&behaved.producer),
             "consumer": { "outcome": outcome(&behaved.consumer), "missing": behaved.missing },
             "cut_off": page.stalled,
@@ -330,16 +330,16 @@ mod tests {
                 floods: 80,
                 batches: 79,
                 batch_bytes: 1 << 20,
-                promises: 200,
-                promised_bytes: 100 << 20,
+                stalled_connections: 200,
+                declared_bytes: 100 << 20,
                 seconds: 1,
             },
-            attacked: Attacked { floods: failed, took: Duration::from_secs(2), promises_open: 200 },
+            attacked: Attacked { floods: failed, took: Duration::from_secs(2), stalled_open: 200 },
             large: LargeOutcome { requests: outcome.clone(), identical: 5, ..LargeOutcome::default() },
             remote: RemoteOutcome::default(),
             restart_peak: 0,
             logged_error: None,
-            behaved: Behaved {
+            behaved: WellBehavedOutcome {
                 producer: outcome.clone(),
                 heartbeats: outcome.clone(),
                 consumer: outcome,

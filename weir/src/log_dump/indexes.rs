@@ -86,7 +86,7 @@ fn walk<const N: usize>(
             Ok(Next::Entry(position, entry)) => {
                 count += 1;
                 if let Some(reason) = each(&entry, printer)? {
-                    printer.damage(position, length - position - N as u64, &reason)?;
+                    printer.corruption(position, length - position - N as u64, &reason)?;
                 }
             }
             Ok(Next::Zeros(bytes)) => {
@@ -95,13 +95,13 @@ fn walk<const N: usize>(
             }
             Ok(Next::Rest(bytes)) => {
                 let reason = format!("{bytes} trailing bytes do not form a complete entry of {N} bytes");
-                printer.damage(length - bytes, bytes, &reason)?;
+                printer.corruption(length - bytes, bytes, &reason)?;
                 break;
             }
             Ok(Next::End) => break,
             Err(error) => {
                 let left = length - entries.position;
-                printer.damage(entries.position, left, &format!("cannot be read: {error}"))?;
+                printer.corruption(entries.position, left, &format!("cannot be read: {error}"))?;
                 break;
             }
         }

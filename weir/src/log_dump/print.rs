@@ -32,7 +32,7 @@ pub(super) struct Printer<'a> {
     quiet: bool,
     width: usize,
     path: String,
-    damages_before: u64,
+    corruptions_before: u64,
     totals: Totals,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Printer<'a> {
             quiet: options.quiet,
             width: options.width,
             path: String::new(),
-            damages_before: 0,
+            corruptions_before: 0,
             totals: Totals::default(),
         }
     }
@@ -53,7 +53,7 @@ impl<'a> Printer<'a> {
     pub(super) fn begin(&mut self, path: &Path, kind: &'static str) -> io::Result<()> {
         self.path = path.display().to_string();
         self.totals.files += 1;
-        self.damages_before = self.totals.damages;
+        self.corruptions_before = self.totals.damages;
         if self.json {
             self.json_line("file", &[("kind", Text(kind.into()))])
         } else {
@@ -72,7 +72,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Reports corruption, with its position and the number of bytes after it.
-    pub(super) fn damage(&mut self, position: u64, bytes_after: u64, reason: &str) -> io::Result<()> {
+    pub(super) fn corruption(&mut self, position: u64, bytes_after: u64, reason: &str) -> io::Result<()> {
         self.totals.damages += 1;
         let fields = [
             ("position", Number(position as i64)),
@@ -103,7 +103,7 @@ impl<'a> Printer<'a> {
 
     /// Prints the totals of a file.
     pub(super) fn end(&mut self, fields: &[(&'static str, Field<'_>)]) -> io::Result<()> {
-        let damages = self.totals.damages - self.damages_before;
+        let damages = self.totals.damages - self.corruptions_before;
         let mut all = fields.to_vec();
         all.push(("damages", Number(damages as i64)));
         self.line("sum", 1, &all)

@@ -74,7 +74,11 @@ impl RecordLines {
             if !matches!(error, BatchError::DecompressMemory { .. })
                 || self.scratch_bytes >= MAX_SCRATCH_BYTES
             {
-                return printer.damage(place.0, place.1, &format!("invalid records in the batch: {error}"));
+                return printer.corruption(
+                    place.0,
+                    place.1,
+                    &format!("invalid records in the batch: {error}"),
+                );
             }
             self.scratch_bytes *= 2;
             self.scratch = Scratch::with_limit(self.scratch_bytes);
@@ -95,7 +99,7 @@ fn show_record<'a>(
         Some(_) => Ok(None),
     };
     if let Err(reason) = &described {
-        printer.damage(position, after, &format!("record at offset {}: {reason}", record.offset))?;
+        printer.corruption(position, after, &format!("record at offset {}: {reason}", record.offset))?;
     }
     let truncated = truncated.unwrap_or_default();
     let mut lengths = truncated.lengths.into_iter();

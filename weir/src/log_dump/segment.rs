@@ -98,7 +98,11 @@ impl Walk {
                 Ok(false) => return Ok(()),
                 Err(Stop::Output(error)) => return Err(error),
                 Err(Stop::Unreadable(error)) => {
-                    return printer.damage(self.position, self.left(), &format!("cannot be read: {error}"));
+                    return printer.corruption(
+                        self.position,
+                        self.left(),
+                        &format!("cannot be read: {error}"),
+                    );
                 }
             }
         }
@@ -117,19 +121,19 @@ impl Walk {
         let available = usize::try_from(left).unwrap_or(usize::MAX).min(HEADER_SIZE_BYTES);
         let head = &mut head[..available];
         self.source.read_exact(head).map_err(Stop::Unreadable)?;
-        let damage = |printer: &mut Printer<'_>, reason: String| {
-            printer.damage(position, left, &reason).map_err(Stop::Output)
+        let corruption = |printer: &mut Printer<'_>, reason: String| {
+            printer.corruption(position, left, &reason).map_err(Stop::Output)
         };
         if head.iter().all(|byte| *byte == 0) {
             if self.only_zeros(left - available as u64)? {
                 note_zeros(left, printer).map_err(Stop::Output)?;
             } else {
-                damage(printer, "found zeros instead of a batch header".into())?;
+                corruption(printer, "found zeros instead of a batch header".into())?;
             }
             return Ok(false);
         }
         let Some(magic) = head.get(MAGIC_POSITION).map(|byte| *byte as i8) else {
-            damage(printer, format!("only {left} bytes remain, too few for a batch header"))?;
+            corruption(printer, format!("only {left} bytes remain, too few for a batch header"))?;
             return Ok(false);
         };
         if matches!(magic, 0 | 1) {
@@ -137,18 +141,18 @@ impl Walk {
         }
         let header = match BatchHeader::parse_prefix(head) {
             None => {
-                damage(printer, format!("only {left} bytes remain, too few for a batch header"))?;
+                corruption(printer, format!("only {left} bytes remain, too few for a batch header"))?;
                 return Ok(false);
             }
             Some(Err(error)) => {
-                damage(printer, format!("invalid batch header: {error}"))?;
+                corruption(printer, format!("invalid batch header: {error}"))?;
                 return Ok(false);
             }
             Some(Ok(header)) => header,
         };
         let size = header.size_bytes() as u64;
         if size > left {
-            damage(printer, format!("the batch length is {size} bytes, but only {left} remain"))?;
+            corruption(printer, format!("the batch length is {size} bytes, but only {left} remain"))?;
             return Ok(false);
         }
         let body_bytes = size - HEADER_SIZE_BYTES as u64;
@@ -161,7 +165,7 @@ impl Walk {
         let crc_is_right = crc.value() == header.crc;
         self.show(position, &header, crc_is_right, printer).map_err(Stop::Output)?;
         let after = self.left();
-        let mut fault = |reason: String| printer.damage(position, after, &reason).map_err(Stop::Output);
+        let mut fault = |reason: String| printer.corruption(position, after, &reason).map_err(Stop::Output);
         if !crc_is_right {
             fault(format!("batch CRC mismatch: computed {:08x}, stored {:08x}", crc.value(), header.crc))?;
         }
@@ -265,7 +269,7 @@ impl Walk {
         else {
             let reason =
                 format!("the length of a magic {magic} message is {length} bytes, but only {left} remain");
-            printer.damage(position, left, &reason).map_err(Stop::Output)?;
+            printer.corruption(position, left, &reason).map_err(Stop::Output)?;
             return Ok(false);
         };
         let mut stored = [0; 4];
@@ -288,7 +292,7 @@ impl Walk {
         printer.item("message", 1, &fields).map_err(Stop::Output)?;
         if stored != computed {
             let reason = format!("message CRC mismatch: computed {computed:08x}, stored {stored:08x}");
-            printer.damage(position, self.left(), &reason).map_err(Stop::Output)?;
+            printer.corruption(position, self.left(), &reason).map_err(Stop::Output)?;
         }
         Ok(true)
     }

@@ -25,7 +25,7 @@ pub(super) fn producers(path: &Path, offset: i64, printer: &mut Printer<'_>) -> 
     let mut source = BufReader::new(file);
     let mut count = 0;
     if let Err(error) = read_producers(&mut source, offset, length, &mut count, printer)? {
-        printer.damage(0, length, &format!("cannot be read: {error}"))?;
+        printer.corruption(0, length, &format!("cannot be read: {error}"))?;
     }
     end_list(count, length, printer)
 }
@@ -48,7 +48,7 @@ fn read_producers(
         };
     }
     if length < SNAPSHOT_HEADER_BYTES as u64 {
-        printer.damage(
+        printer.corruption(
             0,
             length,
             &format!("the file has only {length} bytes, too few for a snapshot header"),
@@ -61,7 +61,7 @@ fn read_producers(
     let (version, promised) = (i16::from_be_bytes([v0, v1]), i32::from_be_bytes([n0, n1, n2, n3]));
     let stored = u32::from_be_bytes([c0, c1, c2, c3]);
     if version != 1 {
-        printer.damage(0, length, &format!("unknown version {version}"))?;
+        printer.corruption(0, length, &format!("unknown version {version}"))?;
         return Ok(Ok(()));
     }
     let mut crc = Crc32c::new();
@@ -74,7 +74,7 @@ fn read_producers(
         }
     }
     if crc.value() != stored {
-        printer.damage(
+        printer.corruption(
             0,
             length,
             &format!("snapshot CRC mismatch: computed {:08x}, stored {stored:08x}", crc.value()),
@@ -85,7 +85,7 @@ fn read_producers(
         let reason = format!(
             "the header declares {promised} entries, which does not match the {body} bytes that follow"
         );
-        printer.damage(SNAPSHOT_CRC_START as u64, body, &reason)?;
+        printer.corruption(SNAPSHOT_CRC_START as u64, body, &reason)?;
     }
     readable!(source.seek(io::SeekFrom::Start(SNAPSHOT_HEADER_BYTES as u64)));
     for _ in 0..body / SNAPSHOT_ENTRY_BYTES as u64 {
@@ -107,7 +107,7 @@ fn read_producers(
         if entry.last_offset >= offset {
             let at = SNAPSHOT_HEADER_BYTES as u64 + (*count - 1) * SNAPSHOT_ENTRY_BYTES as u64;
             let reason = format!("last offset {} is beyond the snapshot offset {offset}", entry.last_offset);
-            printer.damage(at, length - at, &reason)?;
+            printer.corruption(at, length - at, &reason)?;
         }
     }
     Ok(Ok(()))
@@ -163,7 +163,7 @@ fn lines(
             Ok(0) => break,
             Ok(read) => read as u64,
             Err(error) => {
-                printer.damage(
+                printer.corruption(
                     position,
                     length.saturating_sub(position),
                     &format!("cannot be read: {error}"),
@@ -195,7 +195,7 @@ fn lines(
             },
         };
         if let Some(reason) = fault {
-            printer.damage(position, after, &reason)?;
+            printer.corruption(position, after, &reason)?;
             // Nothing after an invalid frame can be interpreted.
             if number < 2 || cut {
                 break;
@@ -206,7 +206,7 @@ fn lines(
     }
     if number > 1 && promised != Some(count) {
         let promised = promised.map_or("an unknown number of".to_string(), |promised| promised.to_string());
-        printer.damage(
+        printer.corruption(
             position,
             0,
             &format!("the header declares {promised} entries, but the file has {count}"),
@@ -226,17 +226,17 @@ fn small(
     let Some((file, length)) = open(path, kind, printer)? else { return Ok(true) };
     let mut bytes = Vec::new();
     if length > MAX_TEXT_BYTES {
-        printer.damage(
+        printer.corruption(
             0,
             length,
             &format!("the file has {length} bytes, above the limit of {MAX_TEXT_BYTES}"),
         )?;
     } else if let Err(error) = file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes) {
-        printer.damage(0, length, &format!("cannot be read: {error}"))?;
+        printer.corruption(0, length, &format!("cannot be read: {error}"))?;
     } else {
         match show(&bytes) {
             Ok(fields) => printer.item("content", 1, &fields)?,
-            Err(reason) => printer.damage(0, length, &reason)?,
+            Err(reason) => printer.corruption(0, length, &reason)?,
         }
     }
     Ok(true)

@@ -32,7 +32,10 @@ impl PropertyArguments {
             loaded = self.validate(&explicit, &variables)?;
             notes.push(warning);
         }
-        notes.extend(stored::left_behind(&loaded.config, &self.other_log_dirs(&explicit, &variables)));
+        notes.extend(stored::warn_of_unused_directories(
+            &loaded.config,
+            &self.other_log_dirs(&explicit, &variables),
+        ));
         let sets_log_dirs = environment::written_as(&explicit, keys::LOG_DIRS.name).is_some()
             || variables.iter().any(Variable::sets_log_dirs);
         if !sets_log_dirs {

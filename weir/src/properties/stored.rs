@@ -143,7 +143,10 @@ pub(super) fn check_cluster_id(config: &BrokerConfig, variable: &Variable) -> Op
 
 /// A warning for each of the `candidates` that holds topics and is not a log directory. Each candidate is a
 /// path and its description.
-pub(super) fn left_behind(config: &BrokerConfig, candidates: &[(String, String)]) -> Vec<Note> {
+pub(super) fn warn_of_unused_directories(
+    config: &BrokerConfig,
+    candidates: &[(String, String)],
+) -> Vec<Note> {
     let mut seen: Vec<PathBuf> = config.log_dirs().iter().map(|dir| real(dir)).collect();
     let mut notes = Vec::new();
     for (dir, what) in candidates {

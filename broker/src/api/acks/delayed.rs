@@ -13,8 +13,8 @@ use crate::api::response::{Response, ResponseHeader};
 use crate::broker::Broker;
 use crate::replica::Watch;
 use crate::replica::append::Uncommitted;
-use crate::runtime::lease_beside;
-use crate::telemetry::metrics::Took;
+use crate::runtime::lease_while_holding;
+use crate::telemetry::metrics::RequestTimes;
 
 /// Bytes leased for a request with a short response: its state, its first batches, and the task that
 /// responds.
@@ -35,7 +35,7 @@ struct Batch {
 /// A produce request of a cluster member, from its header until its response is sent.
 pub(in crate::api) struct DelayedProduce {
     pub(super) response: Response,
-    pub(super) took: Took,
+    pub(super) took: RequestTimes,
     header: ResponseHeader,
     batches: Vec<Batch>,
     timeout: Duration,
@@ -55,7 +55,7 @@ impl DelayedProduce {
     pub(in crate::api) fn new(header: ResponseHeader, lease: Lease) -> Box<Self> {
         Box::new(Self {
             response: Response::default(),
-            took: Took::default(),
+            took: RequestTimes::default(),
             header,
             batches: Vec::new(),
             timeout: Duration::ZERO,
@@ -81,7 +81,7 @@ impl DelayedProduce {
         let count = self.batches.len();
         let holder = Holder::new("reply", self.header.connection);
         let held_bytes = (count * BATCH_BYTES) as u64;
-        let lease = lease_beside(replies, held_bytes, 2 * held_bytes, holder).await?;
+        let lease = lease_while_holding(replies, held_bytes, 2 * held_bytes, holder).await?;
         self.batches.reserve_exact(count);
         self.list_lease = Some(lease);
         Ok(())

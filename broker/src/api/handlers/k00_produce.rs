@@ -20,7 +20,7 @@ use weir_protocol::wire::{
 use crate::api::acks::{DelayedProduce, Refusals};
 use crate::api::context::{FIXED_HEADER_BYTES, RequestContext};
 use crate::api::error::ConnectionError;
-use crate::api::response::{Growing, Response};
+use crate::api::response::{GrowingResponse, Response};
 use crate::api::sizes::ProduceSizes;
 use crate::api::transactional::{TransactionalId, verify};
 use crate::broker::Broker;
@@ -71,7 +71,7 @@ pub(in crate::api) async fn stream(
     let (mut owes_progress, mut turn_bytes) = (None, 0);
     let topic_count = frame.array_length("number of topics", flexible).await?;
     if acks != 0 {
-        responses.bytes = Some(Growing::new(context.header()));
+        responses.bytes = Some(GrowingResponse::new(context.header()));
         responses.put(|w| put_array_len(w, flexible, Some(topic_count))).await?;
     }
     for _ in 0..topic_count {
@@ -303,13 +303,13 @@ struct Responses<'a> {
     replies: &'a Budget,
     version: i16,
     /// The encoded response, or `None` if the client wants no response (acks=0).
-    bytes: Option<Growing>,
+    bytes: Option<GrowingResponse>,
     first_error: Option<ErrorCode>,
 }
 
 impl Responses<'_> {
     fn is_leased(&self) -> bool {
-        self.bytes.as_ref().is_some_and(Growing::is_leased)
+        self.bytes.as_ref().is_some_and(GrowingResponse::is_leased)
     }
 
     /// Appends to the response, waiting for memory if necessary. No batch is held here, but the response so far is. The wait

@@ -100,7 +100,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
                         request.connection.waited(began);
                         lease
                     }
-                    (None, Context::Incremental(_)) => return nothing_new(&request, &context, &params).await,
+                    (None, Context::Incremental(_)) => {
+                        return empty_response(&request, &context, &params).await;
+                    }
                     // The response must name all partitions, so wait for the memory. The request's own lease covers the wanted
                     // partitions meanwhile.
                     _ => lease_with_timeout(share, needs.plan_bytes, holder).await?,
@@ -308,7 +310,7 @@ fn over_quota(request: &Request, context: &Context) -> Result<Response, Connecti
 }
 
 /// The response to a session whose partitions cannot be read now.
-async fn nothing_new(
+async fn empty_response(
     request: &Request,
     context: &Context,
     params: &FetchParams,

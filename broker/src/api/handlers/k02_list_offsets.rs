@@ -157,11 +157,11 @@ async fn list_segments(
             Err(code) => return response(code, Vec::new()),
         };
     if wanted.timestamp == EARLIEST && !partition.is_remote_current() {
-        return response(try_again(request.version), Vec::new());
+        return response(retriable_code(request.version), Vec::new());
     }
     if asked.replica_id == CONSUMER && wanted.timestamp != EARLIEST && !partition.has_current_high_watermark()
     {
-        return response(try_again(request.version), Vec::new());
+        return response(retriable_code(request.version), Vec::new());
     }
     let start = partition.log_start_offset().get();
     let end = if asked.replica_id == CONSUMER {
@@ -234,16 +234,16 @@ async fn find_offset(
         _ => partition.log_end_offset().get(),
     };
     match wanted.timestamp {
-        LATEST if is_behind => Err(try_again(request.version)),
+        LATEST if is_behind => Err(retriable_code(request.version)),
         LATEST => Ok(Found { offset: last_fetchable, timestamp: NONE, leader_epoch: role.epoch }),
         EARLIEST
             if partition.remote_holding(partition.log_start_offset().get()).is_some()
                 && !partition.is_remote_current() =>
         {
-            Err(try_again(request.version))
+            Err(retriable_code(request.version))
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !partition.is_remote_current() => {
-            Err(try_again(request.version))
+            Err(retriable_code(request.version))
         }
         EARLIEST => {
             let start = partition.log_start_offset().get();
@@ -265,7 +265,7 @@ async fn find_offset(
                 Some((found, leader_epoch)) if found.offset < last_fetchable => {
                     Found { offset: found.offset, timestamp: found.timestamp, leader_epoch }
                 }
-                _ if is_behind => return Err(try_again(request.version)),
+                _ if is_behind => return Err(retriable_code(request.version)),
                 _ => Found::NOTHING,
             })
         }
@@ -297,7 +297,7 @@ async fn look_up(
         () = std::future::ready(()) => {
             *waits = *waits || request.may_wait();
             if !*waits {
-                return Err(try_again(request.version));
+                return Err(retriable_code(request.version));
             }
             let began = Instant::now();
             let found = lookup.await;
@@ -308,7 +308,7 @@ async fn look_up(
     found.map_err(|error| {
         let error = match error {
             LookupError::Job(error) => error,
-            LookupError::Store(code) => return code.unwrap_or(try_again(request.version)),
+            LookupError::Store(code) => return code.unwrap_or(retriable_code(request.version)),
         };
         if let JobError::Storage(error) = &error {
             broker.telemetry.storage_failed("read", partition.name(), error);
@@ -317,14 +317,14 @@ async fn look_up(
         let what = format_args!("timestamp lookup in {} failed: {error}", partition.name());
         broker.telemetry.limit_reached(keys::MEMORY_BUDGET_BYTES.name, &what);
         match error {
-            JobError::MemoryInUse => try_again(request.version),
+            JobError::MemoryInUse => retriable_code(request.version),
             _ => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
         }
     })
 }
 
 /// The error code that makes a client of this version retry.
-fn try_again(version: i16) -> ErrorCode {
+fn retriable_code(version: i16) -> ErrorCode {
     if version >= FIRST_WITH_NOT_AVAILABLE {
         ErrorCode::OFFSET_NOT_AVAILABLE
     } else {

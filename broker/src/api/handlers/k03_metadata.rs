@@ -43,7 +43,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_zero();
     let is_refused = version < FIRST_BY_ID && asked.topics.iter().flatten().any(by_id);
     if let (Some(topics), false) = (&mut asked.topics, is_refused) {
-        once_each(topics);
+        deduplicate(topics);
     }
     let asked = request.share(asked);
     let all = match &asked.topics {
@@ -63,7 +63,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     if all {
         let image = broker.image();
         let count = image.topics().len();
-        let lease = request.lease_some(count * size_of::<Arc<TopicImage>>()).await?;
+        let lease = request.lease_work_unless_small(count * size_of::<Arc<TopicImage>>()).await?;
         let mut topics = Vec::with_capacity(count);
         let is_visible =
             |topic: &&Arc<TopicImage>| access.allows(Operation::Describe, Resource::Topic(topic.name()));
@@ -72,7 +72,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         let encode = move |part, w: &mut dyn Sink| {
             let _held_with_the_topics = &lease;
             match part {
-                Part::Head => body.head(w, &image, topics.len()),
+                Part::Head => body.put_header(w, &image, topics.len()),
                 Part::Item(index) => topics.get(index).map_or(Ok(()), |topic| body.topic(w, &image, topic)),
                 Part::Tail => body.tail(w),
             }
@@ -82,7 +82,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let count = asked.topics.as_ref().map_or(0, Vec::len);
     if is_refused {
         let encode = move |part, w: &mut dyn Sink| match part {
-            Part::Head => body.head_of_refusal(w, count),
+            Part::Head => body.put_error_header(w, count),
             Part::Item(index) => match asked.topics.as_ref().and_then(|topics| topics.get(index)) {
                 Some(asked) => body.refused_topic(w, asked),
                 None => Ok(()),
@@ -98,7 +98,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let image = broker.image();
     access.audit(Operation::Describe, named.iter().filter_map(|topic| resource(&image, topic))).await;
     let encode = move |part, w: &mut dyn Sink| match part {
-        Part::Head => body.head(w, &image, count),
+        Part::Head => body.put_header(w, &image, count),
         Part::Item(index) => match asked.topics.as_ref().and_then(|topics| topics.get(index)) {
             Some(asked) => body.asked_topic(w, &image, asked),
             None => Ok(()),
@@ -117,7 +117,7 @@ fn resource<'a>(image: &'a MetadataImage, asked: &'a MetadataRequestTopic) -> Op
 }
 
 /// A topic that is requested twice appears once in the response.
-fn once_each(topics: &mut Vec<MetadataRequestTopic>) {
+fn deduplicate(topics: &mut Vec<MetadataRequestTopic>) {
     let key = |topic: &MetadataRequestTopic| (topic.topic_id.0, topic.name.is_some());
     topics.sort_unstable_by(|a, b| key(a).cmp(&key(b)).then_with(|| a.name.cmp(&b.name)));
     topics.dedup_by(|a, b| a.topic_id == b.topic_id && a.name == b.name);
@@ -139,7 +139,7 @@ async fn create_missing(
     };
     let mut rest = asked;
     while !rest.is_empty() {
-        let work = request.lease_some(rest.len().min(CREATED_AT_ONCE) * CREATION_BYTES).await?;
+        let work = request.lease_work_unless_small(rest.len().min(CREATED_AT_ONCE) * CREATION_BYTES).await?;
         let work = Arc::new(work);
         let (missing, later) = some_missing(&broker.image(), rest, may_create);
         rest = later;
@@ -190,7 +190,12 @@ impl Body {
         ApiKey::Metadata.is_flexible(self.version)
     }
 
-    fn head(&self, w: &mut dyn Sink, image: &MetadataImage, topic_count: usize) -> Result<(), EncodeError> {
+    fn put_header(
+        &self,
+        w: &mut dyn Sink,
+        image: &MetadataImage,
+        topic_count: usize,
+    ) -> Result<(), EncodeError> {
         let (version, flexible) = (self.version, self.is_flexible());
         if version >= 3 {
             put_i32(w, 0);
@@ -222,7 +227,7 @@ impl Body {
 
     /// Writes the start of the error response to a request that names topics by id, in a version that has the field but
     /// does not support it.
-    fn head_of_refusal(&self, w: &mut dyn Sink, topic_count: usize) -> Result<(), EncodeError> {
+    fn put_error_header(&self, w: &mut dyn Sink, topic_count: usize) -> Result<(), EncodeError> {
         let flexible = self.is_flexible();
         put_i32(w, 0);
         put_array_len(w, flexible, Some(0))?;

@@ -39,7 +39,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     request.lease_more(work_bytes(&request, &asked)).await?;
     let broker = Arc::clone(&request.broker);
     let version = request.version;
-    let Sorted { refused, mut accepted, command } =
+    let SplitCommit { refused, mut accepted, command } =
         sort(&broker.image(), &request.access(), &asked.group_id, std::mem::take(&mut asked.topics), version);
     if !command.is_empty() {
         let outcome = match broker.coordinators.groups.home(&asked.group_id) {
@@ -135,7 +135,7 @@ fn work_bytes(request: &Request, asked: &OffsetCommitRequest) -> usize {
 }
 
 /// A commit's topics, split into refused and accepted partitions.
-struct Sorted {
+struct SplitCommit {
     /// The results that are decided without the coordinator.
     refused: Vec<OffsetCommitResponseTopic>,
     /// The pending result for each topic of `command`.
@@ -150,8 +150,8 @@ fn sort(
     group_id: &str,
     topics: Vec<OffsetCommitRequestTopic>,
     version: i16,
-) -> Sorted {
-    let mut sorted = Sorted { refused: Vec::new(), accepted: Vec::new(), command: Vec::new() };
+) -> SplitCommit {
+    let mut sorted = SplitCommit { refused: Vec::new(), accepted: Vec::new(), command: Vec::new() };
     let of_group = access.check(Operation::Read, Resource::Group(group_id));
     for topic in topics {
         let by_id = version >= FIRST_BY_ID;

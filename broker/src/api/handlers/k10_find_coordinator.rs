@@ -53,12 +53,12 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         tokio::task::coop::consume_budget().await;
     }
     if asked.key_type == GROUP && is_any_permitted {
-        make_ready(&mut request, &broker.coordinators.groups, keys).await;
+        prepare_coordinator(&mut request, &broker.coordinators.groups, keys).await;
     } else if asked.key_type == TRANSACTION && is_any_permitted {
-        make_ready(&mut request, &broker.coordinators.transactions, keys).await;
+        prepare_coordinator(&mut request, &broker.coordinators.transactions, keys).await;
     } else if asked.key_type == SHARE && is_any_permitted && keys.iter().any(|key| is_share_key(key, version))
     {
-        make_ready(&mut request, &broker.coordinators.share_states, keys).await;
+        prepare_coordinator(&mut request, &broker.coordinators.share_states, keys).await;
     }
     let (image, listener) = (broker.image(), request.connection.listener);
     let locate = |topic: &str, key: &str, is_here: bool| {
@@ -180,7 +180,7 @@ fn text_of(code: ErrorCode) -> &'static str {
 
 /// Creates the coordinator's topic if it is missing. Then waits for the partitions of `ids` to load, unless waiting would
 /// hold memory that other requests need.
-async fn make_ready<C: runtime::Coordinator>(
+async fn prepare_coordinator<C: runtime::Coordinator>(
     request: &mut Request,
     coordinator: &Runtime<C>,
     ids: &[String],

@@ -17,7 +17,7 @@ use weir_protocol::wire::{
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::respond::Tried;
+use crate::api::respond::RespondAttempt;
 use crate::api::response::Response;
 use crate::coordinators::errors::group_result;
 use crate::coordinators::groups::kept;
@@ -48,8 +48,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         Err(code) => return refuse(&request, String::new(), code).await,
     };
     let needed = match request.try_respond(|w| encode(w, version, &response))? {
-        Tried::Response(response) => return Ok(Some(response)),
-        Tried::Needs(bytes) => bytes,
+        RespondAttempt::Response(response) => return Ok(Some(response)),
+        RespondAttempt::Needs(bytes) => bytes,
     };
     let generation = response.generation_id;
     response.members = Vec::new();

@@ -13,7 +13,7 @@ use weir_protocol::wire::{EncodeError, Sink, put_bytes, put_empty_tags, put_i32,
 
 use crate::api::error::ConnectionError;
 use crate::api::request::Request;
-use crate::api::respond::Tried;
+use crate::api::respond::RespondAttempt;
 use crate::api::response::Response;
 use crate::coordinators::errors::group_result;
 use crate::coordinators::groups::kept;
@@ -54,8 +54,8 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         Err(code) => return refuse(&request, code).await,
     };
     let needed = match request.try_respond(|w| encode(w, version, &response))? {
-        Tried::Response(response) => return Ok(Some(response)),
-        Tried::Needs(bytes) => bytes,
+        RespondAttempt::Response(response) => return Ok(Some(response)),
+        RespondAttempt::Needs(bytes) => bytes,
     };
     response.assignment = Arc::from([]);
     let lease = request.lease_response(needed).await?;

@@ -59,7 +59,7 @@ pub(crate) async fn handle(
     let asked = request.decode(CreateTopicsRequest::decode)?;
     let asked = request.share(asked);
     let each = size_of::<Outcome>() + 3 * size_of::<usize>() + 2 * size_of::<&str>();
-    let mut leases = vec![request.lease_some(asked.topics.len() * each).await?];
+    let mut leases = vec![request.lease_work_unless_small(asked.topics.len() * each).await?];
     let mut outcomes = Vec::with_capacity(asked.topics.len());
     let mut order = order(&asked.topics);
     let access = request.access();
@@ -78,7 +78,7 @@ pub(crate) async fn handle(
         let before = outcomes.len();
         create(&request, &role, &asked, now, &mutations, &mut outcomes).await?;
         let messages: usize = outcomes[before..].iter().map(|outcome| outcome.message_bytes()).sum();
-        leases.push(request.lease_some(messages).await?);
+        leases.push(request.lease_work_unless_small(messages).await?);
     }
     drop(order);
     Ok(Some(respond(&request, access, asked, outcomes, leases).await?.throttled(mutations.delay_ms())))
@@ -152,7 +152,7 @@ async fn create(
 ) -> Result<(), ConnectionError> {
     let topics = || indexes.iter().filter_map(|index| asked.topics.get(*index));
     // The lease is shared with the controller, which continues if the connection closes.
-    let work = Arc::new(request.lease_some(topics().map(work_bytes).sum()).await?);
+    let work = Arc::new(request.lease_work_unless_small(topics().map(work_bytes).sum()).await?);
     let portion = CreateTopicsRequest {
         topics: topics().cloned().collect(),
         timeout_ms: asked.timeout_ms,

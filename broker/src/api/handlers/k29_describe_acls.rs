@@ -35,7 +35,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let index = request.broker.image().security().acl_index().clone();
     let is_listed = |acl: &&Acl| filter.matches(acl) && (version > 0 || acl.pattern_type == LITERAL);
     let count = index.iter().filter(is_listed).count();
-    let lease = request.lease_some(count * size_of::<Acl>()).await?;
+    let lease = request.lease_work_unless_small(count * size_of::<Acl>()).await?;
     let mut acls = Vec::with_capacity(count);
     acls.extend(index.iter().filter(is_listed).cloned());
     let encode = move |part, w: &mut dyn Sink| {

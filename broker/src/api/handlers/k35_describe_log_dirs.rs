@@ -43,7 +43,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             None => request.broker.replicas.logs.log_count(),
             Some(topics) => topics.iter().map(|topic| topic.partitions.len()).sum(),
         };
-        leases.push(request.lease_some(count.saturating_mul(LOG_BYTES)).await?);
+        leases.push(request.lease_work_unless_small(count.saturating_mul(LOG_BYTES)).await?);
         // More logs may have been created during the wait for memory.
         if let Some(logs) = list(&request.broker, asked.topics.as_deref(), count) {
             break logs;

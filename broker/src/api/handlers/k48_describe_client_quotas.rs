@@ -39,7 +39,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     let matching = || quotas.keys().filter(|entity| matches(&asked, entity));
     let names: usize = matching().flatten().filter_map(|(_, name)| name.as_ref().map(String::len)).sum();
     let count = matching().count();
-    let lease = request.lease_some(count * ENTITY_BYTES + 2 * names).await?;
+    let lease = request.lease_work_unless_small(count * ENTITY_BYTES + 2 * names).await?;
     let mut entities = Vec::with_capacity(count);
     entities.extend(matching().cloned());
     let flexible = ApiKey::DescribeClientQuotas.is_flexible(version);

@@ -44,7 +44,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
         }
         for index in &topic.partition_indexes {
             counts.push(
-                look(&request.broker, &topic.name, *index, Partition::producer_count).await.unwrap_or(0),
+                with_producer_state(&request.broker, &topic.name, *index, Partition::producer_count)
+                    .await
+                    .unwrap_or(0),
             );
         }
     }
@@ -79,26 +81,29 @@ fn refused(partition_index: i32, error_code: ErrorCode, error_message: Option<St
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-/// Runs `look` on the partition. Its producer state is guarded by the log's writer lock.
-async fn look<R>(
+/// Runs `read` on the partition. Its producer state is guarded by the log's writer lock.
+async fn with_producer_state<R>(
     broker: &Broker,
     topic: &str,
     index: i32,
-    look: impl FnOnce(&Partition) -> R,
+    read: impl FnOnce(&Partition) -> R,
 ) -> Result<R, ErrorCode> {
     let partition = broker.replicas.topics.led_partition(topic, index, -1)?;
-    partition.disk.write(|| Ok(look(&partition))).await.map_err(|error| storage_code(&error))
+    partition.disk.write(|| Ok(read(&partition))).await.map_err(|error| storage_code(&error))
 }
 
 async fn describe(broker: &Broker, topic: &str, partition_index: i32, most: usize) -> PartitionResponse {
-    let producers = match look(broker, topic, partition_index, |it| it.active_producers_at_most(most)).await {
-        Ok(producers) => producers,
-        Err(code) => {
-            let unknown = broker.replicas.topics.by_name(topic).is_none();
-            let message = unknown.then(|| NOT_HOSTED.to_string());
-            return refused(partition_index, code, message);
-        }
-    };
+    let producers =
+        match with_producer_state(broker, topic, partition_index, |it| it.active_producers_at_most(most))
+            .await
+        {
+            Ok(producers) => producers,
+            Err(code) => {
+                let unknown = broker.replicas.topics.by_name(topic).is_none();
+                let message = unknown.then(|| NOT_HOSTED.to_string());
+                return refused(partition_index, code, message);
+            }
+        };
     let state = |producer: ActiveProducer| ProducerState {
         producer_id: producer.producer_id,
         producer_epoch: i32::from(producer.producer_epoch),

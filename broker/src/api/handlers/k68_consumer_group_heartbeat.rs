@@ -22,7 +22,7 @@ use weir_protocol::wire::{
 use crate::api::error::ConnectionError;
 use crate::api::handlers::k11_join_group::client_host;
 use crate::api::request::Request;
-use crate::api::respond::Tried;
+use crate::api::respond::RespondAttempt;
 use crate::api::response::Response;
 use crate::coordinators::errors::consumer_code;
 use crate::runtime::task::block_in_place;
@@ -135,8 +135,8 @@ async fn respond(
         (written, _) => return Ok(Err((written.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR), None))),
     };
     let needed = match request.try_respond(|w| encode(w, &response))? {
-        Tried::Response(response) => return Ok(Ok(response)),
-        Tried::Needs(bytes) => bytes,
+        RespondAttempt::Response(response) => return Ok(Ok(response)),
+        RespondAttempt::Needs(bytes) => bytes,
     };
     response.assignment = None;
     let lease = request.lease_response(needed).await?;

@@ -40,7 +40,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     };
     drop(asked);
     let image = request.broker.image();
-    let lease = request.lease_some(Resources::size_bytes(&image, &types)).await?;
+    let lease = request.lease_work_unless_small(Resources::size_bytes(&image, &types)).await?;
     let resources = Resources::of(&image, &types);
     drop(image);
     let count = resources.len();

@@ -18,7 +18,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let asked = request.decode(ShareGroupHeartbeatRequest::decode)?;
     let names = asked.subscribed_topic_names.iter().flatten().chain(&asked.rack_id);
     request.lease_more(names.map(|name| 128 + 2 * name.len()).sum()).await?;
-    Ok(Some(match beat(&mut request, &asked).await {
+    Ok(Some(match heartbeat(&mut request, &asked).await {
         Ok(reply) => request.respond(|w| encode(w, &reply)).await?,
         Err(Refusal(error_code, error_message)) => {
             let response = ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
@@ -27,7 +27,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     }))
 }
 
-async fn beat(
+async fn heartbeat(
     request: &mut Request,
     asked: &ShareGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeatReply, Refusal> {

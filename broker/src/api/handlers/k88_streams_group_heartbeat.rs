@@ -25,7 +25,7 @@ pub(crate) async fn handle(mut request: Request) -> Responded {
     let refused = |Refusal(error_code, error_message)| {
         (StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }, None)
     };
-    let (response, _lease) = Box::pin(beat(&mut request, &asked)).await.unwrap_or_else(refused);
+    let (response, _lease) = Box::pin(heartbeat(&mut request, &asked)).await.unwrap_or_else(refused);
     Ok(Some(request.respond(|w| response.encode(w, request.version)).await?))
 }
 
@@ -43,7 +43,7 @@ fn check(request: &Request, asked: &StreamsGroupHeartbeatRequest) -> Result<(), 
     Ok(topics().try_for_each(|name| access.check(Operation::Describe, Resource::Topic(name)))?)
 }
 
-async fn beat(
+async fn heartbeat(
     request: &mut Request,
     asked: &StreamsGroupHeartbeatRequest,
 ) -> Result<(StreamsGroupHeartbeatResponse, Option<Arc<Lease>>), Refusal> {

@@ -9,22 +9,22 @@ use super::memory::{FREE_RESPONSE_BYTES, SEND_BYTES};
 use super::sinks::Bounded;
 use crate::api::error::ConnectionError;
 use crate::net::Holding;
-use crate::runtime::lease_beside;
+use crate::runtime::lease_while_holding;
 
 /// The bytes of a response that is written incrementally, under a lease that follows the buffer's capacity.
-pub(crate) struct Growing {
+pub(crate) struct GrowingResponse {
     header: ResponseHeader,
     sink: Bounded,
     lease: Option<Lease>,
 }
 
-impl Growing {
-    /// Begins with the frame's size, which [`Growing::finish`] sets, and the header.
+impl GrowingResponse {
+    /// Begins with the frame's size, which [`GrowingResponse::finish`] sets, and the header.
     pub(crate) fn new(header: ResponseHeader) -> Self {
         const BYTES: usize = FREE_RESPONSE_BYTES / 2;
         let mut bytes = Vec::with_capacity(BYTES);
         header.put(&mut bytes, 0);
-        Growing { header, sink: Bounded::new(bytes, BYTES), lease: None }
+        GrowingResponse { header, sink: Bounded::new(bytes, BYTES), lease: None }
     }
 
     /// Whether the response exceeds what every connection may hold without a lease.
@@ -58,7 +58,10 @@ impl Growing {
                 0..=FREE_RESPONSE_BYTES => None,
                 bytes => {
                     let holder = Holder::new("reply", self.header.connection);
-                    Some(lease_beside(replies, *limit as u64, bytes as u64 + SEND_BYTES, holder).await?)
+                    Some(
+                        lease_while_holding(replies, *limit as u64, bytes as u64 + SEND_BYTES, holder)
+                            .await?,
+                    )
                 }
             };
             bytes.reserve_exact(grown - before);
@@ -69,7 +72,7 @@ impl Growing {
 
     /// The response, with its size in front.
     pub(crate) fn finish(self) -> Response {
-        let Growing { sink: Bounded { mut bytes, first_error, .. }, lease, .. } = self;
+        let GrowingResponse { sink: Bounded { mut bytes, first_error, .. }, lease, .. } = self;
         let size = (bytes.len() - 4) as i32;
         bytes[..4].copy_from_slice(&size.to_be_bytes());
         Response { bytes, lease, holding: Some(Holding::Replies), first_error, ..Response::default() }

@@ -19,7 +19,7 @@ mod snapshot;
 mod throttle_time;
 
 pub(super) use frame::Response;
-pub(super) use growing::Growing;
+pub(super) use growing::GrowingResponse;
 pub(super) use header::ResponseHeader;
 pub(super) use memory::{FREE_RESPONSE_BYTES, SEND_BYTES};
 pub(super) use parts::{Part, Parts, put_items};

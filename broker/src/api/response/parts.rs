@@ -90,7 +90,7 @@ type EncodePart = Box<dyn Fn(Part, &mut dyn Sink) -> Result<(), EncodeError> + S
 pub(in crate::api) struct Parts {
     pub(in crate::api) broker: Arc<Broker>,
     /// The value of `Broker::image_changes` for the metadata image that the response is encoded from.
-    pub(in crate::api) made_of: u64,
+    pub(in crate::api) image_changes_at_start: u64,
     pub(in crate::api) work: Budget,
     pub(in crate::api) replies: Budget,
     pub(in crate::api) header: ResponseHeader,
@@ -216,7 +216,7 @@ impl Parts {
 
     /// Fails if the response's metadata image has been outdated for `OUTDATED_TIMEOUT`.
     fn check_age(&self, outdated: &mut Option<Instant>) -> Result<(), ConnectionError> {
-        if self.broker.metadata.image_changes.load(Ordering::Relaxed) == self.made_of {
+        if self.broker.metadata.image_changes.load(Ordering::Relaxed) == self.image_changes_at_start {
             return Ok(());
         }
         match outdated.get_or_insert_with(Instant::now).elapsed() >= OUTDATED_TIMEOUT {

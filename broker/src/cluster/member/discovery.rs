@@ -91,7 +91,12 @@ impl Discovery {
     }
 
     /// A controller reports that `leader_id` (-1: nobody) leads `epoch`, and perhaps where. Returns whether the epoch is new.
-    pub(super) fn hear(&mut self, leader_id: i32, epoch: i32, advertised: Option<Endpoint>) -> bool {
+    pub(super) fn on_leader_reported(
+        &mut self,
+        leader_id: i32,
+        epoch: i32,
+        advertised: Option<Endpoint>,
+    ) -> bool {
         if epoch < self.epoch {
             return false;
         }
@@ -146,7 +151,7 @@ mod tests {
             asked.push(target.port);
             discovery.reject();
             if target.node_id != 1 {
-                discovery.hear(1, 4, Some(at(1, 9)));
+                discovery.on_leader_reported(1, 4, Some(at(1, 9)));
             }
         }
         assert_eq!(asked, [1, 2, 1, 3, 1, 1]);
@@ -155,10 +160,10 @@ mod tests {
     #[test]
     fn stale_epochs_are_ignored_and_the_logs_voters_outlive_the_bootstrap_servers() {
         let mut discovery = Discovery::new(vec![at(-1, 1)], 5);
-        assert!(!discovery.hear(2, 4, Some(at(2, 2))));
+        assert!(!discovery.on_leader_reported(2, 4, Some(at(2, 2))));
         discovery.set_voters(vec![at(7, 7)]);
         assert_eq!([discovery.target(), discovery.target()], [at(-1, 1), at(7, 7)]);
-        assert!(discovery.hear(7, 6, None));
+        assert!(discovery.on_leader_reported(7, 6, None));
         assert_eq!((discovery.target(), discovery.epoch()), (at(7, 7), 6));
     }
 }

@@ -195,7 +195,7 @@ impl Observer {
             let advertised = response.leader_endpoint.and_then(|(host, port)| {
                 Some(Endpoint { node_id: leader_id, host, port: port.try_into().ok()? })
             });
-            if self.discovery.hear(leader_id, epoch, advertised) {
+            if self.discovery.on_leader_reported(leader_id, epoch, advertised) {
                 return Ok(false);
             }
             let (code, known) = (partition.error, self.discovery.epoch());
@@ -246,7 +246,7 @@ impl Observer {
         let Some(mut connection) = self.connection.take() else { return };
         match connection.call(&request, self.request_timeout()).await {
             Ok(response) => {
-                self.replica_id.hear(epoch, &response);
+                self.replica_id.on_quorum_described(epoch, &response);
                 self.connection = Some(connection);
             }
             Err(error) => tracing::debug!("cannot describe the quorum: {error}"),

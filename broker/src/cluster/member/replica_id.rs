@@ -59,7 +59,7 @@ impl ReplicaId {
         Some(DescribeQuorumRequest { topics: vec![topic], ..Default::default() })
     }
 
-    pub(super) fn hear(&mut self, epoch: i32, response: &DescribeQuorumResponse) {
+    pub(super) fn on_quorum_described(&mut self, epoch: i32, response: &DescribeQuorumResponse) {
         if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             tracing::info!(
                 "this broker is not listed among the quorum's observers: its principal lacks Describe on the cluster"
@@ -111,10 +111,10 @@ mod tests {
         let (mut id, now) = (ReplicaId::new(2), Instant::now());
         assert!(id.request(5, now).is_some());
         assert_eq!(id.in_epoch(5), ANONYMOUS);
-        id.hear(5, &described(5, &[7, 8, 9]));
+        id.on_quorum_described(5, &described(5, &[7, 8, 9]));
         assert_eq!((id.in_epoch(5), id.in_epoch(6)), (2, ANONYMOUS));
         assert!(id.request(5, now + RETRY_AFTER).is_none() && id.request(6, now).is_some());
-        id.hear(6, &described(6, &[1, 2, 3]));
+        id.on_quorum_described(6, &described(6, &[1, 2, 3]));
         assert_eq!(id.in_epoch(6), ANONYMOUS);
     }
 
@@ -122,11 +122,11 @@ mod tests {
     fn a_failed_request_is_repeated_later_and_a_denied_one_in_the_next_epoch() {
         let (mut id, now) = (ReplicaId::new(2), Instant::now());
         id.request(5, now);
-        id.hear(5, &described(6, &[7]));
-        id.hear(5, &DescribeQuorumResponse::default());
+        id.on_quorum_described(5, &described(6, &[7]));
+        id.on_quorum_described(5, &DescribeQuorumResponse::default());
         assert!(id.request(5, now).is_none() && id.request(5, now + RETRY_AFTER).is_some());
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-        id.hear(5, &DescribeQuorumResponse { error_code, ..Default::default() });
+        id.on_quorum_described(5, &DescribeQuorumResponse { error_code, ..Default::default() });
         assert_eq!(id.in_epoch(5), ANONYMOUS);
         assert!(id.request(5, now + 9 * RETRY_AFTER).is_none() && id.request(6, now).is_some());
     }

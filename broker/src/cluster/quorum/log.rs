@@ -321,7 +321,7 @@ impl MetadataLog {
         // A full disk refuses only new partitions. Any other change may be the operator's remedy, or lead to it.
         let creates = records.iter().any(|it| matches!(it.record, MetadataRecord::Partition(_)));
         let _reserve = (!creates).then(|| self.log.log_dir().use_reserve());
-        self.take_back(now_ms)?;
+        self.truncate_refused_batch(now_ms)?;
         let base_offset = self.log.log_end_offset().get();
         let mut batch = self.batch(base_offset);
         for record in records {
@@ -355,7 +355,7 @@ impl MetadataLog {
         if let Err(error) = self.log.flush(now_ms) {
             // The caller gets an error and may retry: if the batch stayed in the log, a startup would replay both.
             self.refused = Some(header.base_offset);
-            if let Err(error) = self.take_back(now_ms) {
+            if let Err(error) = self.truncate_refused_batch(now_ms) {
                 tracing::warn!("{error}; the metadata log rejects appends until this succeeds");
             }
             return Err(error.into());
@@ -365,7 +365,7 @@ impl MetadataLog {
     }
 
     /// Truncates a refused batch from the log.
-    fn take_back(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
+    fn truncate_refused_batch(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
         if let Some(offset) = self.refused {
             self.log.truncate_to(offset, now_ms)?;
             self.refused = None;

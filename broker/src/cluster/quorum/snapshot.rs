@@ -249,7 +249,7 @@ fn write_batches(
     log_time_ms: i64,
     now_ms: i64,
 ) -> io::Result<()> {
-    let mut out = Out { file, offset: 0, epoch };
+    let mut out = SnapshotWriter { file, offset: 0, epoch };
     let header = SnapshotHeaderRecord {
         last_contained_log_timestamp: log_time_ms,
         unknown_tags: [RawTag { tag: STAMP_TAG, data: STAMP.to_vec() }].into_iter().collect(),
@@ -278,13 +278,13 @@ fn write_batches(
     out.control(ControlRecordType::SnapshotFooter, &value, now_ms)
 }
 
-struct Out<'a> {
+struct SnapshotWriter<'a> {
     file: &'a mut dyn Write,
     offset: i64,
     epoch: i32,
 }
 
-impl Out<'_> {
+impl SnapshotWriter<'_> {
     fn batch(&self) -> BatchBuilder {
         BatchBuilder::new(Codec::None).base_offset(self.offset).partition_leader_epoch(self.epoch)
     }

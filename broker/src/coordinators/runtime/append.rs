@@ -178,11 +178,11 @@ impl<C: Coordinator> Runtime<C> {
         state.unwritten.swept_ms = now_ms;
         for queued in state.unwritten.take_queued() {
             let effects = self.refuse(state, queued, UNAVAILABLE);
-            self.carry_out(slot, state, effects, None);
+            self.apply_effects(slot, state, effects, None);
         }
         self.cancel_requests(slot, state, now_ms, DISK_TIMEOUT);
         if let Some(effects) = C::fail_held_responses(&mut state.shard) {
-            self.carry_out(slot, state, effects, None);
+            self.apply_effects(slot, state, effects, None);
         }
     }
 
@@ -240,7 +240,7 @@ impl<C: Coordinator> Runtime<C> {
                     _ => AppendError::NotAvailable,
                 };
                 let effects = self.refuse(state, queued, (kind, storage_code(&error)));
-                self.carry_out(slot, state, effects, None);
+                self.apply_effects(slot, state, effects, None);
             }
         }
         self.next_queued(state)

@@ -156,7 +156,7 @@ impl<C: Coordinator> Runtime<C> {
             let are_early = !early.is_empty();
             drop(early);
             if !due.is_empty() {
-                self.load_some(due).await;
+                self.load_slots(due).await;
             }
             let paused = self.all().iter().filter(|slot| slot.watch_pause()).count();
             let pause = if are_early || paused > 0 { POLL_EVERY } else { RETRY_AFTER };
@@ -172,7 +172,7 @@ impl<C: Coordinator> Runtime<C> {
         state.is_some_and(|state| state.leader_epoch < slot.epoch)
     }
 
-    async fn load_some(self: &Arc<Self>, slots: Vec<Arc<Slot<C>>>) {
+    async fn load_slots(self: &Arc<Self>, slots: Vec<Arc<Slot<C>>>) {
         let holder = Holder::new("coordinator loading", 0);
         let mut lease =
             match self.services.receive.lease(USUAL_BATCH_BYTES + READ_OVERHEAD_BYTES, holder).await {
@@ -234,7 +234,7 @@ impl<C: Coordinator> Runtime<C> {
                 state.load = Load::Done;
                 for effects in self.coordinator.loaded(&mut state.shard, partition, self.now_ms()) {
                     if state.load == Load::Done {
-                        self.carry_out(slot, &mut state, effects, None);
+                        self.apply_effects(slot, &mut state, effects, None);
                     }
                 }
             }

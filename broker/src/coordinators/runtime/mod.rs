@@ -307,7 +307,7 @@ impl<C: Coordinator> Runtime<C> {
         let now_ms = self.now_ms();
         state.waiting.insert(token, (sender, now_ms));
         let effects = handle(&mut state.shard, now_ms, token);
-        self.carry_out(slot, &mut state, effects, Some((token, kind)));
+        self.apply_effects(slot, &mut state, effects, Some((token, kind)));
         drop(state);
         match receiver.try_recv() {
             Ok(Ok(response)) => Ok(response),
@@ -325,7 +325,7 @@ impl<C: Coordinator> Runtime<C> {
     pub(super) fn update(&self, slot: &Slot<C>, change: impl FnOnce(&mut C::Shard, i64) -> C::Effects) {
         let mut state = slot.lock();
         let effects = change(&mut state.shard, self.now_ms());
-        self.carry_out(slot, &mut state, effects, None);
+        self.apply_effects(slot, &mut state, effects, None);
         slot.wrote.notify_waiters();
     }
 
@@ -412,7 +412,7 @@ impl<C: Coordinator> Runtime<C> {
                 if C::next_deadline_ms(&state.shard).is_some_and(|due_ms| due_ms.max(grace_end_ms) <= now_ms)
                 {
                     let effects = self.coordinator.tick(&mut state.shard, now_ms);
-                    self.carry_out(&slot, &mut state, effects, None);
+                    self.apply_effects(&slot, &mut state, effects, None);
                 }
                 next_ms = next_ms.min(C::next_deadline_ms(&state.shard).unwrap_or(i64::MAX));
             }
@@ -486,7 +486,7 @@ impl<C: Coordinator> Drop for Waiting<'_, C> {
         let mut state = self.slot.lock();
         state.waiting.remove(&token);
         let effects = C::cancel(&mut state.shard, self.runtime.now_ms(), token);
-        self.runtime.carry_out(self.slot, &mut state, effects, None);
+        self.runtime.apply_effects(self.slot, &mut state, effects, None);
     }
 }
 

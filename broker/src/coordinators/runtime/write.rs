@@ -33,7 +33,7 @@ impl<C: Coordinator> SlotState<C> {
 impl<C: Coordinator> Runtime<C> {
     /// Sends responses and queues batches until nothing more follows from them. The last append of `effects` is that of
     /// `request`.
-    pub(super) fn carry_out(
+    pub(super) fn apply_effects(
         &self,
         slot: &Slot<C>,
         state: &mut SlotState<C>,
@@ -67,7 +67,7 @@ impl<C: Coordinator> Runtime<C> {
         let (AppendInfo { first_offset, last_offset, .. }, now_ms) = (*appended, self.now_ms());
         if state.uncommitted.is_empty() && slot.partition.is_committed(last_offset, slot.epoch) {
             let effects = C::append_done(&mut state.shard, now_ms, id, Ok(first_offset));
-            return self.carry_out(slot, state, effects, None);
+            return self.apply_effects(slot, state, effects, None);
         }
         state.uncommitted.push_back(Uncommitted {
             id,
@@ -87,7 +87,7 @@ impl<C: Coordinator> Runtime<C> {
             }
             state.uncommitted.pop_front();
             let effects = C::append_done(&mut state.shard, now_ms, id, Ok(first_offset));
-            self.carry_out(slot, state, effects, None);
+            self.apply_effects(slot, state, effects, None);
         }
         state.uncommitted.shrink_to(4);
     }
@@ -108,7 +108,7 @@ impl<C: Coordinator> Runtime<C> {
         {
             oldest.swept_ms = now_ms;
             if let Some(effects) = C::fail_held_responses(&mut state.shard) {
-                self.carry_out(slot, state, effects, None);
+                self.apply_effects(slot, state, effects, None);
             }
         }
     }
@@ -125,7 +125,7 @@ impl<C: Coordinator> Runtime<C> {
             state.waiting.extract_if(|_, (_, since_ms)| now_ms - *since_ms >= timeout.as_millis() as i64);
         for token in late.map(|(token, _)| token).collect::<Vec<Token>>() {
             let effects = C::cancel(&mut state.shard, now_ms, token);
-            self.carry_out(slot, state, effects, None);
+            self.apply_effects(slot, state, effects, None);
         }
     }
 }

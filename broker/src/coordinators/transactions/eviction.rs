@@ -23,7 +23,7 @@ type Slots = [Arc<Slot<TransactionCoordinator>>];
 
 /// Why ids are evicted, which decides from which shards and how.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum EvictionReason {
     /// There are too many ids. Writable shards write tombstones.
     Routine,
     /// A load needs the memory. The other shards drop ids too, without tombstones.
@@ -39,8 +39,8 @@ pub(crate) fn eviction_threshold_bytes(available_bytes: u64) -> u64 {
 }
 
 impl TransactionCoordinator {
-    fn excess_bytes(&self, need: Need) -> u64 {
-        let kept = if need == Need::Routine { self.charge.kept_bytes() } else { 0 };
+    fn excess_bytes(&self, need: EvictionReason) -> u64 {
+        let kept = if need == EvictionReason::Routine { self.charge.kept_bytes() } else { 0 };
         let threshold = eviction_threshold_bytes(self.charge.available_bytes()).max(kept);
         (self.usage.bytes() as u64).saturating_sub(threshold)
     }
@@ -65,20 +65,20 @@ impl TransactionCoordinator {
 impl Transactions {
     /// Evicts idle ids if there are too many, unless another thread is doing that.
     pub(crate) fn evict_idle(&self) {
-        if self.coordinator.excess_bytes(Need::Routine) > 0
+        if self.coordinator.excess_bytes(EvictionReason::Routine) > 0
             && let Some(mut logged) = self.coordinator.evicting.try_lock()
         {
-            self.evict_round(Need::Routine, &mut logged);
+            self.evict_round(EvictionReason::Routine, &mut logged);
         }
     }
 
     /// Before a new id: evicts as [`Transactions::evict_idle`]. A standalone server then waits for the tombstones, which
     /// free the memory. In a cluster they need replication, and a refused client retries.
     pub(super) async fn evict_for_new_id(&self) {
-        if self.coordinator.remote.is_some() || self.coordinator.excess_bytes(Need::Routine) == 0 {
+        if self.coordinator.remote.is_some() || self.coordinator.excess_bytes(EvictionReason::Routine) == 0 {
             return self.evict_idle();
         }
-        self.evict_round(Need::Routine, &mut self.coordinator.evicting.lock());
+        self.evict_round(EvictionReason::Routine, &mut self.coordinator.evicting.lock());
         let written = async {
             for slot in self.all() {
                 slot.wait_for_writes(|shard| shard.evicting_bytes() == 0).await;
@@ -90,14 +90,15 @@ impl Transactions {
     /// For a shard that is loading: evicts the oldest idle ids of all shards, and blocks until their memory is free.
     /// Returns whether any memory was freed.
     pub(crate) fn evict_for_load(&self) -> bool {
-        let has_freed = self.evict_and_wait(Need::Load) || self.evict_and_wait(Need::StalledLoad);
+        let has_freed =
+            self.evict_and_wait(EvictionReason::Load) || self.evict_and_wait(EvictionReason::StalledLoad);
         if has_freed {
             self.coordinator.charge.settle(self.usage());
         }
         has_freed
     }
 
-    fn evict_and_wait(&self, need: Need) -> bool {
+    fn evict_and_wait(&self, need: EvictionReason) -> bool {
         let before = self.usage().bytes();
         let (mut least, mut since) = (before, Instant::now());
         while self.coordinator.excess_bytes(need) > 0
@@ -132,9 +133,9 @@ impl Transactions {
     }
 
     /// Returns whether it has evicted ids, or earlier tombstones are still being replicated.
-    fn evict_round(&self, need: Need, logged: &mut Option<Instant>) -> bool {
-        let writable = if need == Need::StalledLoad { Vec::new() } else { self.writable_slots() };
-        let slots = if need == Need::Routine { writable.clone() } else { self.all() };
+    fn evict_round(&self, need: EvictionReason, logged: &mut Option<Instant>) -> bool {
+        let writable = if need == EvictionReason::StalledLoad { Vec::new() } else { self.writable_slots() };
+        let slots = if need == EvictionReason::Routine { writable.clone() } else { self.all() };
         let evicting = self.sum(&writable, TransactionShard::evicting_bytes);
         let excess = self.coordinator.excess_bytes(need).saturating_sub(evicting);
         if excess == 0 || evicting >= MAX_ROUND_BYTES {

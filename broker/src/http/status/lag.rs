@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde_json::json;
 use weir_coordinator::{CommittedOffset, GroupFilter, Shard};
 
-use super::list::{Object, ROWS_BYTES, Top};
+use super::list::{Object, ROWS_BYTES, TopRows};
 use super::names::Names;
 use crate::broker::Broker;
 use crate::coordinators::runtime::PartitionCounts;
@@ -74,7 +74,7 @@ fn for_each_group(shard: &Shard, mut visit: impl FnMut(&str, Group)) {
 }
 
 pub(super) fn render(broker: &Broker, names: Names, document: &mut Document) -> fmt::Result {
-    let (mut top, mut groups, mut unknown_partitions) = (Top::<Key, _>::new(), 0_u64, 0_u64);
+    let (mut top, mut groups, mut unknown_partitions) = (TopRows::<Key, _>::new(), 0_u64, 0_u64);
     broker.coordinators.groups.for_each_shard(|shard| {
         for_each_group(shard, |id, group| {
             groups += 1;

@@ -7,21 +7,21 @@ use serde_json::Value;
 
 use crate::http::document::{Document, MAX_BYTES};
 
-/// Rows that a [`Top`] keeps.
+/// Rows that a [`TopRows`] keeps.
 const MAX_ROWS: usize = 100;
 /// JSON of all rows of a response. The rest of the document's lease covers the other fields and the rows in memory.
 pub(super) const ROWS_BYTES: usize = MAX_BYTES / 8 * 5;
 
 /// The [`MAX_ROWS`] rows with the lowest keys.
-pub(super) struct Top<K, V> {
+pub(super) struct TopRows<K, V> {
     pub(super) rows: BTreeMap<K, V>,
     /// Rows offered, kept or not.
     pub(super) total: usize,
 }
 
-impl<K: Ord, V> Top<K, V> {
+impl<K: Ord, V> TopRows<K, V> {
     pub(super) fn new() -> Self {
-        Top { rows: BTreeMap::new(), total: 0 }
+        TopRows { rows: BTreeMap::new(), total: 0 }
     }
 
     pub(super) fn offer(&mut self, key: K, row: V) {
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_lowest_keys_are_kept_and_all_are_counted() {
-        let mut top = Top::new();
+        let mut top = TopRows::new();
         (0..10_000).for_each(|n| top.offer(n * 7 % 10_000, ()));
         assert!(top.is_truncated() && top.total == 10_000);
         assert!(top.rows.into_keys().eq(0..MAX_ROWS));

@@ -11,7 +11,7 @@ use weir_replication::{EpochEnd, follower};
 use weir_rpc::fetch::{PartitionHeader, ResponseStream, Watchdog};
 use weir_storage::{Log, StorageError};
 
-use super::records::{Failure, Halt, Intake, RecordReader, Target};
+use super::records::{Failure, Intake, RecordReader, StopReason, Target};
 use super::request::{self, Changes, ReplicaFetch};
 use super::reset::{Cause, Reset, Resets, truncate};
 use super::session::{Session, State};
@@ -290,7 +290,7 @@ impl Fetcher<'_> {
         let Context { settings, telemetry, .. } = self.context;
         let Some(replica) = self.session.get(key) else { return };
         replica.failures = replica.failures.saturating_add(1);
-        let is_local = matches!(failure, Failure::Halted(Halt::Storage(_) | Halt::Batch(_)));
+        let is_local = matches!(failure, Failure::Halted(StopReason::Storage(_) | StopReason::Batch(_)));
         let is_news = is_local && !replica.is_failed;
         replica.is_failed = is_local;
         let name = replica.assignment.partition.name();
@@ -298,7 +298,7 @@ impl Fetcher<'_> {
             self.partition_error = Some(format!("{name}: {failure}"));
         }
         match failure {
-            Failure::Halted(Halt::Storage(error)) if is_news && error.is_retriable() => {
+            Failure::Halted(StopReason::Storage(error)) if is_news && error.is_retriable() => {
                 telemetry.storage_failed("replicate", name, error);
             }
             _ if is_news || replica.failures == LOGGED_FAILURES => {
@@ -325,7 +325,7 @@ pub(super) async fn apply(
     let mut read = Ok(());
     if header.error.is_ok() && header.records_bytes > 0 {
         read = reader.read(frame, header.records_bytes).await;
-        if let Err(Halt::Connection(error)) = read {
+        if let Err(StopReason::Connection(error)) = read {
             return Err(error);
         }
     }

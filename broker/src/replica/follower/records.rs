@@ -70,7 +70,7 @@ impl Intake {
 
 /// Why a partition's response is not applied to its end.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Halt {
+pub(super) enum StopReason {
     #[error(transparent)]
     Connection(#[from] FrameError),
     #[error("its leader or its log has changed since the request")]
@@ -87,7 +87,7 @@ pub(super) enum Failure {
     #[error("the leader responded with {0:?}")]
     Refused(ErrorCode),
     #[error(transparent)]
-    Halted(#[from] Halt),
+    Halted(#[from] StopReason),
     #[error("{0}")]
     Other(String),
 }
@@ -109,7 +109,7 @@ impl<'a> Target<'a> {
     pub(super) async fn write<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
-    ) -> Result<R, Halt> {
+    ) -> Result<R, StopReason> {
         self.disk()?.write(|| self.change(change)).await
     }
 
@@ -117,7 +117,7 @@ impl<'a> Target<'a> {
     pub(super) async fn blocking<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
-    ) -> Result<R, Halt> {
+    ) -> Result<R, StopReason> {
         // A fetcher that was replaced while it hung ends here, before it can truncate what its successor has appended.
         yield_now().await;
         self.disk()?.replication.run(|| self.change(change)).await
@@ -127,7 +127,7 @@ impl<'a> Target<'a> {
     pub(super) fn change<R>(
         &mut self,
         change: impl FnOnce(&Arc<Log>) -> Result<R, StorageError>,
-    ) -> Result<R, Halt> {
+    ) -> Result<R, StopReason> {
         let Assignment { partition, leader_epoch, .. } = self.assignment;
         let changed = partition.with_follower_role(*leader_epoch, |log| {
             let result = (log.log_end_offset().get() == self.log_end).then(|| change(log))?;
@@ -135,7 +135,7 @@ impl<'a> Target<'a> {
             Some(result)
         });
         match changed.flatten() {
-            None | Some(Err(StorageError::Closed { .. })) => Err(Halt::Stale),
+            None | Some(Err(StorageError::Closed { .. })) => Err(StopReason::Stale),
             Some(result) => Ok(result?),
         }
     }
@@ -158,7 +158,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Appends the whole batches in the next `size` bytes. It may leave bytes unread.
-    pub(super) async fn read(&mut self, frame: &mut Frame<'_>, size: usize) -> Result<(), Halt> {
+    pub(super) async fn read(&mut self, frame: &mut Frame<'_>, size: usize) -> Result<(), StopReason> {
         let after = frame.remaining() - size;
         let result = self.read_batches(frame, after).await;
         self.window = None;
@@ -169,7 +169,7 @@ impl<'a> RecordReader<'a> {
         result
     }
 
-    async fn read_batches(&mut self, frame: &mut Frame<'_>, after: usize) -> Result<(), Halt> {
+    async fn read_batches(&mut self, frame: &mut Frame<'_>, after: usize) -> Result<(), StopReason> {
         let mut turn_began = 0;
         loop {
             let left = self.filled + frame.remaining() - after;
@@ -235,14 +235,14 @@ impl<'a> RecordReader<'a> {
         Ok(())
     }
 
-    async fn append_in_place(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), Halt> {
+    async fn append_in_place(&mut self, frame: &mut Frame<'_>, count: usize) -> Result<(), StopReason> {
         let appended = append(&mut self.target, frame.arrived(count).unwrap_or_default()).await?;
         frame.take_arrived(appended.size_bytes);
         self.count(appended);
         Ok(())
     }
 
-    async fn append_window(&mut self) -> Result<(), Halt> {
+    async fn append_window(&mut self) -> Result<(), StopReason> {
         let Some(window) = &mut self.window else { return Ok(()) };
         let appended = append(&mut self.target, &window.bytes[..self.filled]).await?;
         window.bytes.copy_within(appended.size_bytes..self.filled, 0);
@@ -257,13 +257,13 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Appends the next batch, which is larger than the window, through a spool.
-    async fn spool(&mut self, frame: &mut Frame<'_>) -> Result<(), Halt> {
+    async fn spool(&mut self, frame: &mut Frame<'_>) -> Result<(), StopReason> {
         let (intake, watchdog) = (self.intake, self.watchdog);
         let (header, mut crc) = (self.peek(frame, HEADER_SIZE_BYTES).await?, Crc32c::new());
         crc.update(&header[CRC_COVERED_START..]);
         let header = BatchHeader::parse_prefix(header)
             .expect("a whole header")
-            .map_err(|error| Halt::Batch(error.to_string()))?;
+            .map_err(|error| StopReason::Batch(error.to_string()))?;
         // The window's bytes before `start` are not part of the body.
         let mut start = self.filled.min(HEADER_SIZE_BYTES);
         frame.skip(HEADER_SIZE_BYTES - start).await?;
@@ -278,7 +278,7 @@ impl<'a> RecordReader<'a> {
             claim.reserve(turn_bytes as u64, left as u64).await;
             drop(stopped);
             while let missing @ 1.. = turn_bytes - (spool.len() - before) as usize {
-                self.spool_some(frame, (&mut spool, &mut crc), std::mem::take(&mut start), missing).await?;
+                self.spool_up_to(frame, (&mut spool, &mut crc), std::mem::take(&mut start), missing).await?;
             }
             claim.wrote(turn_bytes as u64);
             yield_now().await;
@@ -296,13 +296,13 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Writes up to `most` bytes, beginning with those of the window from `start` on.
-    async fn spool_some(
+    async fn spool_up_to(
         &mut self,
         frame: &mut Frame<'_>,
         (spool, crc): (&mut Spool, &mut Crc32c),
         start: usize,
         most: usize,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), StopReason> {
         let disk = self.target.disk()?;
         let mut write = |bytes: &[u8]| {
             crc.update(bytes);
@@ -322,7 +322,7 @@ impl<'a> RecordReader<'a> {
     }
 }
 
-async fn append(target: &mut Target<'_>, batches: &[u8]) -> Result<Replicated, Halt> {
+async fn append(target: &mut Target<'_>, batches: &[u8]) -> Result<Replicated, StopReason> {
     let leader_epoch = target.assignment.leader_epoch;
     target.write(|log| log.append_replicated(batches, leader_epoch, now_ms())).await
 }

@@ -16,7 +16,7 @@ use weir_storage::disk::Disk;
 use weir_storage::{LogManager, LogManagerConfig, TopicPartition};
 
 use super::fetcher::{Outcome, apply};
-use super::records::{Failure, Halt, Target};
+use super::records::{Failure, StopReason, Target};
 use super::request::{Changes, ReplicaFetch};
 use super::reset::Cause;
 use super::session::{Session, State};
@@ -138,7 +138,7 @@ async fn a_corrupt_batch_or_one_of_a_later_epoch_ends_the_partitions_response() 
         bad[70] ^= u8::from(epoch == EPOCH);
         let data = records([batch(0, 4, 10), bad, batch(2, EPOCH, 10)].concat(), 3);
         let outcome = follower.receive(&assignment, data).await;
-        assert!(matches!(outcome, Outcome::Failed(Failure::Halted(Halt::Storage(_)))), "{outcome:?}");
+        assert!(matches!(outcome, Outcome::Failed(Failure::Halted(StopReason::Storage(_)))), "{outcome:?}");
         assert_eq!(offsets(&assignment), [0, 0, 1]);
     }
 }
@@ -149,7 +149,7 @@ async fn a_response_under_an_old_epoch_changes_nothing() {
     let assignment = follower.follow(0);
     assignment.partition.set_leadership(Leadership { is_leader: false, epoch: EPOCH + 1 });
     let outcome = follower.receive(&assignment, records(batch(0, EPOCH, 10), 1)).await;
-    assert!(matches!(outcome, Outcome::Failed(Failure::Halted(Halt::Stale))), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Failed(Failure::Halted(StopReason::Stale))), "{outcome:?}");
     assert_eq!(offsets(&assignment), [0, 0, 0]);
 }
 

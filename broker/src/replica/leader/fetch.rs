@@ -17,7 +17,7 @@ use weir_protocol::messages::ErrorCode;
 use weir_replication::leader::Position;
 use weir_storage::Isolation;
 
-use super::{Inbox, News, active_epoch, clock_ms};
+use super::{Inbox, Urgency, active_epoch, clock_ms};
 use crate::plan::Memory;
 use crate::replica::Partition;
 use crate::replica::fetch_sessions::{Cached, Context, FetchSessions, Wanted};
@@ -84,13 +84,13 @@ impl FollowerFetch<'_> {
         let is_incremental = matches!(context, Context::Incremental(_));
         let mut session = context.session().lock();
         let sweep_every = (self.leaders.max_lag / 8).min(Duration::from_secs(1));
-        let (partitions, agenda) = session.agenda();
-        let is_sweep = arrived.is_some_and(|now| agenda.begins_sweep(now, sweep_every));
-        agenda.collect(partitions, is_sweep || !is_incremental);
+        let (partitions, worklist) = session.worklist();
+        let is_sweep = arrived.is_some_and(|now| worklist.begins_sweep(now, sweep_every));
+        worklist.collect(partitions, is_sweep || !is_incremental);
         let mut plan = FetchPlan::new(if is_incremental { FIRST_RESULTS } else { partitions.len() }, lease);
         plan.is_urgent = partitions.is_empty();
-        let (inbox, now_ms) = (Arc::clone(&agenda.inbox), arrived.map(|_| clock_ms()));
-        agenda.due.retain(|slot| {
+        let (inbox, now_ms) = (Arc::clone(&worklist.inbox), arrived.map(|_| clock_ms()));
+        worklist.due.retain(|slot| {
             let cached = &mut partitions[*slot as usize];
             let found = self.check(cached, now_ms, (&inbox, *slot));
             if !self.has_capacity(&mut plan) {
@@ -104,12 +104,12 @@ impl FollowerFetch<'_> {
                 }
                 Err(result) => (*result, false),
             };
-            let is_included = !is_incremental || result.is_news_to(cached);
+            let is_included = !is_incremental || result.differs_from_sent(cached);
             cached.is_due = (is_included || has_more) && !result.has_records();
             if result.has_records() {
                 // Move the partition to the end of the queue, because only the first partition may exceed the limits with a
                 // large batch.
-                inbox.post(*slot, News::None);
+                inbox.post(*slot, Urgency::None);
             }
             if is_included {
                 plan.push(result);

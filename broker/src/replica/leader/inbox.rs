@@ -6,7 +6,7 @@ use crate::replica::wakeup::{Waiter, Wakeup};
 
 /// What has changed in a partition, by urgency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum News {
+pub(crate) enum Urgency {
     /// Nothing has changed, but the partition must be checked again.
     #[default]
     None,
@@ -21,9 +21,9 @@ struct Posts {
     is_posted: Box<[bool]>,
     /// The posted slots. Each appears at most once, so the list never outgrows its capacity.
     slots: Vec<u32>,
-    most_urgent: News,
+    most_urgent: Urgency,
     /// What the waiting fetch wants to be woken for.
-    awaited: Option<News>,
+    awaited: Option<Urgency>,
 }
 
 /// The changed partitions of one fetch session. A partition is identified by its slot, which is its position in
@@ -45,27 +45,27 @@ impl Inbox {
         let posts = Posts {
             is_posted: vec![false; slot_count].into(),
             slots: Vec::with_capacity(slot_count),
-            most_urgent: News::None,
+            most_urgent: Urgency::None,
             awaited: None,
         };
         Inbox { posts: Mutex::new(posts), wakeup: Wakeup::new() }
     }
 
     /// Marks a slot as changed. Returns whether the caller must wake the fetch, which is never the case for
-    /// [`News::None`].
-    pub(crate) fn post(&self, slot: u32, news: News) -> bool {
+    /// [`Urgency::None`].
+    pub(crate) fn post(&self, slot: u32, urgency: Urgency) -> bool {
         let mut posts = self.posts.lock();
         if !std::mem::replace(&mut posts.is_posted[slot as usize], true) {
             posts.slots.push(slot);
         }
-        posts.most_urgent = posts.most_urgent.max(news);
-        posts.awaited.take_if(|awaited| news >= *awaited).is_some()
+        posts.most_urgent = posts.most_urgent.max(urgency);
+        posts.awaited.take_if(|awaited| urgency >= *awaited).is_some()
     }
 
     /// Empties the inbox, oldest slot first.
     pub(crate) fn drain(&self, mut each: impl FnMut(u32)) {
         let posts = &mut *self.posts.lock();
-        (posts.most_urgent, posts.awaited) = (News::None, None);
+        (posts.most_urgent, posts.awaited) = (Urgency::None, None);
         for slot in posts.slots.drain(..) {
             posts.is_posted[slot as usize] = false;
             each(slot);
@@ -73,7 +73,7 @@ impl Inbox {
     }
 
     /// Waits until the inbox holds a change that is at least as urgent as `awaited`. May return early.
-    pub(crate) async fn wait(&self, awaited: News) {
+    pub(crate) async fn wait(&self, awaited: Urgency) {
         {
             let mut posts = self.posts.lock();
             if posts.most_urgent >= awaited {

@@ -19,7 +19,7 @@ use weir_replication::leader::{
     Committed, Leader, Moment, PartitionState, Position, Proposal, effective_min_isr,
 };
 
-pub(crate) use self::inbox::{Inbox, News};
+pub(crate) use self::inbox::{Inbox, Urgency};
 use self::succession::Succession;
 use super::wakeup::wake_all;
 use super::{Leadership, Partition};
@@ -58,17 +58,17 @@ struct State {
 }
 
 impl State {
-    fn notify_followers(&self, news: News) {
+    fn notify_followers(&self, urgency: Urgency) {
         wake_all(
             self.subscriptions
                 .iter()
-                .filter_map(|it| it.inbox.upgrade().filter(|inbox| inbox.post(it.slot, news))),
+                .filter_map(|it| it.inbox.upgrade().filter(|inbox| inbox.post(it.slot, urgency))),
         );
     }
 
     /// Wakes and unsubscribes the followers, whose fetches then get an error.
     fn dismiss_followers(&mut self) {
-        self.notify_followers(News::Urgent);
+        self.notify_followers(Urgency::Urgent);
         self.subscriptions = Vec::new();
     }
 
@@ -212,7 +212,7 @@ impl Partition {
         let moved = state.leader.as_mut().and_then(|leader| leader.advance(self.log_end_offset().get()));
         if let Some(high_watermark) = moved {
             self.log().advance_high_watermark(high_watermark);
-            state.notify_followers(News::Offsets);
+            state.notify_followers(Urgency::Offsets);
         }
         moved.is_some()
     }
@@ -240,14 +240,14 @@ impl Partition {
             self.log().advance_high_watermark(next_offset);
             return true;
         };
-        state.notify_followers(News::Urgent);
+        state.notify_followers(Urgency::Urgent);
         self.advance(&mut state)
     }
 
     /// Makes the followers' sessions look at this partition.
     pub(super) fn wake_followers(&self) {
         if let Some(state) = self.state() {
-            state.notify_followers(News::Offsets);
+            state.notify_followers(Urgency::Offsets);
         }
     }
 

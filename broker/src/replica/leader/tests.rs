@@ -187,12 +187,12 @@ fn without_memory_for_a_large_response_all_partitions_are_served_in_turns() {
 async fn a_deposed_leader_dismisses_its_followers_and_commits_nothing() {
     let mut fixture = Fixture::new(1 << 20);
     fixture.append(3);
-    let inbox = Arc::clone(&fixture.fetch([]).1.session().lock().agenda().1.inbox);
+    let inbox = Arc::clone(&fixture.fetch([]).1.session().lock().worklist().1.inbox);
     let partition = fixture.partition(3);
     assert_eq!(partition.with_follower_role(0, |_| ()), None);
     let depose = async { elect(&partition, false, 1) };
     let ((), committed, ()) =
-        tokio::join!(biased; inbox.wait(News::Urgent), partition.committed(0, 0), depose);
+        tokio::join!(biased; inbox.wait(Urgency::Urgent), partition.committed(0, 0), depose);
     assert_eq!(committed, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     assert_eq!(fixture.fetch([(3, 1)]).0.first_error(), Some(ErrorCode::FENCED_LEADER_EPOCH.0));
     assert_eq!(partition.high_watermark().get(), 0);

@@ -10,13 +10,13 @@ use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{Annotation, Described, RemoteSegment, SegmentState};
 use weir_tier::store::{ErrorKind, UploadSlot};
 
-use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
+use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::remote_log::UncheckedCopy;
 use crate::runtime::now_ms;
 
 impl RemoteLogManager {
     /// The partition, if this broker leads it and a closed segment waits to be copied.
-    pub(super) fn with_backlog(&self, remote: &RemoteLog) -> Option<Lead> {
+    pub(super) fn with_backlog(&self, remote: &RemoteLog) -> Option<LedPartition> {
         self.led(remote).filter(|lead| {
             let log = lead.partition.log();
             matches!(log.tiering(), Tiering::Copying { .. })
@@ -48,7 +48,7 @@ impl RemoteLogManager {
             return Err(error.clone().into());
         }
         let log = Arc::clone(lead.partition.log());
-        if self.check_again(remote, &lead).await? {
+        if self.recheck_last_copy(remote, &lead).await? {
             remote.state.lock().waiting_since = None;
             return Ok(true);
         }
@@ -95,7 +95,11 @@ impl RemoteLogManager {
 
     /// Repeats the check of a plug-in's last copy, if that has failed. Returns true once the copy has passed, and false if
     /// a new copy is due.
-    async fn check_again(&self, remote: &Arc<RemoteLog>, lead: &Lead) -> Result<bool, TaskError> {
+    async fn recheck_last_copy(
+        &self,
+        remote: &Arc<RemoteLog>,
+        lead: &LedPartition,
+    ) -> Result<bool, TaskError> {
         let found = {
             let state = &mut *remote.state.lock();
             let unchecked =
@@ -138,7 +142,7 @@ impl RemoteLogManager {
     async fn copy(
         &self,
         remote: &Arc<RemoteLog>,
-        lead: &Lead,
+        lead: &LedPartition,
         mut sealed: SealedSegment,
         slot: Option<&UploadSlot>,
     ) -> Result<(), TaskError> {
@@ -229,7 +233,7 @@ impl RemoteLogManager {
     async fn upload(
         &self,
         remote: &RemoteLog,
-        lead: &Lead,
+        lead: &LedPartition,
         described: &mut Described,
         sealed: SealedSegment,
         slot: Option<&UploadSlot>,

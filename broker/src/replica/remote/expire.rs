@@ -6,7 +6,7 @@ use weir_storage::Tiering;
 use weir_tier::metadata::record::Change;
 use weir_tier::metadata::{Described, RemoteSegment, SegmentState};
 
-use super::{Lead, RemoteLog, RemoteLogManager, TaskError, blocking};
+use super::{LedPartition, RemoteLog, RemoteLogManager, TaskError, blocking};
 use crate::replica::Partition;
 use crate::runtime::now_ms;
 
@@ -35,7 +35,7 @@ impl RemoteLogManager {
         }
         // A deletion succeeds in any store, and would leave the objects in the right one without a record.
         self.verify_store(remote).await?;
-        if lead.as_ref().is_some_and(Lead::is_deposed) {
+        if lead.as_ref().is_some_and(LedPartition::is_deposed) {
             return Ok(false);
         }
         let moved = |segment: &RemoteSegment, state| Change::Moved(segment.id, state);

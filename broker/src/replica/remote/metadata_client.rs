@@ -44,14 +44,14 @@ const LATEST: i64 = -1;
 
 /// A partition of the metadata topic and its leader.
 #[derive(Clone, Copy)]
-struct Home {
+struct MetadataPartition {
     topic_id: Uuid,
     index: i32,
     leader: i32,
     leader_epoch: i32,
 }
 
-impl Home {
+impl MetadataPartition {
     /// The partition of a response, unless it has an error.
     fn checked<T>(&self, partition: Option<T>, code: impl Fn(&T) -> ErrorCode) -> Result<T, TaskError> {
         let Self { index, leader, .. } = self;
@@ -141,7 +141,7 @@ impl MetadataClient {
     }
 
     /// The first record of a log must go where every broker will look for it.
-    fn check_first_record(&self, remote: &RemoteLog, home: Home) -> Result<(), TaskError> {
+    fn check_first_record(&self, remote: &RemoteLog, home: MetadataPartition) -> Result<(), TaskError> {
         self.check_partition_count()?;
         if home.index != metadata_partition(&remote.id, self.configured_partitions) {
             return Err(unavailable("its partition count has changed; restart this broker"));
@@ -149,14 +149,19 @@ impl MetadataClient {
         Ok(())
     }
 
-    fn home_of(&self, remote: &RemoteLog) -> Result<Home, TaskError> {
+    fn metadata_partition_of(&self, remote: &RemoteLog) -> Result<MetadataPartition, TaskError> {
         let found = self.index_of(remote).zip(self.topic.load_full());
         let (index, topic) = found.ok_or_else(|| {
             unavailable("it does not exist; check rlmm.config.remote.log.metadata.topic.replication.factor")
         })?;
         let state = topic.partition(index).filter(|state| state.leader >= 0);
         let state = state.ok_or_else(|| unavailable(format_args!("its partition {index} has no leader")))?;
-        Ok(Home { topic_id: topic.id(), index, leader: state.leader, leader_epoch: state.leader_epoch })
+        Ok(MetadataPartition {
+            topic_id: topic.id(),
+            index,
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+        })
     }
 
     /// Produces `changes` with acks=all and reads them back. After an error they may or may not be committed.
@@ -166,7 +171,7 @@ impl MetadataClient {
             let bytes = 4096 + 80 * remote.state.lock().table.iter().len() as u64;
             self.segment_memory.try_lease(bytes, Holder::new("remote segments", 0))?;
         }
-        let home = self.home_of(remote)?;
+        let home = self.metadata_partition_of(remote)?;
         if !remote.state.lock().replay.has_records {
             self.check_first_record(remote, home)?;
         }
@@ -213,7 +218,7 @@ impl MetadataClient {
         mut refused: impl FnMut(&RemoteLog, TaskError),
     ) -> Result<(), TaskError> {
         let Some(first) = logs.first() else { return Ok(()) };
-        let home = self.home_of(first)?;
+        let home = self.metadata_partition_of(first)?;
         self.read_to_end(home, logs, &mut refused).await?;
         // Earlier versions placed records by the topic's count, regardless of the property.
         let Some(count) = self.partition_count().filter(|count| *count > self.configured_partitions) else {
@@ -231,7 +236,7 @@ impl MetadataClient {
             }
         }
         for mut group in moved.into_values() {
-            let outcome = match self.home_of(&group[0]) {
+            let outcome = match self.metadata_partition_of(&group[0]) {
                 Ok(home) => self.read_to_end(home, &mut group, &mut refused).await,
                 Err(error) => Err(error),
             };
@@ -253,7 +258,7 @@ impl MetadataClient {
     /// As [`Self::catch_up`], in one metadata partition.
     async fn read_to_end(
         &self,
-        home: Home,
+        home: MetadataPartition,
         logs: &mut Vec<Arc<RemoteLog>>,
         refused: &mut impl FnMut(&RemoteLog, TaskError),
     ) -> Result<(), TaskError> {
@@ -306,7 +311,7 @@ impl MetadataClient {
     /// Applies the whole batches of a response to a fetch from `from`, and returns the offset after them.
     fn apply_all(
         &self,
-        home: Home,
+        home: MetadataPartition,
         (bytes, mut lease): (&[u8], Lease),
         from: i64,
         logs: &mut Vec<Arc<RemoteLog>>,
@@ -344,7 +349,7 @@ impl MetadataClient {
         Ok(next)
     }
 
-    async fn list_offset(&self, home: Home, timestamp: i64) -> Result<i64, TaskError> {
+    async fn list_offset(&self, home: MetadataPartition, timestamp: i64) -> Result<i64, TaskError> {
         let partition = ListOffsetsPartition {
             partition_index: home.index,
             current_leader_epoch: home.leader_epoch,
@@ -396,7 +401,7 @@ impl MetadataClient {
     }
 }
 
-fn fetch_request(home: Home, fetch_offset: i64) -> FetchRequest {
+fn fetch_request(home: MetadataPartition, fetch_offset: i64) -> FetchRequest {
     let partition = FetchPartition {
         partition: home.index,
         current_leader_epoch: home.leader_epoch,

@@ -116,12 +116,12 @@ impl MetadataTopic {
 }
 
 /// A partition that this broker leads, and the epoch that fences its work.
-struct Lead {
+struct LedPartition {
     partition: Arc<Partition>,
     epoch: i32,
 }
 
-impl Lead {
+impl LedPartition {
     fn is_deposed(&self) -> bool {
         self.partition.check_leader(self.epoch).is_err()
     }
@@ -337,9 +337,9 @@ impl RemoteLogManager {
     }
 
     /// The partition of a remote log, if this broker leads it and its table is current.
-    fn led(&self, remote: &RemoteLog) -> Option<Lead> {
+    fn led(&self, remote: &RemoteLog) -> Option<LedPartition> {
         let partition = self.partition_of(remote)?;
-        let lead = Lead { epoch: partition.leader_epoch(), partition };
+        let lead = LedPartition { epoch: partition.leader_epoch(), partition };
         (!lead.is_deposed() && remote.is_current(lead.epoch)).then_some(lead)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use weir_storage::Tiering;
 
-use super::{Lead, RemoteLogManager};
+use super::{LedPartition, RemoteLogManager};
 use crate::telemetry::counter::Counter;
 use crate::telemetry::rate::Rate;
 use crate::telemetry::times::Times;
@@ -61,7 +61,7 @@ impl RemoteLogManager {
             if lead.is_none() && self.is_replicated() && !remote.state.lock().replay.may_delete_all() {
                 continue;
             }
-            if let Some(Lead { partition, .. }) = lead
+            if let Some(LedPartition { partition, .. }) = lead
                 && matches!(partition.log().tiering(), Tiering::Copying { .. })
             {
                 let (count, bytes, _) = partition.log().segments_above(remote.copied_end(partition.log()));

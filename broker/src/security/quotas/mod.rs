@@ -161,7 +161,7 @@ impl Quotas {
     /// The largest fetch response that the client's quota can ever admit.
     pub(crate) fn max_fetch_bytes(&self, client: Option<Client>) -> u64 {
         let rule = client.and_then(|client| self.rules.load().find(Kind::Fetch, client));
-        rule.map_or(u64::MAX, |rule| (rule.per_second * self.windows.least_ms() as f64 / 1000.0) as u64)
+        rule.map_or(u64::MAX, |rule| (rule.per_second * self.windows.min_span_ms() as f64 / 1000.0) as u64)
     }
 
     /// Asks to send `bytes` of records. `Ok`: they are recorded. `Err`: the response must be empty. Both hold the delay in ms.

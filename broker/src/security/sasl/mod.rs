@@ -63,7 +63,7 @@ impl Sasl {
     }
 
     /// Warns if a listener has SCRAM, and nobody can log in with it.
-    pub(crate) fn review(&self, has_scram_users: bool) {
+    pub(crate) fn warn_if_scram_is_unusable(&self, has_scram_users: bool) {
         if !has_scram_users && self.listeners.iter().flatten().any(SaslListener::has_scram) {
             tracing::warn!(
                 "SCRAM is enabled, but there is no user; if no other login is possible, stop the server and run \

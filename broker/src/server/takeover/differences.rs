@@ -11,7 +11,7 @@ use weir_metadata::properties::{
 };
 use weir_protocol::messages::ApiKey;
 
-use super::{Report, some_of};
+use super::{Report, abbreviated_list};
 use crate::api::table;
 
 /// Served by brokers of Kafka 3.9 only in ZooKeeper mode.
@@ -82,12 +82,15 @@ fn topic_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
         }
     }
     for ((name, reason), topics) in topics {
-        report.warn("topics", format!("{name} of {}: {reason}", some_of(topics)));
+        report.warn("topics", format!("{name} of {}: {reason}", abbreviated_list(topics)));
     }
     let subscriptions = image.configs().resources(resource_type::CLIENT_METRICS).map(|(name, _)| name);
     let subscriptions: Vec<&str> = subscriptions.collect();
     if !subscriptions.is_empty() {
-        report.warn("metrics", format!("no client metrics are collected for {}", some_of(subscriptions)));
+        report.warn(
+            "metrics",
+            format!("no client metrics are collected for {}", abbreviated_list(subscriptions)),
+        );
     }
 }
 
@@ -101,7 +104,7 @@ fn group_configs(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
         }
     }
     for ((name, reason), groups) in groups {
-        report.warn("properties", format!("{name} of the groups {}: {reason}", some_of(groups)));
+        report.warn("properties", format!("{name} of the groups {}: {reason}", abbreviated_list(groups)));
     }
 }
 

@@ -178,7 +178,7 @@ pub fn stored_release(config: &BrokerConfig) -> Option<Release> {
 }
 
 /// The first few of `items`, and the number of the others.
-fn some_of(items: impl IntoIterator<Item = impl ToString>) -> String {
+fn abbreviated_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items = items.into_iter();
     let named: Vec<String> = items.by_ref().take(MAX_NAMED).map(|item| item.to_string()).collect();
     match items.count() {
@@ -281,7 +281,7 @@ fn check_alone(config: &BrokerConfig, image: &MetadataImage, report: &mut Report
         let text = format!(
             "this node is the controller of other brokers ({}), and a standalone server cannot be; set \
              kafka.controller.enable=true to run Kafka's controller beside weir",
-            some_of(others)
+            abbreviated_list(others)
         );
         report.block("quorum", text);
     }
@@ -351,6 +351,6 @@ fn check_tiering(config: &BrokerConfig, image: &MetadataImage, report: &mut Repo
     } else if !tiered.is_empty() {
         let text =
             "remote.log.storage.system.enable is false, but these topics have remote.storage.enable=true";
-        report.block(ID, format!("{text}: {}", some_of(tiered)));
+        report.block(ID, format!("{text}: {}", abbreviated_list(tiered)));
     }
 }

@@ -14,7 +14,7 @@ use weir_tier::metadata::{Described, Readable, record};
 use weir_tier::segment::Segments;
 use weir_tier::store::Store;
 
-use super::{Finding, Report, some_of};
+use super::{Finding, Report, abbreviated_list};
 use crate::replica::remote::Tables;
 use crate::replica::segment_files;
 use crate::server::children;
@@ -44,7 +44,7 @@ pub fn decline_plugin(config: &BrokerConfig, report: &mut Report) {
     let prefix = config.get(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX);
     let settings = store_settings(config);
     let dirs = settings.iter().filter(|(_, value)| Path::new(value.trim()).is_dir());
-    let dirs = some_of(dirs.map(|(name, _)| format!("{prefix}{name}")));
+    let dirs = abbreviated_list(dirs.map(|(name, _)| format!("{prefix}{name}")));
     let hint =
         if dirs.is_empty() { dirs } else { format!(". These settings name local directories: {dirs}") };
     let text = format!(

@@ -11,7 +11,7 @@ use weir_storage::disk::Disk;
 use weir_storage::producer_snapshot::{SNAPSHOT_ENTRY_BYTES, SNAPSHOT_HEADER_BYTES, SNAPSHOT_SUFFIX};
 use weir_storage::{DirName, LOG_SUFFIX, parse_dir_name};
 
-use super::{ATTEMPTS, Node, Report, some_of};
+use super::{ATTEMPTS, Node, Report, abbreviated_list};
 use crate::cluster::quorum;
 use crate::replica::replay::ReplayError;
 use crate::replica::segment_files;
@@ -83,7 +83,7 @@ pub(super) fn partitions(
     if !unreadable.is_empty() {
         report.block(
             "directories",
-            format!("cannot read {}; run the check as Kafka's user", some_of(unreadable)),
+            format!("cannot read {}; run the check as Kafka's user", abbreviated_list(unreadable)),
         );
     }
     for (names, text) in [
@@ -95,7 +95,7 @@ pub(super) fn partitions(
         ),
     ] {
         if !names.is_empty() {
-            report.warn("partitions", format!("{} {text}: {}", names.len(), some_of(&names)));
+            report.warn("partitions", format!("{} {text}: {}", names.len(), abbreviated_list(&names)));
         }
     }
     charged_segments

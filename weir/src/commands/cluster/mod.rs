@@ -81,7 +81,7 @@ async fn wait(admin: &Admin, expected: usize, timeout: Duration) -> weir_client:
     loop {
         let asked = Instant::now();
         let survey = match Survey::take(admin, expected).await {
-            Err(error) if survey::may_pass(&error) => {
+            Err(error) if survey::is_temporary(&error) => {
                 Survey { problems: vec![error.to_string()], ..Survey::default() }
             }
             outcome => outcome?,

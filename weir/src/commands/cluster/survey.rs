@@ -38,7 +38,7 @@ pub(super) struct BrokerState {
 
 /// Whether `error` may be temporary. It is false for a refused login or a missing permission, which waiting
 /// does not fix.
-pub(super) fn may_pass(error: &Error) -> bool {
+pub(super) fn is_temporary(error: &Error) -> bool {
     // BROKER_NOT_AVAILABLE is the error for a broker that was fenced during the survey.
     error.is_retriable() || error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE)
 }
@@ -54,7 +54,7 @@ impl Survey {
         }
         for broker in cluster.brokers {
             let (id, memory) = (broker.id, admin.describe_broker_memory(broker.id).await);
-            let memory = survey.unless_passing(&format!("broker {id} does not respond"), memory)?;
+            let memory = survey.unless_temporary(&format!("broker {id} does not respond"), memory)?;
             let (responds, memory) = (memory.is_some(), memory.flatten());
             survey
                 .brokers
@@ -64,7 +64,7 @@ impl Survey {
         survey.find_hidden_topics(admin, &topics).await?;
         survey.count_partitions(topics);
         survey.quorum =
-            survey.unless_passing("no active controller responds", admin.describe_quorum().await)?;
+            survey.unless_temporary("no active controller responds", admin.describe_quorum().await)?;
         for voter in
             survey.quorum.iter().flat_map(|it| it.voters.iter().filter(|voter| voter.id != it.leader_id))
         {
@@ -76,9 +76,9 @@ impl Survey {
     }
 
     /// Records a temporary error as a problem, and returns any other error.
-    fn unless_passing<T>(&mut self, problem: &str, outcome: Result<T>) -> Result<Option<T>> {
+    fn unless_temporary<T>(&mut self, problem: &str, outcome: Result<T>) -> Result<Option<T>> {
         match outcome {
-            Err(error) if may_pass(&error) => {
+            Err(error) if is_temporary(&error) => {
                 self.problems.push(format!("{problem}: {error}"));
                 Ok(None)
             }
@@ -92,7 +92,7 @@ impl Survey {
         for id in Vec::from_iter(self.brokers.iter().filter(|(_, it)| it.responds).map(|(id, _)| *id)) {
             let topics = admin.list_broker_topics(id).await;
             hidden.extend(
-                self.unless_passing(&format!("broker {id} does not respond"), topics)?.unwrap_or_default(),
+                self.unless_temporary(&format!("broker {id} does not respond"), topics)?.unwrap_or_default(),
             );
         }
         visible.iter().for_each(|topic| _ = hidden.remove(&topic.name));

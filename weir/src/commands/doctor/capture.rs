@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use weir_doctor::findings::{exact, human};
 
-use crate::capture::{Capture, DUMP, DumpEstimate, Place, Taken, Target};
+use crate::capture::{Capture, DUMP, DumpEstimate, FileOutcome, Place, Target};
 use crate::commands::print;
 
 /// Arguments of `weir doctor capture`.
@@ -48,8 +48,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
         target.pid,
         capture.jcmd().display()
     ))?;
-    let mut all: Vec<Taken> = Vec::new();
-    capture.cheap_half(
+    let mut all: Vec<FileOutcome> = Vec::new();
+    capture.all_but_heap_dump(
         |question, pause| {
             if pause > Duration::from_secs(1) {
                 say(&format!("{question} pauses the JVM for about {} s", pause.as_secs()));
@@ -74,11 +74,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 /// Warns, asks for confirmation if a user can give it, and takes the dump.
-fn dump(arguments: &Arguments, capture: &Capture<'_>, all: &mut Vec<Taken>) -> Result<(), String> {
+fn dump(arguments: &Arguments, capture: &Capture<'_>, all: &mut Vec<FileOutcome>) -> Result<(), String> {
     let estimate = capture.estimate();
     if let Some(reason) = capture.space_shortage(estimate) {
         let failure = Some(reason);
-        show(Taken { file: DUMP.to_owned(), bytes: 0, took: Duration::ZERO, failure }, all);
+        show(FileOutcome { file: DUMP.to_owned(), bytes: 0, took: Duration::ZERO, failure }, all);
         return Ok(());
     }
     for warning in warnings(estimate, arguments.live) {
@@ -128,7 +128,7 @@ fn say(text: &str) {
     let _ = writeln!(stderr(), "weir: {text}");
 }
 
-fn show(taken: Taken, all: &mut Vec<Taken>) {
+fn show(taken: FileOutcome, all: &mut Vec<FileOutcome>) {
     let seconds = taken.took.as_secs_f64();
     let row = match &taken.failure {
         None => format!("  {:26} {seconds:6.2} s  {:>15} bytes\n", taken.file, exact(taken.bytes)),

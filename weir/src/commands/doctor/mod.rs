@@ -60,7 +60,7 @@ enum Task {
 
 /// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, String> {
-    allocator::give_back_at_once();
+    allocator::return_memory_immediately();
     if let Some(Task::Capture(arguments)) = &arguments.task {
         return capture::run(arguments).map(|()| ExitCode::SUCCESS);
     }

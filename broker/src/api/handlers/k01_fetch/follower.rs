@@ -16,7 +16,7 @@ use crate::api::response::Response;
 use crate::net::Holding;
 use crate::plan::WAITING_BYTES;
 use crate::replica::fetch_sessions::{AGENDA_BYTES, Context};
-use crate::replica::leader::News;
+use crate::replica::leader::Urgency;
 use crate::replica::leader::fetch::{FIRST_RESULTS, FollowerFetch, Leaders};
 use crate::replica::read::FetchParams;
 
@@ -102,10 +102,10 @@ pub(super) async fn serve(
         lease.shrink_to(resting_bytes);
         let (awaited, until) = match context {
             Context::Incremental(_) if now < lingers_until => {
-                (News::Urgent, lingers_until.min(params.deadline))
+                (Urgency::Urgent, lingers_until.min(params.deadline))
             }
-            Context::Incremental(_) => (News::Offsets, params.deadline),
-            _ => (News::Urgent, params.deadline),
+            Context::Incremental(_) => (Urgency::Offsets, params.deadline),
+            _ => (Urgency::Urgent, params.deadline),
         };
         let _waiting = broker.telemetry.metrics.waiting_fetch();
         // The fetch is planned once more, even after a timeout.
