@@ -35,8 +35,10 @@ use crate::runtime::lease_or_retry;
 use crate::security::sasl::Login;
 use crate::telemetry::metrics::RequestTimes;
 
+/// An upper bound on the size of the future that receives a produce request. A test compares it with the real size.
+const PRODUCE_FUTURE_BYTES: usize = 1632;
 /// Bytes leased for a produce request while it is received, excluding its batches: its future and the start of its response.
-const STREAM_BYTES: u64 = (1632 + sizes::HEAP_BYTES + FREE_RESPONSE_BYTES) as u64;
+const STREAM_BYTES: u64 = (PRODUCE_FUTURE_BYTES + sizes::HEAP_BYTES + FREE_RESPONSE_BYTES) as u64;
 
 /// What a connection's task owns. Fields are dropped in this order, so the connection stays counted until everything else is freed.
 struct Connection {
@@ -480,7 +482,7 @@ mod tests {
     #[test]
     fn a_produce_request_between_batches_fits_in_its_lease() {
         let stream = size_of_stream(stream);
-        assert!(stream + sizes::HEAP_BYTES + FREE_RESPONSE_BYTES <= STREAM_BYTES as usize, "{stream}");
+        assert!(stream <= PRODUCE_FUTURE_BYTES, "{stream}");
     }
 
     #[test]

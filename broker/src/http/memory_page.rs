@@ -38,7 +38,8 @@ pub(super) fn render(broker: &Broker, document: &mut Document) -> std::fmt::Resu
     let process = process_memory().unwrap_or_default();
     let metrics = &broker.telemetry.metrics;
     let peak = metrics.note_anonymous(process.anonymous);
-    let (stalled, idled) = broker.network.registry.cut_off_counts();
+    let stalled = broker.network.registry.closed_stalled_count();
+    let idled = broker.network.registry.closed_idle_count();
     let budgets: Vec<Value> =
         broker.memory.budgets.root.report(OLDEST).iter().map(|report| budget(broker, report)).collect();
     let terms: Vec<Value> = broker

@@ -164,7 +164,7 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     let dry = receive.report(0).first().map_or(0, |report| report.dry.as_millis() as u64);
     let help = "Milliseconds during which a request was waiting for request memory";
     page.gauge("kafka_server_socket_server_metrics_memorypooldepletedtimetotal", help, dry).await?;
-    let (_, idled) = broker.network.registry.cut_off_counts();
+    let idled = broker.network.registry.closed_idle_count();
     let help = "Connections closed because they were idle";
     page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", help, idled).await?;
     // One pool of threads does the work of Kafka's network and request threads.
@@ -201,11 +201,11 @@ async fn network(page: &mut Page, broker: &Broker) -> Written {
     page.family(name, "Delayed fetches that expired", Kind::Counter).await?;
     page.value(&[("fetcherType", "consumer")], metrics.expired_fetches.get()).await?;
     page.value(&[("fetcherType", "follower")], metrics.replication.expired_follower_fetches.get()).await?;
-    let (clients, followers) =
-        (&broker.replicas.fetch_sessions, broker.role.member().map(|it| &it.leaders.sessions));
-    let (of_clients, of_followers) = (clients.figures(), followers.map_or((0, 0, 0), |it| it.figures()));
-    let (sessions, partitions, evictions) =
-        (of_clients.0 + of_followers.0, of_clients.1 + of_followers.1, of_clients.2 + of_followers.2);
+    let clients = broker.replicas.fetch_sessions.stats();
+    let followers = broker.role.member().map(|it| it.leaders.sessions.stats()).unwrap_or_default();
+    let sessions = clients.sessions + followers.sessions;
+    let partitions = clients.partitions + followers.partitions;
+    let evictions = clients.evictions + followers.evictions;
     let prefix = "kafka_server_fetchsessioncache_";
     page.gauge(&format!("{prefix}numincrementalfetchsessions"), "Fetch sessions", sessions).await?;
     let help = "Partitions in all fetch sessions";

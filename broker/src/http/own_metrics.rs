@@ -198,7 +198,7 @@ async fn memory(page: &mut Page, broker: &Broker) -> Written {
 
 async fn connections_and_limits(page: &mut Page, broker: &Broker) -> Written {
     let metrics = &broker.telemetry.metrics;
-    let (stalled, _) = broker.network.registry.cut_off_counts();
+    let stalled = broker.network.registry.closed_stalled_count();
     let counters = [
         ("weir_connections_refused", "Connections rejected", metrics.connections_refused.get()),
         (

@@ -40,12 +40,12 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
     let help = "Nanoseconds spent computing the remote log sizes";
     page.gauge(&format!("{TOPICS}remotelogsizecomputationtime"), help, began.elapsed().as_nanos()).await?;
     let gauges: [(&str, &str, OfStatus); 6] = [
-        ("remotelogmetadatacount", "Remote segments", |it| it.finished.0),
-        ("remotelogsizebytes", "Bytes of remote segments", |it| it.finished.1),
-        ("remotecopylagsegments", "Closed segments that are not copied yet", |it| it.copy_lag.0),
-        ("remotecopylagbytes", "Bytes of closed segments that are not copied yet", |it| it.copy_lag.1),
-        ("remotedeletelagsegments", "Remote segments waiting for deletion", |it| it.delete_lag.0),
-        ("remotedeletelagbytes", "Bytes of remote segments waiting for deletion", |it| it.delete_lag.1),
+        ("remotelogmetadatacount", "Remote segments", |it| it.finished.segments),
+        ("remotelogsizebytes", "Bytes of remote segments", |it| it.finished.bytes),
+        ("remotecopylagsegments", "Closed segments that are not copied yet", |it| it.copy_lag.segments),
+        ("remotecopylagbytes", "Bytes of closed segments that are not copied yet", |it| it.copy_lag.bytes),
+        ("remotedeletelagsegments", "Remote segments waiting for deletion", |it| it.delete_lag.segments),
+        ("remotedeletelagbytes", "Bytes of remote segments waiting for deletion", |it| it.delete_lag.bytes),
     ];
     for (name, help, figure) in gauges {
         page.family(&format!("{TOPICS}{name}"), help, Kind::Gauge).await?;
@@ -56,13 +56,13 @@ pub(super) async fn render(page: &mut Page, broker: &Broker) -> Result<(), Disco
     }
     // The equivalents in Confluent's own tiered storage, which its dashboards use.
     let failing = manager.problems().0;
-    page.gauge("kafka_log_log_tiersize", "Bytes of remote segments", total.finished.1).await?;
+    page.gauge("kafka_log_log_tiersize", "Bytes of remote segments", total.finished.bytes).await?;
     let help = "Bytes copied per second in the last minutes";
     page.gauge(&format!("{ARCHIVER}bytespersec"), help, counters.copy_bytes.per_second(began)).await?;
     page.family(&format!("{ARCHIVER}retries"), "Copies that failed and are retried", Kind::Meter).await?;
     page.value(&[], counters.copy_errors.get()).await?;
     let help = "Bytes of closed segments that are not copied yet";
-    page.gauge(&format!("{ARCHIVER}totallag"), help, total.copy_lag.1).await?;
+    page.gauge(&format!("{ARCHIVER}totallag"), help, total.copy_lag.bytes).await?;
     let help = "Partitions that cannot copy or delete";
     page.gauge("kafka_tier_tasks_tiertasks_numpartitionsinerror", help, failing).await?;
     let help = "Remote reads waiting for the store or for cache space";

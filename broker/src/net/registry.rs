@@ -286,9 +286,14 @@ impl Registry {
         self.open.lock().entries.len()
     }
 
-    /// Connections cut off so far because they stalled while others waited, and closed because they idled.
-    pub(crate) fn cut_off_counts(&self) -> (u64, u64) {
-        (self.stalled.load(Ordering::Relaxed), self.closed_idle.load(Ordering::Relaxed))
+    /// The number of connections that were closed because they stalled while others waited.
+    pub(crate) fn closed_stalled_count(&self) -> u64 {
+        self.stalled.load(Ordering::Relaxed)
+    }
+
+    /// The number of connections that were closed because they were idle.
+    pub(crate) fn closed_idle_count(&self) -> u64 {
+        self.closed_idle.load(Ordering::Relaxed)
     }
 
     /// The maximum number of open connections.

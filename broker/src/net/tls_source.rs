@@ -14,19 +14,33 @@ const LOADING_BYTES_PER_BYTE: u64 = 8;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Source {
     pub(crate) settings: TlsSettings,
-    files: Vec<Option<(u64, u64, i64, i64)>>,
+    files: Vec<Option<FileVersion>>,
+}
+
+#[derive(Debug, PartialEq)]
+struct FileVersion {
+    size_bytes: u64,
+    inode: u64,
+    ctime: i64,
+    ctime_nsec: i64,
 }
 
 impl Source {
     pub(crate) fn of(settings: TlsSettings) -> Self {
-        let stamp =
-            |path| std::fs::metadata(path).ok().map(|it| (it.len(), it.ino(), it.ctime(), it.ctime_nsec()));
+        let stamp = |path| {
+            std::fs::metadata(path).ok().map(|it| FileVersion {
+                size_bytes: it.len(),
+                inode: it.ino(),
+                ctime: it.ctime(),
+                ctime_nsec: it.ctime_nsec(),
+            })
+        };
         Source { files: settings.files().map(stamp).collect(), settings }
     }
 
     /// The size of the stores. A file is refused beyond 1 MiB.
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.files.iter().flatten().map(|(size, ..)| (*size).min(1 << 20)).sum()
+        self.files.iter().flatten().map(|file| file.size_bytes.min(1 << 20)).sum()
     }
 
     /// Reads the stores, which blocks. The lease covers `heap_bytes` of the result.

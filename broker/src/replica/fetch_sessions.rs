@@ -370,6 +370,14 @@ impl SessionRequest {
     }
 }
 
+/// The number of cached sessions, the number of their partitions, and the number of evictions since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SessionStats {
+    pub(crate) sessions: usize,
+    pub(crate) partitions: usize,
+    pub(crate) evictions: u64,
+}
+
 /// How a request is served, and the property of a limit that kept it from a session of its own.
 pub(crate) type Begun = (Context, Option<&'static str>);
 
@@ -381,10 +389,9 @@ impl FetchSessions {
         FetchSessions { max_slots, max_units, table: Mutex::new(table) }
     }
 
-    /// Sessions, their partitions, and evictions so far, for the metrics.
-    pub(crate) fn figures(&self) -> (usize, usize, u64) {
+    pub(crate) fn stats(&self) -> SessionStats {
         let table = self.table.lock();
-        (table.slots.len(), table.partitions, table.evictions)
+        SessionStats { sessions: table.slots.len(), partitions: table.partitions, evictions: table.evictions }
     }
 
     /// The limits on slots and on units.
@@ -664,7 +671,7 @@ mod tests {
             Ok((Context::Incremental(_), None))
         ));
         assert_eq!(sessions.begin(request(43, 2, vec![]), now, || 0).unwrap_err(), SessionError::NotFound);
-        assert_eq!(sessions.figures(), (1, 2, 0));
+        assert_eq!(sessions.stats(), SessionStats { sessions: 1, partitions: 2, evictions: 0 });
     }
 
     #[test]
@@ -677,7 +684,7 @@ mod tests {
         let context = sessions.begin(forgets, now, || 0).unwrap().0;
         assert_eq!((context.session_id(), positions(&context)), (0, vec![]));
         assert_eq!(sessions.begin(request(9, 2, vec![]), now, || 0).unwrap_err(), SessionError::NotFound);
-        assert_eq!(sessions.figures(), (0, 0, 0));
+        assert_eq!(sessions.stats(), SessionStats::default());
     }
 
     #[test]
@@ -693,7 +700,7 @@ mod tests {
             sessions.begin(request(7, -1, vec![]), now, || 0),
             Ok((Context::Sessionless(_), None))
         ));
-        assert_eq!(sessions.figures(), (0, 0, 0));
+        assert_eq!(sessions.stats(), SessionStats::default());
     }
 
     #[test]
@@ -714,14 +721,14 @@ mod tests {
         assert_eq!(open(100, start), (0, partitions), "it never fits");
         let later = start + MIN_EVICTION;
         assert_eq!(open(3, later), (5, None), "an idle one gives way");
-        assert_eq!(sessions.figures().1, 5);
+        assert_eq!(sessions.stats().partitions, 5);
         let grow = request(5, 1, (0..4).map(|partition| wanted(partition, 0)).collect());
         assert_eq!(
             sessions.begin(grow, later, || 0).unwrap_err(),
             SessionError::Full,
             "beyond the partitions"
         );
-        assert_eq!(sessions.figures().1, 2);
+        assert_eq!(sessions.stats().partitions, 2);
         assert_eq!(sessions.table.lock().units, 2 + SESSION_UNITS);
     }
 
@@ -780,7 +787,7 @@ mod tests {
         forgets.forgotten = (1..3000).rev().map(|number| (TopicKey::Name(Arc::from("t")), number)).collect();
         let (context, _) = sessions.begin(forgets, now, || 0).unwrap();
         assert_eq!(positions(&context), [(-1, 3), (0, 2), (5000, 3)]);
-        assert_eq!(sessions.figures().1, 3);
+        assert_eq!(sessions.stats().partitions, 3);
         // The capacity for the removed partitions is no longer charged, so it must be freed too.
         assert!(context.session().lock().partitions.capacity() <= 4);
     }

@@ -66,8 +66,9 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
             Role::Member(_) => runtime::coordinator_of(&image, topic, key),
             Role::Standalone(_) => is_here.then_some(broker.node.id),
         };
-        let node = node_id
-            .and_then(|id| broker.address_of(&image, id, listener).map(|(host, port)| (id, host, port)));
+        let node = node_id.and_then(|id| {
+            broker.address_of(&image, id, listener).map(|(host, port)| Node { node_id: id, host, port })
+        });
         let code = if node.is_some() { ErrorCode::NONE } else { ErrorCode::COORDINATOR_NOT_AVAILABLE };
         Found { code, message: None, node }
     };
@@ -94,7 +95,7 @@ pub(crate) async fn handle(mut request: Request) -> Result<Option<Response>, Con
     };
     let coordinator = |key: &str| {
         let found = find(key);
-        let (node_id, host, port) = found.node.unwrap_or((-1, "", -1));
+        let Node { node_id, host, port } = found.node.unwrap_or(Node { node_id: -1, host: "", port: -1 });
         Coordinator {
             key: key.to_string(),
             node_id,
@@ -158,8 +159,12 @@ fn is_share_key(key: &str, version: i16) -> bool {
         && parts.next().is_some_and(|it| !it.trim().is_empty())
 }
 
-/// A node's id, host and port.
-type Node<'a> = (i32, &'a str, i32);
+#[derive(Clone, Copy)]
+struct Node<'a> {
+    node_id: i32,
+    host: &'a str,
+    port: i32,
+}
 
 struct Found<'a> {
     code: ErrorCode,

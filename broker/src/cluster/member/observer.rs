@@ -211,8 +211,8 @@ impl Observer {
         if let Some((epoch @ 0.., end_offset)) = tags.diverging_epoch {
             tracing::info!(offset = end_offset, "truncating uncommitted metadata");
             self.log.truncate(epoch, end_offset, now_ms())?;
-        } else if let Some(snapshot_id @ (0.., _)) = tags.snapshot_id {
-            self.load_snapshot(member, runtime, snapshot_id)?;
+        } else if let Some((end_offset @ 0.., epoch)) = tags.snapshot_id {
+            self.load_snapshot(member, runtime, SnapshotId { end_offset, epoch })?;
         } else {
             self.high_watermark = self.high_watermark.max(partition.high_watermark);
             // Only this response confirms that the local log matches the leader's.
@@ -346,8 +346,8 @@ impl Observer {
         runtime: &OwnRuntime,
         id: SnapshotId,
     ) -> Result<(), Interruption> {
-        if id.0 < self.log.applied_end() {
-            return Err(self.log.diverged(id.0).into());
+        if id.end_offset < self.log.applied_end() {
+            return Err(self.log.diverged(id.end_offset).into());
         }
         let mut connection = self.connection.take().ok_or(PeerError::NoController)?;
         let mut interruption = None;
@@ -368,10 +368,14 @@ impl Observer {
         });
         stored.map_err(|error| interruption.unwrap_or_else(|| self.log.io_error(error).into()))?;
         self.connection = Some(connection);
-        member.fetched_snapshot_offset.store(id.0, Ordering::Release);
+        member.fetched_snapshot_offset.store(id.end_offset, Ordering::Release);
         self.log.install(id, &mut self.charge, now_ms())?;
         self.last_snapshot = Instant::now();
-        tracing::info!(end_offset = id.0, epoch = id.1, "loaded a metadata snapshot from the controller");
+        tracing::info!(
+            end_offset = id.end_offset,
+            epoch = id.epoch,
+            "loaded a metadata snapshot from the controller"
+        );
         Ok(())
     }
 
@@ -379,7 +383,7 @@ impl Observer {
     async fn fetch_piece(
         &self,
         connection: &mut PeerConnection,
-        (end_offset, epoch): SnapshotId,
+        SnapshotId { end_offset, epoch }: SnapshotId,
         position: i64,
         out: &mut dyn io::Write,
     ) -> Result<Option<i64>, Interruption> {

@@ -23,8 +23,14 @@ pub(super) struct ReplicaId {
     node_id: i32,
     /// The epoch of the last request, and its time.
     asked: Option<(i32, Instant)>,
-    /// An epoch, and the id to use in it.
-    decided: Option<(i32, i32)>,
+    decided: Option<EpochId>,
+}
+
+/// The replica id to use while the controllers are in `epoch`.
+#[derive(Clone, Copy, Debug)]
+struct EpochId {
+    epoch: i32,
+    id: i32,
 }
 
 impl ReplicaId {
@@ -39,13 +45,13 @@ impl ReplicaId {
 
     /// The replica id for a request with this `current_leader_epoch`, which only that epoch's leader accepts.
     pub(super) fn in_epoch(&self, epoch: i32) -> i32 {
-        self.decided.filter(|(decided, _)| *decided == epoch).map_or(ANONYMOUS, |(_, id)| id)
+        self.decided.filter(|it| it.epoch == epoch).map_or(ANONYMOUS, |it| it.id)
     }
 
     /// The request for the leader of `epoch`, if one is due.
     pub(super) fn request(&mut self, epoch: i32, now: Instant) -> Option<DescribeQuorumRequest> {
         if self.node_id == ANONYMOUS
-            || self.decided.is_some_and(|(decided, _)| decided == epoch)
+            || self.decided.is_some_and(|it| it.epoch == epoch)
             || self.asked.is_some_and(|(asked, at)| asked == epoch && now < at + RETRY_AFTER)
         {
             return None;
@@ -64,7 +70,7 @@ impl ReplicaId {
             tracing::info!(
                 "this broker is not listed among the quorum's observers: its principal lacks Describe on the cluster"
             );
-            self.decided = Some((epoch, ANONYMOUS));
+            self.decided = Some(EpochId { epoch, id: ANONYMOUS });
             return;
         }
         let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
@@ -81,7 +87,7 @@ impl ReplicaId {
                  Kafka's brokers need ids that no controller has"
             );
         }
-        self.decided = Some((epoch, if is_taken { ANONYMOUS } else { node_id }));
+        self.decided = Some(EpochId { epoch, id: if is_taken { ANONYMOUS } else { node_id } });
     }
 }
 

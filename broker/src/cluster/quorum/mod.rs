@@ -55,8 +55,15 @@ pub(crate) enum ControllerError {
 }
 
 type Done = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
-type Decided = (Vec<VersionedRecord>, Vec<LimitReached>, Done);
-type Decide = Box<dyn FnOnce(Controller<'_>) -> Decided + Send>;
+type Decide = Box<dyn FnOnce(Controller<'_>) -> Decision + Send>;
+
+/// The records that a command wants to commit, and the limits that it reached.
+struct Decision {
+    records: Vec<VersionedRecord>,
+    limits: Vec<LimitReached>,
+    /// This is called with the outcome of the commit.
+    done: Done,
+}
 
 enum Job {
     /// A command, with the time at which it was submitted and the client that asked for it.
@@ -111,7 +118,7 @@ impl ControllerHandle {
                 Err(payload) => {
                     let error = ControllerError::Panicked(failure::message(&*payload).to_owned());
                     let done: Done = Box::new(move |_| drop(sender.send(Err(error))));
-                    return (Vec::new(), Vec::new(), done);
+                    return Decision { records: Vec::new(), limits: Vec::new(), done };
                 }
             };
             let done: Done = Box::new(move |outcome| {
@@ -119,7 +126,7 @@ impl ControllerHandle {
                 drop(sender.send(outcome.map(|()| reply)));
                 drop(held);
             });
-            (records, limits, done)
+            Decision { records, limits, done }
         });
         let job = Job::Decide(job, Instant::now(), self.caller.clone());
         self.jobs.send(job).await.map_err(|_| ControllerError::Stopping)?;
@@ -209,7 +216,7 @@ fn serve(
             Job::Decide(decide, submitted, caller) => {
                 let began = Instant::now();
                 let before = log.image().clone();
-                let (records, limits, done) =
+                let Decision { records, limits, done } =
                     decide(Controller::new(&before, &publisher.config()).with_memory(charge));
                 limits.iter().for_each(|limit| publisher.limit_reached(limit));
                 let outcome = commit(&mut log, &records, publisher);

@@ -30,7 +30,11 @@ use crate::replica::segment_files;
 const SNAPSHOT_WRITE_BYTES: u64 = 1 << 20;
 
 /// The first offset that a snapshot does not contain, and the epoch of its last record.
-pub(crate) type SnapshotId = (i64, i32);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SnapshotId {
+    pub(crate) end_offset: i64,
+    pub(crate) epoch: i32,
+}
 
 /// Whether the image can be used. No snapshot is written before it is sound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,14 +122,16 @@ impl ObservedLog {
         let disk = log_dir.disk().clone();
         disk.create_dir_all(&dir).map_err(io_error)?;
         let state = read_state(&disk, &dir, options.node_id).map_err(io_error)?;
-        let (mut image, mut quorum, mut id) = (MetadataImage::empty(), Quorum::default(), (0, 0));
+        let (mut image, mut quorum, mut id) =
+            (MetadataImage::empty(), Quorum::default(), SnapshotId::default());
         let mut trust = Trust::Sound;
         // The snapshot at offset 0 is the storage tool's input for a first controller, and not part of the log.
         for file in snapshot::list(&disk, &dir).map_err(io_error)?.iter().rev().filter(|it| it.end_offset > 0)
         {
             match load(&disk, file, charge) {
                 Ok(loaded) => {
-                    ((image, quorum), id) = (loaded, (file.end_offset, file.epoch));
+                    (image, quorum) = loaded;
+                    id = SnapshotId { end_offset: file.end_offset, epoch: file.epoch };
                     if !snapshot::is_stamped(&disk, &file.path) {
                         trust = Trust::Doubtful;
                     }
@@ -151,13 +157,14 @@ impl ObservedLog {
             now_ms: options.now_ms,
         };
         let log = Log::open(shared, log_dir, log_options)?;
-        let continues_snapshot = (log.log_start_offset().get()..=log.log_end_offset().get()).contains(&id.0)
-            && log.latest_epoch().is_none_or(|epoch| epoch >= id.1);
+        let continues_snapshot = (log.log_start_offset().get()..=log.log_end_offset().get())
+            .contains(&id.end_offset)
+            && log.latest_epoch().is_none_or(|epoch| epoch >= id.epoch);
         if !continues_snapshot {
-            log.truncate_fully_and_start_at(id.0, options.now_ms)?;
+            log.truncate_fully_and_start_at(id.end_offset, options.now_ms)?;
         }
         let stored_epoch =
-            state.map_or(0, |it| it.leader_epoch).max(log.latest_epoch().unwrap_or(0)).max(id.1);
+            state.map_or(0, |it| it.leader_epoch).max(log.latest_epoch().unwrap_or(0)).max(id.epoch);
         let replay = MetadataReplay::new(image);
         Ok(Self { log, dir, replay, quorum, trust, snapshot: id, bytes_since_snapshot: 0, stored_epoch })
     }
@@ -191,8 +198,8 @@ impl ObservedLog {
     /// The offset to fetch from, and the epoch of the record before it.
     pub(crate) fn end(&self) -> (i64, i32) {
         let end = self.log.log_end_offset().get();
-        let epoch = self.log.epoch_for_offset(end - 1).filter(|_| end > self.snapshot.0);
-        (end, epoch.unwrap_or(self.snapshot.1))
+        let epoch = self.log.epoch_for_offset(end - 1).filter(|_| end > self.snapshot.end_offset);
+        (end, epoch.unwrap_or(self.snapshot.epoch))
     }
 
     /// Id, host and port of the voters of a dynamic quorum on this listener.
@@ -298,7 +305,7 @@ impl ObservedLog {
                 );
                 self.log.truncate_fully_and_start_at(0, now_ms)?;
                 self.trust = Trust::Rebuilding(self.applied_end());
-                (self.replay, self.snapshot) = (MetadataReplay::default(), (0, 0));
+                (self.replay, self.snapshot) = (MetadataReplay::default(), SnapshotId::default());
             }
             Trust::Rebuilding(end) if high_watermark < end => return Err(self.diverged(high_watermark)),
             Trust::Rebuilding(_) if self.replay.open_transaction().is_some() => {}
@@ -321,7 +328,7 @@ impl ObservedLog {
     /// Stores the leader's snapshot, which `download` writes. A failure leaves no file.
     pub(crate) fn download(
         &self,
-        (end_offset, epoch): SnapshotId,
+        SnapshotId { end_offset, epoch }: SnapshotId,
         download: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
         self.disk().replace_with(&snapshot::path_of(&self.dir, end_offset, epoch), ".part", true, download)
@@ -330,7 +337,7 @@ impl ObservedLog {
     /// Replaces the image and the log with a downloaded snapshot.
     pub(crate) fn install(
         &mut self,
-        (end_offset, epoch): SnapshotId,
+        SnapshotId { end_offset, epoch }: SnapshotId,
         charge: &mut ImageCharge,
         now_ms: i64,
     ) -> Result<(), MetadataLogError> {
@@ -339,7 +346,7 @@ impl ObservedLog {
         let (image, quorum) = load(self.disk(), &file, charge)?;
         self.log.truncate_fully_and_start_at(end_offset, now_ms)?;
         (self.replay, self.quorum) = (MetadataReplay::new(image), quorum);
-        (self.snapshot, self.bytes_since_snapshot) = ((end_offset, epoch), 0);
+        (self.snapshot, self.bytes_since_snapshot) = (SnapshotId { end_offset, epoch }, 0);
         if self.trust == Trust::Doubtful {
             self.trust = Trust::Sound;
         }
@@ -357,7 +364,8 @@ impl ObservedLog {
     /// Writes a snapshot, and deletes what precedes the previous one.
     pub(crate) fn snapshot(&mut self, charge: &mut ImageCharge, now_ms: i64) -> Result<(), MetadataLogError> {
         let written = self.write_snapshot(charge, now_ms)?;
-        let (previous, _) = std::mem::replace(&mut self.snapshot, (written.end_offset, written.epoch));
+        let id = SnapshotId { end_offset: written.end_offset, epoch: written.epoch };
+        let previous = std::mem::replace(&mut self.snapshot, id).end_offset;
         self.bytes_since_snapshot = 0;
         self.remove_snapshots(|file| file.end_offset < previous)?;
         // Only whole segments are deleted.

@@ -11,80 +11,90 @@ use weir_metadata::image::{MetadataImage, resource_type};
 use weir_metadata::properties::{BrokerConfig, FromValue, OffsetReset, keys};
 
 /// A group config, and the broker properties of its default, its minimum and its maximum. An empty name is no bound.
-type Bounded = [&'static str; 4];
+#[derive(Clone, Copy)]
+struct BoundedConfig {
+    name: &'static str,
+    default: &'static str,
+    min: &'static str,
+    max: &'static str,
+}
 
-const SHARE_MEMBERSHIP: [Bounded; 3] = [
-    [
-        "share.session.timeout.ms",
-        "group.share.session.timeout.ms",
-        "group.share.min.session.timeout.ms",
-        "group.share.max.session.timeout.ms",
-    ],
-    [
-        "share.heartbeat.interval.ms",
-        "group.share.heartbeat.interval.ms",
-        "group.share.min.heartbeat.interval.ms",
-        "group.share.max.heartbeat.interval.ms",
-    ],
-    [
-        "share.assignment.interval.ms",
-        "group.share.assignment.interval.ms",
-        "group.share.min.assignment.interval.ms",
-        "group.share.max.assignment.interval.ms",
-    ],
+const SHARE_MEMBERSHIP: [BoundedConfig; 3] = [
+    BoundedConfig {
+        name: "share.session.timeout.ms",
+        default: "group.share.session.timeout.ms",
+        min: "group.share.min.session.timeout.ms",
+        max: "group.share.max.session.timeout.ms",
+    },
+    BoundedConfig {
+        name: "share.heartbeat.interval.ms",
+        default: "group.share.heartbeat.interval.ms",
+        min: "group.share.min.heartbeat.interval.ms",
+        max: "group.share.max.heartbeat.interval.ms",
+    },
+    BoundedConfig {
+        name: "share.assignment.interval.ms",
+        default: "group.share.assignment.interval.ms",
+        min: "group.share.min.assignment.interval.ms",
+        max: "group.share.max.assignment.interval.ms",
+    },
 ];
-const STREAMS_MEMBERSHIP: [Bounded; 3] = [
-    [
-        "streams.session.timeout.ms",
-        "group.streams.session.timeout.ms",
-        "group.streams.min.session.timeout.ms",
-        "group.streams.max.session.timeout.ms",
-    ],
-    [
-        "streams.heartbeat.interval.ms",
-        "group.streams.heartbeat.interval.ms",
-        "group.streams.min.heartbeat.interval.ms",
-        "group.streams.max.heartbeat.interval.ms",
-    ],
-    [
-        "streams.assignment.interval.ms",
-        "group.streams.assignment.interval.ms",
-        "group.streams.min.assignment.interval.ms",
-        "group.streams.max.assignment.interval.ms",
-    ],
+const STREAMS_MEMBERSHIP: [BoundedConfig; 3] = [
+    BoundedConfig {
+        name: "streams.session.timeout.ms",
+        default: "group.streams.session.timeout.ms",
+        min: "group.streams.min.session.timeout.ms",
+        max: "group.streams.max.session.timeout.ms",
+    },
+    BoundedConfig {
+        name: "streams.heartbeat.interval.ms",
+        default: "group.streams.heartbeat.interval.ms",
+        min: "group.streams.min.heartbeat.interval.ms",
+        max: "group.streams.max.heartbeat.interval.ms",
+    },
+    BoundedConfig {
+        name: "streams.assignment.interval.ms",
+        default: "group.streams.assignment.interval.ms",
+        min: "group.streams.min.assignment.interval.ms",
+        max: "group.streams.max.assignment.interval.ms",
+    },
 ];
-const LOCK_DURATION: Bounded = [
-    "share.record.lock.duration.ms",
-    "group.share.record.lock.duration.ms",
-    "group.share.min.record.lock.duration.ms",
-    "group.share.max.record.lock.duration.ms",
-];
-const DELIVERY_LIMIT: Bounded = [
-    "share.delivery.count.limit",
-    "group.share.delivery.count.limit",
-    "group.share.min.delivery.count.limit",
-    "group.share.max.delivery.count.limit",
-];
-const RECORD_LOCKS: Bounded = [
-    "share.partition.max.record.locks",
-    "group.share.partition.max.record.locks",
-    "group.share.min.partition.max.record.locks",
-    "group.share.max.partition.max.record.locks",
-];
-const INITIAL_DELAY: Bounded =
-    ["streams.initial.rebalance.delay.ms", "group.streams.initial.rebalance.delay.ms", "", ""];
-const STANDBY_REPLICAS: Bounded = [
-    "streams.num.standby.replicas",
-    "group.streams.num.standby.replicas",
-    "",
-    "group.streams.max.standby.replicas",
-];
-const TASK_OFFSET_INTERVAL: Bounded = [
-    "streams.task.offset.interval.ms",
-    "group.streams.task.offset.interval.ms",
-    "group.streams.min.task.offset.interval.ms",
-    "",
-];
+const LOCK_DURATION: BoundedConfig = BoundedConfig {
+    name: "share.record.lock.duration.ms",
+    default: "group.share.record.lock.duration.ms",
+    min: "group.share.min.record.lock.duration.ms",
+    max: "group.share.max.record.lock.duration.ms",
+};
+const DELIVERY_LIMIT: BoundedConfig = BoundedConfig {
+    name: "share.delivery.count.limit",
+    default: "group.share.delivery.count.limit",
+    min: "group.share.min.delivery.count.limit",
+    max: "group.share.max.delivery.count.limit",
+};
+const RECORD_LOCKS: BoundedConfig = BoundedConfig {
+    name: "share.partition.max.record.locks",
+    default: "group.share.partition.max.record.locks",
+    min: "group.share.min.partition.max.record.locks",
+    max: "group.share.max.partition.max.record.locks",
+};
+const INITIAL_DELAY: BoundedConfig = BoundedConfig {
+    name: "streams.initial.rebalance.delay.ms",
+    default: "group.streams.initial.rebalance.delay.ms",
+    min: "",
+    max: "",
+};
+const STANDBY_REPLICAS: BoundedConfig = BoundedConfig {
+    name: "streams.num.standby.replicas",
+    default: "group.streams.num.standby.replicas",
+    min: "",
+    max: "group.streams.max.standby.replicas",
+};
+const TASK_OFFSET_INTERVAL: BoundedConfig = BoundedConfig {
+    name: "streams.task.offset.interval.ms",
+    default: "group.streams.task.offset.interval.ms",
+    min: "group.streams.min.task.offset.interval.ms",
+    max: "",
+};
 
 #[derive(Debug)]
 pub(crate) struct GroupConfigs {
@@ -148,7 +158,7 @@ impl GroupConfigs {
         self.text(group_id, name).is_some_and(|text| text.eq_ignore_ascii_case(value))
     }
 
-    fn number(&self, group_id: &str, [name, default, min, max]: Bounded) -> i32 {
+    fn number(&self, group_id: &str, BoundedConfig { name, default, min, max }: BoundedConfig) -> i32 {
         let property = |name| i32::from_value(self.broker.value(name));
         match self.stored::<i32>(resource_type::GROUP, group_id, name).or_else(|| self.dynamic(default)) {
             // The bounds may have been narrowed since the override was accepted.
@@ -160,7 +170,7 @@ impl GroupConfigs {
     fn membership(
         &self,
         group_id: &str,
-        names: [Bounded; 3],
+        names: [BoundedConfig; 3],
         max_size: keys::Key<i32>,
     ) -> MembershipSettings {
         let mut it = MembershipSettings::default();

@@ -91,14 +91,25 @@ impl Drop for RunningRead {
     }
 }
 
-/// Connection, topic id and partition.
-type SlotKey = (u64, Uuid, i32);
+/// Each connection has one slot for each partition that it reads.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SlotKey {
+    connection: u64,
+    topic_id: Uuid,
+    partition: i32,
+}
+
+/// The offset and the isolation level of a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ReadStart {
+    offset: i64,
+    read_committed: bool,
+}
 
 struct Slot {
     /// Identifies this slot's reader to the cache.
     reader: u64,
-    /// Offset and isolation of the read.
-    wanted: (i64, bool),
+    wanted: ReadStart,
     progress: Progress,
     partition: Weak<Partition>,
     used: Instant,
@@ -270,9 +281,13 @@ impl RemoteReads {
         partition: &Arc<Partition>,
         fetch: RemoteFetch,
     ) -> Result<Option<Box<Ready>>, ErrorCode> {
-        let key = (fetch.connection, remote.id.topic_id, remote.id.partition);
-        let (holder, wanted) =
-            (Holder::new("remote read", fetch.connection), (fetch.offset, fetch.read_committed));
+        let key = SlotKey {
+            connection: fetch.connection,
+            topic_id: remote.id.topic_id,
+            partition: remote.id.partition,
+        };
+        let holder = Holder::new("remote read", fetch.connection);
+        let wanted = ReadStart { offset: fetch.offset, read_committed: fetch.read_committed };
         let mut slots = self.slots.lock();
         let slot = match slots.entry(key) {
             Entry::Occupied(entry) => entry.into_mut(),

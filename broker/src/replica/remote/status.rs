@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use weir_storage::Tiering;
 
+use super::tasks::Task;
 use super::{LedPartition, RemoteLogManager};
 use crate::telemetry::counter::Counter;
 use crate::telemetry::rate::Rate;
@@ -30,23 +31,33 @@ pub(crate) struct RemoteCounters {
     pub(crate) delete_errors: Counter,
 }
 
-/// Segments and their bytes, for a topic or for all.
+/// A number of segments and their total size.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct RemoteStatus {
-    pub(crate) finished: (u64, u64),
-    pub(crate) copy_lag: (u64, u64),
-    pub(crate) delete_lag: (u64, u64),
+pub(crate) struct SegmentTotals {
+    pub(crate) segments: u64,
+    pub(crate) bytes: u64,
 }
 
-fn add(sum: &mut (u64, u64), more: (u64, u64)) {
-    *sum = (sum.0 + more.0, sum.1 + more.1);
+impl SegmentTotals {
+    fn add(&mut self, other: SegmentTotals) {
+        self.segments += other.segments;
+        self.bytes += other.bytes;
+    }
+}
+
+/// The remote segments of one topic or of all topics, and the segments that wait to be copied or deleted.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RemoteStatus {
+    pub(crate) finished: SegmentTotals,
+    pub(crate) copy_lag: SegmentTotals,
+    pub(crate) delete_lag: SegmentTotals,
 }
 
 impl RemoteStatus {
     fn add(&mut self, other: &RemoteStatus) {
-        add(&mut self.finished, other.finished);
-        add(&mut self.copy_lag, other.copy_lag);
-        add(&mut self.delete_lag, other.delete_lag);
+        self.finished.add(other.finished);
+        self.copy_lag.add(other.copy_lag);
+        self.delete_lag.add(other.delete_lag);
     }
 }
 
@@ -65,13 +76,14 @@ impl RemoteLogManager {
                 && matches!(partition.log().tiering(), Tiering::Copying { .. })
             {
                 let (count, bytes, _) = partition.log().segments_above(remote.copied_end(partition.log()));
-                status.copy_lag = (count as u64, bytes);
+                status.copy_lag = SegmentTotals { segments: count as u64, bytes };
             }
             for segment in remote.state.lock().table.iter() {
+                let one = SegmentTotals { segments: 1, bytes: segment.size_bytes.into() };
                 if segment.is_finished() {
-                    add(&mut status.finished, (1, segment.size_bytes.into()));
+                    status.finished.add(one);
                 } else if segment.is_deleting() {
-                    add(&mut status.delete_lag, (1, segment.size_bytes.into()));
+                    status.delete_lag.add(one);
                 }
             }
             total.add(&status);
@@ -89,15 +101,21 @@ impl RemoteLogManager {
         let limit = STUCK_AFTER.saturating_add(self.task_interval.saturating_mul(2));
         for remote in self.all() {
             let state = remote.state.lock();
-            let reason = match (&state.errors, state.waiting_since.map(|since| since.elapsed())) {
-                ([_, _, Some(error)], _) => format!("cannot read the metadata: {error}"),
-                ([Some(error), ..], _) => format!("cannot copy segments: {error}"),
-                (_, Some(waited)) if waited > limit => format!(
+            let error_of = |task: Task| state.errors[task as usize].as_deref();
+            let overdue = state.waiting_since.map(|since| since.elapsed()).filter(|waited| *waited > limit);
+            let reason = if let Some(error) = error_of(Task::CatchUp) {
+                format!("cannot read the metadata: {error}")
+            } else if let Some(error) = error_of(Task::Copy) {
+                format!("cannot copy segments: {error}")
+            } else if let Some(waited) = overdue {
+                format!(
                     "no segment was copied for {} s; check the store, the copy quota and open transactions",
                     waited.as_secs()
-                ),
-                ([_, Some(error), _], _) => format!("cannot delete segments: {error}"),
-                _ => continue,
+                )
+            } else if let Some(error) = error_of(Task::Delete) {
+                format!("cannot delete segments: {error}")
+            } else {
+                continue;
             };
             count += 1;
             if named.len() < MAX_NAMED {

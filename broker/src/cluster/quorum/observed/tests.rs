@@ -105,8 +105,12 @@ fn snapshots_bound_the_directory_and_replace_the_image_of_another_observer() {
     let (mut other, mut charge) = open(other_dir.path());
     append(&other, 1, topic(77));
     other.apply(1, &mut charge, |_, _| {}).unwrap();
-    other.download((9, 2), |out| out.write_all(&std::fs::read(&files[1].path)?)).unwrap();
-    other.install((9, 2), &mut charge, 1).unwrap();
+    other
+        .download(SnapshotId { end_offset: 9, epoch: 2 }, |out| {
+            out.write_all(&std::fs::read(&files[1].path)?)
+        })
+        .unwrap();
+    other.install(SnapshotId { end_offset: 9, epoch: 2 }, &mut charge, 1).unwrap();
     assert_eq!((names(&other), other.end()), (names(&log), (9, 2)));
 
     drop(log);
@@ -264,15 +268,15 @@ fn a_snapshot_from_the_controller_ends_the_doubt_even_if_it_is_older() {
     let bytes = std::fs::read(snapshot::path_of(&source.path().join("__cluster_metadata-0"), 3, 1)).unwrap();
     let (mut log, mut charge) = open(dir.path());
     follow(&mut log, &mut charge, 4);
-    log.download((2, 1), |out| out.write_all(&bytes)).unwrap();
-    log.install((2, 1), &mut charge, 1).unwrap();
+    log.download(SnapshotId { end_offset: 2, epoch: 1 }, |out| out.write_all(&bytes)).unwrap();
+    log.install(SnapshotId { end_offset: 2, epoch: 1 }, &mut charge, 1).unwrap();
     [topic(2), removal(0)].into_iter().for_each(|record| append(&log, 1, record));
     assert_eq!(follow(&mut log, &mut charge, 4), (true, 0));
     let files = snapshot::list(&Disk::new(), &log.dir).unwrap();
     assert_eq!(files.iter().map(|it| it.end_offset).collect::<Vec<_>>(), [2, 4]);
 
-    log.download((9, 1), |out| out.write_all(&bytes)).unwrap();
-    log.install((9, 1), &mut charge, 1).unwrap();
+    log.download(SnapshotId { end_offset: 9, epoch: 1 }, |out| out.write_all(&bytes)).unwrap();
+    log.install(SnapshotId { end_offset: 9, epoch: 1 }, &mut charge, 1).unwrap();
     drop(log);
     let (mut log, mut charge) = open(dir.path());
     assert_eq!(follow(&mut log, &mut charge, 9), (true, 0));
