@@ -11,14 +11,12 @@ use std::time::{Duration, Instant};
 use weir_budget::{Holder, Lease};
 use weir_coordinator::share::{SharePartition, StateBatch};
 use weir_metadata::properties::keys;
-use weir_protocol::messages::{
-    CreatableTopic, CreatableTopicConfig, ErrorCode, PartitionProduceData, ProduceRequest, TopicProduceData,
-};
+use weir_protocol::messages::{CreatableTopic, CreatableTopicConfig, ErrorCode};
 use weir_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER_SIZE_BYTES, NewRecord};
 use weir_tier::segment::read_ranges;
 
 use crate::broker::Broker;
-use crate::net::peer::Turn;
+use crate::net::peer::{Turn, produce};
 use crate::replica::append::{PendingBatch, Uncommitted};
 use crate::replica::replay::for_each_batch_in;
 use crate::replica::share::ShareLeader;
@@ -329,21 +327,9 @@ impl DeadLetterBatch<'_> {
 }
 
 async fn send(turn: &Turn<'_>, topic: &Topic, index: i32, batch: Vec<u8>) -> Result<(), Failure> {
-    let partition_data = vec![PartitionProduceData { index, records: Some(batch), ..Default::default() }];
-    let topic_data =
-        vec![TopicProduceData { name: topic.name.to_string(), partition_data, ..Default::default() }];
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: COMMIT_TIMEOUT.as_millis() as i32,
-        topic_data,
-        ..Default::default()
-    };
+    let request = produce::request(&topic.name, topic.id, index, batch, COMMIT_TIMEOUT);
     let response = turn.call(&request, COMMIT_TIMEOUT).await?;
-    let result = response
-        .responses
-        .first()
-        .and_then(|it| it.partition_responses.first())
-        .ok_or("the response has no partition")?;
+    let result = produce::partition_result(&response).ok_or("the response has no partition")?;
     if result.error_code.is_ok() { Ok(()) } else { Err(result.error_code.into()) }
 }
 

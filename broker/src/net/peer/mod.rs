@@ -3,6 +3,7 @@
 mod connection;
 mod dialer;
 mod peers;
+pub(crate) mod produce;
 mod security;
 
 use std::fmt;

@@ -13,12 +13,11 @@ use arc_swap::ArcSwapOption;
 use weir_budget::{Budget, Holder, Lease};
 use weir_metadata::image::TopicImage;
 use weir_metadata::properties::tiering::METADATA_TOPIC;
-use weir_protocol::messages::k00_produce::{PartitionProduceData, TopicProduceData};
 use weir_protocol::messages::k01_fetch::{FetchPartition, FetchTopic};
 use weir_protocol::messages::k02_list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use weir_protocol::messages::k23_offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use weir_protocol::messages::{
-    ApiKey, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
+    ApiKey, ErrorCode, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 use weir_protocol::records::{BatchHeader, READ_WINDOW_BYTES};
 use weir_protocol::wire::Uuid;
@@ -27,13 +26,13 @@ use weir_tier::metadata::{PartitionId, metadata_partition};
 
 use super::restore::LeaderStart;
 use super::{RemoteLog, TaskError, batch_of, unavailable};
-use crate::net::peer::{PeerError, PeerRequest, PeerResponse, Peers};
+use crate::net::peer::{PeerError, PeerRequest, PeerResponse, Peers, produce};
 use crate::replica::replay::{StoredBatch, for_each_batch_in};
 use crate::runtime::lease_with_timeout;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the leader waits for its followers; less than [`REQUEST_TIMEOUT`].
-const PRODUCE_TIMEOUT_MS: i32 = 12_000;
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The fetch size, which holds about 300 records.
 const FETCH_BYTES: i32 = 64 * 1024;
 /// Values up to this size are decoded within the tasks' fixed charge.
@@ -175,25 +174,11 @@ impl MetadataClient {
         if !remote.state.lock().replay.has_records {
             self.check_first_record(remote, home)?;
         }
-        let records = Some(batch_of(&remote.id, changes, self.node_id, |id| remote.custom_metadata(id))?);
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: PRODUCE_TIMEOUT_MS,
-            topic_data: vec![TopicProduceData {
-                name: METADATA_TOPIC.to_owned(),
-                topic_id: home.topic_id,
-                partition_data: vec![PartitionProduceData {
-                    index: home.index,
-                    records,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let batch = batch_of(&remote.id, changes, self.node_id, |id| remote.custom_metadata(id))?;
+        let request = produce::request(METADATA_TOPIC, home.topic_id, home.index, batch, PRODUCE_TIMEOUT);
         let end = {
             let response = self.call(home.leader, &request).await.map_err(unavailable)?;
-            let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
+            let partition = produce::partition_result(&response);
             home.checked(partition, |it| it.error_code)?.base_offset.saturating_add(changes.len() as i64)
         };
         self.catch_up_one(remote).await?;
