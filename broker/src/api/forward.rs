@@ -16,6 +16,7 @@ use super::error::ConnectionError;
 use super::forwarded_changes;
 use super::handlers::{k33_alter_configs, k44_incremental_alter_configs};
 use super::request::{Request, block_holding};
+use super::table::Handling;
 use crate::broker::MemberRole;
 use crate::cluster::forwarder::{Client, ForwardError};
 use crate::cluster::member::Member;
@@ -23,10 +24,10 @@ use crate::net::peer::{PeerError, PeerResponse};
 use crate::security::authorizer::denial_message;
 
 /// Forwards a request as it is. `refuse` responds if the controller does not.
-pub(super) async fn handle<F: Future<Output = Responded>>(
+pub(super) async fn handle(
     mut request: Request,
     role: Arc<MemberRole>,
-    refuse: fn(Request, Refusal) -> F,
+    refuse: fn(Request, Refusal) -> Handling,
 ) -> Responded {
     request.authorized();
     let envelope = envelope(&request, |out| {
@@ -46,7 +47,7 @@ pub(super) async fn handle<F: Future<Output = Responded>>(
             });
             Ok(Some(response.await?.throttled_as_reported(request.api, request.version)))
         }
-        Err(refusal) => Box::pin(refuse(request, refusal)).await,
+        Err(refusal) => refuse(request, refusal).await,
     }
 }
 

@@ -155,7 +155,9 @@ macro_rules! api {
 /// Forwards a request unchanged. The controller authorizes it; if that does not respond, the named function of `denied` does.
 macro_rules! forward {
     ($failed:ident) => {
-        |request, role| Box::pin(forward::handle(request, role, denied::$failed))
+        |request, role| {
+            Box::pin(forward::handle(request, role, |request, why| Box::pin(denied::$failed(request, why))))
+        }
     };
 }
 

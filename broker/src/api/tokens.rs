@@ -41,7 +41,9 @@ pub(super) fn split(principal: &str) -> (String, String) {
 pub(super) fn forward(request: Request, role: Arc<MemberRole>) -> Handling {
     request.authorized();
     match check_allowed(&request) {
-        Ok(()) => Box::pin(super::forward::handle(request, role, refuse)),
+        Ok(()) => {
+            Box::pin(super::forward::handle(request, role, |request, why| Box::pin(refuse(request, why))))
+        }
         Err(code) => Box::pin(refuse(request, code.into())),
     }
 }

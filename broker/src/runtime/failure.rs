@@ -6,6 +6,7 @@
 
 use std::any::Any;
 use std::panic::PanicHookInfo;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -80,6 +81,15 @@ impl Failure {
         self: &Arc<Self>,
         part: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
+        // The future is boxed so that Tokio's task code is compiled once, and not for each background task.
+        self.watch_boxed(part, Box::pin(task))
+    }
+
+    fn watch_boxed(
+        self: &Arc<Self>,
+        part: &'static str,
+        task: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) -> JoinHandle<()> {
         let watched = Watched { failure: Arc::clone(self), part };
         tokio::spawn(async move {

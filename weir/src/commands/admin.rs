@@ -1,6 +1,7 @@
 //! What the administrative commands share: the connection, and output that is safe for a terminal.
 
 use std::fmt::{Display, Write};
+use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Args;
@@ -59,7 +60,7 @@ impl AdminArgs {
         let config = self.config()?;
         self.report(|report| {
             block_on(async {
-                let admin = Admin::connect(config).await.map_err(|error| error.to_string())?;
+                let admin = connect(config).await?;
                 let outcome = command(&admin, report).await;
                 report.note(outcome);
                 Ok(())
@@ -85,6 +86,11 @@ impl AdminArgs {
     pub(super) fn is_json(&self) -> bool {
         self.format == "json"
     }
+}
+
+/// Connects to the cluster. The future is boxed so that its code is not part of every command.
+fn connect(config: ClientConfig) -> Pin<Box<dyn Future<Output = Result<Admin, String>>>> {
+    Box::pin(async { Admin::connect(config).await.map_err(|error| error.to_string()) })
 }
 
 /// The result of a command, or of its work on one topic or group.

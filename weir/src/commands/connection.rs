@@ -140,6 +140,13 @@ pub(crate) fn warn(message: &str) {
 
 /// Runs `future` on a single-threaded runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    // The future's type is erased so that the runtime's code is compiled once, and not for each command.
+    block_on_erased(std::pin::pin!(future))
+}
+
+fn block_on_erased<T>(
+    future: std::pin::Pin<&mut dyn Future<Output = Result<T, String>>>,
+) -> Result<T, String> {
     let runtime = (tokio::runtime::Builder::new_current_thread().enable_all().build())
         .map_err(|error| format!("cannot start the runtime: {error}"))?;
     let outcome = runtime.block_on(future);
