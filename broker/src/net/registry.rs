@@ -29,7 +29,7 @@ const KEPT_ENTRIES: usize = 1024;
 pub(crate) enum Refused {
     /// The limit on all connections is reached.
     #[error("{}", .1.explain(*.0))]
-    InAll(u32, Bound),
+    Total(u32, Bound),
     /// The limit on connections from this address is reached.
     #[error("max.connections.per.ip or its overrides = {0}")]
     PerAddress(u32),
@@ -41,7 +41,7 @@ impl Refused {
     /// The property that sets the limit.
     pub(crate) fn property(&self) -> &'static str {
         match self {
-            Refused::InAll(..) => "max.connections",
+            Refused::Total(..) => "max.connections",
             Refused::PerAddress(_) => "max.connections.per.ip",
             Refused::Memory => "memory.budget.bytes",
         }
@@ -211,7 +211,7 @@ impl Registry {
         drop(limits);
         let mut open = self.open.lock();
         if open.entries.len() >= total as usize {
-            return Err(Refused::InAll(total, bound));
+            return Err(Refused::Total(total, bound));
         }
         // Check before creating an entry, so that an address without connections leaves nothing in the table.
         if open.per_address.get(&address).copied().unwrap_or(0) >= per_address {
@@ -472,7 +472,7 @@ mod tests {
         let _b = registry.register(peer(1), 0).unwrap();
         assert_eq!(registry.register(peer(1), 0).unwrap_err(), Refused::PerAddress(2));
         let _c = registry.register(peer(2), 0).unwrap();
-        assert_eq!(registry.register(peer(3), 0).unwrap_err(), Refused::InAll(3, Bound::Property));
+        assert_eq!(registry.register(peer(3), 0).unwrap_err(), Refused::Total(3, Bound::Property));
         drop(a);
         assert_eq!(registry.count(), 2);
         registry.register(peer(1), 0).unwrap();

@@ -35,7 +35,7 @@ const NAME_UNITS: usize = 3;
 const FEW: usize = 16;
 /// Longest name that a session keeps; no topic has a longer one.
 const MAX_NAME_BYTES: usize = 249;
-/// Memory of one partition in an [`Worklist`] and its inbox.
+/// Memory of one partition in a [`Worklist`] and its inbox.
 pub(crate) const AGENDA_BYTES: usize = 2 * size_of::<u32>() + size_of::<bool>();
 /// Sessions keep the names of deleted topics alive. A tenth of the memory plan's term is for those names.
 const _: () = assert!(SESSION_PARTITION_BYTES as usize >= size_of::<Cached>() * 9 / 8 + 16 + POSITION_BYTES);

@@ -73,7 +73,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                 rates.blocked_us.inc_by(arrived.elapsed().as_micros() as u64);
                 let mut registered = broker.network.registry.register(peer, index);
                 if let Err(
-                    refused @ (Refused::InAll(_, Bound::Descriptors | Bound::Memory) | Refused::Memory),
+                    refused @ (Refused::Total(_, Bound::Descriptors | Bound::Memory) | Refused::Memory),
                 ) = &registered
                     && arrived >= next_idle_search
                 {
@@ -83,7 +83,7 @@ pub(crate) async fn accept_all(broker: Arc<Broker>, listener: TcpListener, index
                         next_idle_search = arrived + IDLE_SEARCH_EVERY;
                     }
                 }
-                while let Err(refused @ (Refused::InAll(..) | Refused::Memory)) = &registered
+                while let Err(refused @ (Refused::Total(..) | Refused::Memory)) = &registered
                     && is_protected
                     && displace_client(&broker, refused, |it| it != index).await
                 {
