@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use java_properties::PropertiesIter;
+use weir_protocol::java::rewrite_properties;
 
 use super::ClientConfig;
 use crate::{Error, Result};
@@ -58,7 +59,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
         return Err("it is binary or UTF-16; save it as plain text".to_owned());
     }
     let mut properties = BTreeMap::new();
-    PropertiesIter::new(for_parser(bytes).as_bytes())
+    PropertiesIter::new(rewrite_properties(bytes).as_bytes())
         .read_into(|name, value| drop(properties.insert(name, value)))
         .map_err(|error| {
             format!(
@@ -67,51 +68,6 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
             )
         })?;
     Ok(properties)
-}
-
-/// Rewrites a properties file so that the parser reads it as `Properties.load` does, with the same line numbers.
-/// The server's rules are the same (`metadata/src/properties/java.rs`).
-///
-/// The parser has no ISO 8859-1, so the result is UTF-8 with a byte order mark. The parser would also refuse surrogate
-/// pairs and a `\u` in a comment, strip more from a continued line, and lose a last line that ends with a backslash.
-fn for_parser(bytes: &[u8]) -> String {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let text = String::from_iter(bytes.iter().copied().map(char::from)).replace("\r\n", "\n");
-    let (mut rewritten, mut is_continued) = (String::from('\u{feff}'), false);
-    for line in text.split(['\r', '\n']) {
-        let mut rest = line.trim_start_matches([' ', '\t', '\x0c']);
-        if !is_continued && (rest.starts_with(['#', '!']) || rest == "\\") {
-            rest = "";
-        } else if rest.starts_with(char::is_whitespace) {
-            rewritten.push('\\');
-        }
-        is_continued = false;
-        while let Some((before, after)) = rest.split_once('\\') {
-            rewritten.push_str(before);
-            let mut following = after.chars();
-            let escaped = following.next();
-            is_continued = escaped.is_none();
-            rest = following.as_str();
-            match surrogate_pair(after) {
-                Some((character, following)) => {
-                    rewritten.push(character);
-                    rest = following;
-                }
-                None => rewritten.extend(['\\'].into_iter().chain(escaped)),
-            }
-        }
-        rewritten.extend([rest, "\n"]);
-    }
-    rewritten
-}
-
-/// The character of a leading `uD83D\uDE00`, and the text after it.
-fn surrogate_pair(text: &str) -> Option<(char, &str)> {
-    let unit = |digits: &str| u16::from_str_radix(digits, 16).ok();
-    let (high, rest) = text.strip_prefix('u')?.split_at_checked(4)?;
-    let (low, rest) = rest.strip_prefix("\\u")?.split_at_checked(4)?;
-    let character = char::decode_utf16([unit(high)?, unit(low)?]).next()?.ok()?;
-    (character.len_utf16() == 2).then_some((character, rest))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ mod value;
 
 use std::time::Duration;
 
+use weir_protocol::java::trim;
+
 use self::security::SaslSettings;
 pub use self::security::SecurityProtocol;
 use self::tls::TlsSettings;
@@ -154,12 +156,6 @@ impl ClientConfig {
         at_least("control.memory", self.control_memory, MIN_CONTROL_MEMORY_BYTES)?;
         at_least("request.timeout.ms", self.request_timeout.as_millis(), 1)
     }
-}
-
-/// Trims like Java's `String.trim`. Rust's `trim` also removes Unicode white space, and would give another
-/// group id or path than Kafka's.
-fn trim(text: &str) -> &str {
-    text.trim_matches(|c| c <= ' ')
 }
 
 pub(crate) fn parse<T: Value>(name: &'static str, text: &str) -> Result<T> {

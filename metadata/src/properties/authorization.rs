@@ -1,6 +1,7 @@
 //! The properties of authorization and quotas, and the Java plugins among them, which cannot run here.
 
 use super::broker_config::BrokerConfig;
+use super::java::trim;
 use super::keys;
 use super::note::{Note, NoteLevel, note};
 use crate::MetadataError;
@@ -22,10 +23,7 @@ impl BrokerConfig {
 
     /// The principals of `super.users`.
     pub fn super_users(&self) -> impl Iterator<Item = &str> {
-        self.written_text(SUPER_USERS)
-            .split(';')
-            .map(|user| user.trim_matches(|c| c <= ' '))
-            .filter(|user| !user.is_empty())
+        self.written_text(SUPER_USERS).split(';').map(trim).filter(|user| !user.is_empty())
     }
 
     /// The value of `allow.everyone.if.no.acl.found`.
@@ -34,7 +32,7 @@ impl BrokerConfig {
     }
 
     fn written_text(&self, name: &str) -> &str {
-        self.written().get(name).map_or("", |setting| setting.value.trim_matches(|c| c <= ' '))
+        self.written().get(name).map_or("", |setting| trim(&setting.value))
     }
 }
 

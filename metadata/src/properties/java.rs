@@ -2,18 +2,15 @@
 
 use std::borrow::Cow;
 
+use weir_protocol::java::rewrite_properties;
+pub(super) use weir_protocol::java::trim;
+
 /// The zero of every script's decimal digits that Java's `Character.digit(char, 10)` knows.
 const ZEROS: [u32; 37] = [
     0x30, 0x660, 0x6f0, 0x7c0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xde6, 0xe50,
     0xed0, 0xf20, 0x1040, 0x1090, 0x17e0, 0x1810, 0x1946, 0x19d0, 0x1a80, 0x1a90, 0x1b50, 0x1bb0, 0x1c40,
     0x1c50, 0xa620, 0xa8d0, 0xa900, 0xa9d0, 0xa9f0, 0xaa50, 0xabf0, 0xff10,
 ];
-
-/// Java's `String.trim`. Rust's `trim` also removes U+0085 and U+00A0, which end letters such as `à` when
-/// UTF-8 is read as ISO 8859-1.
-pub(super) fn trim(text: &str) -> &str {
-    text.trim_matches(|c| c <= ' ')
-}
 
 /// The elements of a list, split at `\s*,\s*`.
 pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
@@ -39,49 +36,10 @@ pub(super) fn parse_double(text: &str) -> Option<f64> {
 }
 
 /// Rewrites a properties file so that the parser reads it as `Properties.load` does, with the same line numbers.
-///
-/// The parser has no ISO 8859-1, so the result is UTF-8 with a byte order mark. The parser would also refuse surrogate
-/// pairs and a `\u` in a comment, strip more from a continued line, and lose a last line that ends with a backslash.
 pub(super) fn for_parser(bytes: &[u8]) -> Cow<'_, [u8]> {
     // Java cannot read UTF-16, so the parser's own reading stands.
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return bytes.into();
     }
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let text = String::from_iter(bytes.iter().copied().map(char::from)).replace("\r\n", "\n");
-    let (mut rewritten, mut is_continued) = (String::from('\u{feff}'), false);
-    for line in text.split(['\r', '\n']) {
-        let mut rest = line.trim_start_matches([' ', '\t', '\x0c']);
-        if !is_continued && (rest.starts_with(['#', '!']) || rest == "\\") {
-            rest = "";
-        } else if rest.starts_with(char::is_whitespace) {
-            rewritten.push('\\');
-        }
-        is_continued = false;
-        while let Some((before, after)) = rest.split_once('\\') {
-            rewritten.push_str(before);
-            let mut following = after.chars();
-            let escaped = following.next();
-            is_continued = escaped.is_none();
-            rest = following.as_str();
-            match surrogate_pair(after) {
-                Some((character, following)) => {
-                    rewritten.push(character);
-                    rest = following;
-                }
-                None => rewritten.extend(['\\'].into_iter().chain(escaped)),
-            }
-        }
-        rewritten.extend([rest, "\n"]);
-    }
-    rewritten.into_bytes().into()
-}
-
-/// The character of a leading `uD83D\uDE00`, and the text after it.
-fn surrogate_pair(text: &str) -> Option<(char, &str)> {
-    let unit = |digits: &str| u16::from_str_radix(digits, 16).ok();
-    let (high, rest) = text.strip_prefix('u')?.split_at_checked(4)?;
-    let (low, rest) = rest.strip_prefix("\\u")?.split_at_checked(4)?;
-    let character = char::decode_utf16([unit(high)?, unit(low)?]).next()?.ok()?;
-    (character.len_utf16() == 2).then_some((character, rest))
+    rewrite_properties(bytes).into_bytes().into()
 }

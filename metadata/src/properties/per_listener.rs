@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::BrokerConfig;
+use super::java::trim;
 use super::table::{Handling, Property, Scope, lookup};
 
 /// The value of a property on one listener.
@@ -68,11 +69,7 @@ impl BrokerConfig {
         let set = names.into_iter().flatten().find_map(|name| {
             let written = || self.written().get(&name).map(|setting| setting.value.as_str());
             let value = self.dynamic_value(&name).or_else(written)?;
-            Some(ListenerSetting {
-                value: value.trim_matches(|c| c <= ' ').to_owned(),
-                name,
-                is_default: false,
-            })
+            Some(ListenerSetting { value: trim(value).to_owned(), name, is_default: false })
         });
         set.or_else(|| {
             let value = lookup(Scope::Broker, property)?.default_value()?.to_string();

@@ -1,5 +1,7 @@
 //! Which partition of `__remote_log_metadata` holds the records of a user partition.
 
+use weir_protocol::java::murmur2;
+
 use super::PartitionId;
 
 /// As Kafka's `RemoteLogMetadataTopicPartitioner`, for a metadata topic of `count` partitions.
@@ -10,14 +12,5 @@ pub fn metadata_partition(id: &PartitionId, count: i32) -> i32 {
     let hash = [of_long(bits as u64), of_long((bits >> 64) as u64), id.partition as u32]
         .into_iter()
         .fold(1_u32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
-    (murmur2(hash.to_be_bytes()) & 0x7fff_ffff) as i32 % count.max(1)
-}
-
-/// MurmurHash2 of four bytes, with Kafka's seed.
-fn murmur2(bytes: [u8; 4]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let word = u32::from_le_bytes(bytes).wrapping_mul(M);
-    let hash = (0x9747_b28c_u32 ^ 4).wrapping_mul(M) ^ (word ^ word >> 24).wrapping_mul(M);
-    let hash = (hash ^ hash >> 13).wrapping_mul(M);
-    hash ^ hash >> 15
+    (murmur2(&hash.to_be_bytes()) & 0x7fff_ffff) as i32 % count.max(1)
 }

@@ -90,7 +90,7 @@ pub(crate) struct Arguments {
 
 fn principal(text: &str) -> Result<String, String> {
     // Trim as Java does, which keeps Unicode white space.
-    let text = text.trim_matches(|c| c <= ' ');
+    let text = weir_protocol::java::trim(text);
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
         _ => Err("expected TYPE:NAME, such as User:alice".to_owned()),

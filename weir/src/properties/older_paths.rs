@@ -14,7 +14,7 @@ pub(super) fn keep(properties: &mut PropertySet) -> Vec<Note> {
     for name in [keys::LOG_DIRS.name, keys::LOG_DIR.name, keys::METADATA_LOG_DIR.name] {
         let setting = properties.get(name).filter(|it| matches!(it.origin, Origin::File(_)));
         let Some(setting) = setting.filter(|it| !it.value.is_ascii()).cloned() else { continue };
-        let dirs = setting.value.split(',').map(|dir| dir.trim_matches(|c| c <= ' ')).map(|dir| {
+        let dirs = setting.value.split(',').map(weir_protocol::java::trim).map(|dir| {
             let Some(older) = older_spelling(dir) else { return dir.to_owned() };
             let text = format!(
                 "using {older:?}, which has the data; Kafka would read this path as {dir:?}. Write the path with \\uXXXX \

@@ -126,7 +126,7 @@ impl Settings<'_> {
         let text = self.text(property).unwrap_or_default();
         // This is Java's trim, which keeps Unicode white space.
         text.split(',')
-            .map(|item| item.trim_matches(|c| c <= ' '))
+            .map(weir_protocol::java::trim)
             .filter(|item| !item.is_empty())
             .map(str::to_owned)
             .collect()

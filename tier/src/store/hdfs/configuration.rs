@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use roxmltree::{Document, Node, ParsingOptions};
+use weir_protocol::java::trim;
 
 use super::entities::left_after_expansion;
 
@@ -31,11 +32,6 @@ pub(super) struct Configuration<'a> {
     finals: BTreeSet<String>,
     env: Environment<'a>,
     expanded_bytes: Cell<usize>,
-}
-
-/// Java's `String.trim`.
-pub(super) fn trim(text: &str) -> &str {
-    text.trim_matches(|c| c <= ' ')
 }
 
 impl<'a> Configuration<'a> {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
-use super::configuration::{Configuration, Environment, trim};
+use weir_protocol::java::trim;
+
+use super::configuration::{Configuration, Environment};
 use crate::store::config::StoreConfig;
 
 const AUTHENTICATION: &str = "hadoop.security.authentication";
