@@ -25,13 +25,18 @@ pub(crate) fn signed(value: i128) -> String {
 
 /// Bytes in the largest binary unit that leaves at least one.
 pub fn size(value: u64) -> String {
+    size_with_decimals(value, 2)
+}
+
+/// Formats a size like [`size`], with the given number of decimal places.
+pub fn size_with_decimals(value: u64, decimals: usize) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if value < 1 << 10 {
         return format!("{value} B");
     }
     let unit = ((value.ilog2() / 10) as usize).min(UNITS.len());
     let scaled = value as f64 / (1_u64 << (10 * unit)) as f64;
-    format!("{scaled:.2} {}", UNITS[unit - 1])
+    format!("{scaled:.decimals$} {}", UNITS[unit - 1])
 }
 
 /// The one unit in which a column of values reads well, and its size.

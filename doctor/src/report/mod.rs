@@ -10,8 +10,8 @@ pub(crate) mod model;
 mod terminal;
 mod text;
 
-pub use format::{bytes, size};
-pub use html::{comparison_html, html, verification_html};
+pub use format::{bytes, size, size_with_decimals};
+pub use html::{comparison_html, escape_html, html, verification_html};
 pub use json::{Json, json};
 pub use terminal::{Layout, plain};
 pub use text::text;

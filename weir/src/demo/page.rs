@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use weir_doctor::report::escape_html;
+
 use super::report::{Report, size};
 
 const WIDTH: f64 = 1000.0;
@@ -25,10 +27,6 @@ td { padding: 7px 16px 7px 0; border-top: 1px solid var(--line); vertical-align:
 tr:first-child td { border-top: 0 } td:first-child { font-weight: 600 }
 .verdict { font-size: 17px; font-weight: 600 } .good { color: var(--good) } .bad { color: var(--crest) }
 ";
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
 
 /// The largest sample of each of at most [`POINTS`] equal parts.
 fn downsampled(samples: &[(f64, u64)]) -> impl Iterator<Item = (f64, u64)> {
@@ -102,7 +100,7 @@ pub(super) fn render(report: &Report) -> String {
     for row in report.rows() {
         rows.push_str("<tr>");
         for cell in row {
-            _ = write!(rows, "<td>{}</td>", escaped(&cell));
+            _ = write!(rows, "<td>{}</td>", escape_html(&cell));
         }
         rows.push_str("</tr>\n");
     }
@@ -113,8 +111,8 @@ pub(super) fn render(report: &Report) -> String {
          <title>weir demo</title>\n<style>{STYLE}</style></head>\n<body><main>\n<h1>weir demo</h1>\n<p>{}</p>\n\
          <div class=\"card verdict {class}\">{}</div>\n<div class=\"card\">{}</div>\n\
          <div class=\"card\"><table>\n{rows}</table></div>\n</main></body></html>\n",
-        escaped(&report.plan.sentence()),
-        escaped(&report.verdict()),
+        escape_html(&report.plan.sentence()),
+        escape_html(&report.verdict()),
         chart(report),
     )
 }

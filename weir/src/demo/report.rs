@@ -41,13 +41,7 @@ pub(crate) struct Report {
 
 /// Formats `bytes` in the largest unit in which the value is at least 1.
 pub(super) fn size(bytes: u64) -> String {
-    let (value, unit) = match bytes {
-        0..1024 => return format!("{bytes} B"),
-        1024..1_048_576 => (bytes as f64 / 1024.0, "KiB"),
-        1_048_576..1_073_741_824 => (bytes as f64 / 1_048_576.0, "MiB"),
-        _ => (bytes as f64 / 1_073_741_824.0, "GiB"),
-    };
-    format!("{value:.1} {unit}")
+    weir_doctor::report::size_with_decimals(bytes, 1)
 }
 
 fn time(duration: Duration) -> String {

@@ -6,6 +6,30 @@ use crate::language::{Language, Text};
 use crate::pattern::pattern;
 use crate::report::terminal::is_hidden;
 
+/// Escapes text for an HTML element or a quoted attribute. Invisible characters are shown as their code points.
+pub fn escape_html(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    push_escaped(&mut out, text);
+    out
+}
+
+fn push_escaped(out: &mut String, text: &str) {
+    for c in text.chars() {
+        match c {
+            '&' => out.push_str("&amp;"),
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            '"' => out.push_str("&quot;"),
+            '\'' => out.push_str("&#39;"),
+            // Invisible and bidirectional control characters are written as their code points.
+            c if is_hidden(c) => {
+                let _ = write!(out, "⟨U+{:04X}⟩", u32::from(c));
+            }
+            c => out.push(c),
+        }
+    }
+}
+
 /// A page that is being written. Invariant: external text can become neither markup nor an attribute, is shown in the
 /// order in which it was given, and hides nothing.
 pub(super) struct Page {
@@ -25,20 +49,7 @@ impl Page {
 
     /// Text of any origin.
     pub(super) fn text(&mut self, text: &str) {
-        for c in text.chars() {
-            match c {
-                '&' => self.out.push_str("&amp;"),
-                '<' => self.out.push_str("&lt;"),
-                '>' => self.out.push_str("&gt;"),
-                '"' => self.out.push_str("&quot;"),
-                '\'' => self.out.push_str("&#39;"),
-                // Invisible and bidirectional control characters are written as their code points.
-                c if is_hidden(c) => {
-                    let _ = write!(self.out, "⟨U+{:04X}⟩", u32::from(c));
-                }
-                c => self.out.push(c),
-            }
-        }
+        push_escaped(&mut self.out, text);
     }
 
     /// A text in the page's language.

@@ -24,6 +24,7 @@ use parts::{badges, begin, blocks, end, files, main, notes, open_section, places
 
 pub use compare::comparison_html;
 pub(crate) use compare::sections_html;
+pub use escape::escape_html;
 pub use verify::verification_html;
 
 /// Most rows that are shown of an unbounded list.
