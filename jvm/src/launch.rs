@@ -148,7 +148,7 @@ pub struct Launch {
     pub properties: BTreeMap<String, String>,
     /// Secret values to redact from the child's messages.
     pub secrets: Vec<String>,
-    /// How long the child may take to start, and to send each heartbeat.
+    /// How long the child may take to send each heartbeat and, unless it is a controller, to start.
     pub timeout: Duration,
     installation: Installation,
     /// Some of `options` came from a file, where they may have been put to keep them off command lines.

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::frame::{DENIAL_ID, HEARTBEAT_ID, METRICS_ID, START_ID, Status, put_bytes, read_response};
-use crate::{Denial, Launch, Metrics, Session, memory_bytes, output};
+use crate::{Denial, Launch, Metrics, Program, Session, memory_bytes, output};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -209,6 +209,8 @@ impl Shared {
     /// Delivers responses until the socket ends. An error is a reason to kill the child.
     fn serve(&self, session: &Session, child: &Child, jar_dir: TempDir) -> Result<(), String> {
         let (began, timeout, mut starting) = (Instant::now(), self.launch.timeout, Some(jar_dir));
+        // A controller first loads its metadata, for which Kafka has no time limit.
+        let has_start_limit = self.launch.program != Program::Controller;
         session.send(START_ID, &self.start_request());
         while !self.is_stopping() {
             let (id, response) = match read_response(&mut &session.socket) {
@@ -231,7 +233,7 @@ impl Shared {
                 START_ID => {
                     return Err(format!("failed to start: {}", self.launch.redact(&response.payload)));
                 }
-                HEARTBEAT_ID if starting.is_some() && began.elapsed() > timeout => {
+                HEARTBEAT_ID if starting.is_some() && has_start_limit && began.elapsed() > timeout => {
                     return Err(format!("did not start within {} ms", timeout.as_millis()));
                 }
                 HEARTBEAT_ID => self.check_memory(child)?,
