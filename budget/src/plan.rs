@@ -27,8 +27,9 @@ pub struct Plan {
 /// The sum of the terms exceeds the limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the plan needs {needed} bytes and memory.budget.bytes is {limit}: raise it to {enough}, or lower {property} \
-     ({name} takes {bytes}: {reason})"
+    "the plan needs {needed} bytes and memory.budget.bytes is {limit}: raise it to {enough}{} \
+     ({name} takes {bytes}: {reason})",
+    alternative(.property)
 )]
 pub struct PlanError {
     /// Sum of all terms.
@@ -46,6 +47,11 @@ pub struct PlanError {
     pub reason: String,
     /// The property that lowers that term.
     pub property: &'static str,
+}
+
+/// A term that only the budget itself sizes offers no second remedy.
+fn alternative(property: &str) -> String {
+    if property == "memory.budget.bytes" { String::new() } else { format!(", or lower {property}") }
 }
 
 impl Plan {
