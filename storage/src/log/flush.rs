@@ -287,7 +287,7 @@ impl Log {
     /// # Errors
     /// [`StorageError::Io`]: then the log directory must not get its clean-shutdown marker.
     pub fn close(&self, now_ms: i64, wait: bool) -> Result<(), StorageError> {
-        let _turn = self.unsynced.take_turn(|| false);
+        let turn = self.unsynced.take_turn(|| false);
         let touched = {
             let mut writer = self.writer.lock();
             if writer.closed {
@@ -326,7 +326,10 @@ impl Log {
                 self.unsynced.mark_flushed(target.get(), now_ms);
             }
         }
-        self.end_service();
+        self.writer.lock().closed = true;
+        // The removal lock, which the end of service takes, comes before the sync turn in the lock order.
+        drop(turn);
+        self.lifecycle.end_service();
         for segment in self.all_segments() {
             segment.close_handles();
         }
@@ -343,16 +346,12 @@ impl Log {
         self.writer.lock().read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed)
     }
 
-    fn end_service(&self) {
-        self.writer.lock().closed = true;
-        self.lifecycle.end_service();
-    }
-
     /// Refuses writes from here on and closes the files permanently without writing anything: the directory is being
     /// removed, and a topic of the same name may recreate it. From then on, no holder of this log accesses a file by its
     /// path.
     pub(crate) fn abandon(&self) {
-        self.end_service();
+        self.writer.lock().closed = true;
+        self.lifecycle.end_service();
         for segment in self.all_segments() {
             segment.end();
         }

@@ -17,8 +17,6 @@
 //! 7. the short locks: the list of segments, the epochs, the recent batches, the configuration, and those of `Offsets` and
 //!    `Integrity`
 //!
-//! The one exception is `Log::close`, which takes the removal lock while it has the sync turn.
-//!
 //! A watcher registers before it reads the log end, with a memory fence on each side, or it could miss an append
 //! between the two. A batch is readable before the log end offset has moved past it, so an offset beyond the end is
 //! checked again under the writer's lock.
