@@ -43,7 +43,7 @@ impl Load {
         Ok(Self { name, header: BatchHeader::parse(header)?, body: body.to_vec(), batches })
     }
 
-    /// The body as the chunks of a pool would hold it.
+    /// The batch's body, split into the chunks in which a buffer pool would hold it.
     fn slices(&self) -> Vec<IoSlice<'_>> {
         self.body.chunks(16 * 1024).map(IoSlice::new).collect()
     }

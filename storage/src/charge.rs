@@ -1,4 +1,4 @@
-//! One lease that pays for a changing number of equally sized items.
+//! A memory lease whose size follows a changing number of equally sized items.
 
 use weir_budget::{Budget, Holder, Lease};
 

@@ -15,30 +15,30 @@ pub enum StorageError {
     Io {
         /// The failed operation, as a verb: "read", "rename".
         action: &'static str,
-        /// The file or directory.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// The cause.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The log rejects writes because an earlier write failed. Reads continue, and the log retries writing
     /// automatically.
     #[error("{topic_partition} is read-only because a write failed: {reason}")]
     ReadOnly {
-        /// The partition.
+        /// The partition whose log is read-only.
         topic_partition: TopicPartition,
-        /// The first failure, as text.
+        /// The message of the write error that made the log read-only.
         reason: Arc<str>,
     },
     /// The log was closed or deleted.
     #[error("the log of {topic_partition} is closed")]
     Closed {
-        /// The partition.
+        /// The partition whose log was closed or deleted.
         topic_partition: TopicPartition,
     },
     /// The offset is outside the log's range.
     #[error("offset {offset} of {topic_partition} is out of range: the log holds {start} to {end}")]
     OffsetOutOfRange {
-        /// The partition.
+        /// The partition whose log does not contain the requested offset.
         topic_partition: TopicPartition,
         /// The offset that was asked for.
         offset: i64,
@@ -50,11 +50,11 @@ pub enum StorageError {
     /// Expected records are missing: a file was truncated or removed externally.
     #[error("{topic_partition} has an offset gap: offset {offset} is missing, the next one found is {next} ({})", path.display())]
     SegmentGap {
-        /// The partition.
+        /// The partition whose log lacks records.
         topic_partition: TopicPartition,
-        /// The offset that was looked for.
+        /// The offset that was requested but is missing from the log.
         offset: i64,
-        /// The next offset that exists.
+        /// The first offset that exists after the missing records.
         next: i64,
         /// The segment that should contain the missing offset.
         path: PathBuf,
@@ -62,23 +62,23 @@ pub enum StorageError {
     /// A batch on disk is corrupt.
     #[error("the batch at byte {position} of {} (offset {offset} of {topic_partition}) is corrupt: {reason}", path.display())]
     CorruptBatch {
-        /// The partition.
+        /// The partition whose log contains the corrupt batch.
         topic_partition: TopicPartition,
         /// The requested offset, or the first offset of the corrupt batch.
         offset: i64,
-        /// The segment.
+        /// The segment file that contains the corrupt batch.
         path: PathBuf,
         /// The batch's byte position in the segment.
         position: u64,
-        /// What is wrong.
+        /// A description of what is wrong with the batch.
         reason: String,
     },
     /// A small file (checkpoint, snapshot, index, properties) has invalid content.
     #[error("{} is corrupt: {reason}", path.display())]
     CorruptFile {
-        /// The file.
+        /// The path of the corrupt file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of what is wrong with the file's content.
         reason: String,
     },
     /// The sequence number of an idempotent producer does not follow its last one.
@@ -86,13 +86,13 @@ pub enum StorageError {
         "sequence {sequence} of producer {producer_id} (epoch {epoch}) in {topic_partition} does not follow {last_sequence}"
     )]
     OutOfOrderSequence {
-        /// The partition.
+        /// The partition to which the out-of-order batch was sent.
         topic_partition: TopicPartition,
-        /// The producer.
+        /// The id of the producer that sent the out-of-order batch.
         producer_id: i64,
-        /// The producer epoch.
+        /// The producer epoch of the out-of-order batch.
         epoch: i16,
-        /// The first sequence number of the batch.
+        /// The first sequence number of the out-of-order batch.
         sequence: i32,
         /// The last sequence number appended, or -1 for none.
         last_sequence: i32,
@@ -102,13 +102,13 @@ pub enum StorageError {
         "epoch {epoch} of producer {producer_id} in {topic_partition} is below the last seen {last_epoch}"
     )]
     InvalidProducerEpoch {
-        /// The partition.
+        /// The partition to which the fenced producer sent its batch.
         topic_partition: TopicPartition,
-        /// The producer.
+        /// The id of the fenced producer.
         producer_id: i64,
-        /// The epoch of the batch.
+        /// The producer epoch of the rejected batch.
         epoch: i16,
-        /// The epoch that the log has seen.
+        /// The latest epoch that the log has seen from this producer.
         last_epoch: i16,
     },
     /// The transaction marker comes from a fenced transaction coordinator.
@@ -116,9 +116,9 @@ pub enum StorageError {
         "coordinator epoch {epoch} of producer {producer_id} in {topic_partition} is below the last seen {last_epoch}"
     )]
     TransactionCoordinatorFenced {
-        /// The partition.
+        /// The partition to which the rejected transaction marker was sent.
         topic_partition: TopicPartition,
-        /// The producer.
+        /// The id of the producer whose transaction the rejected marker would end.
         producer_id: i64,
         /// The coordinator epoch of the marker.
         epoch: i32,
@@ -130,34 +130,34 @@ pub enum StorageError {
         "producer {producer_id} sent a non-transactional batch to {topic_partition} inside a transaction"
     )]
     InvalidTxnState {
-        /// The partition.
+        /// The partition to which the non-transactional batch was sent.
         topic_partition: TopicPartition,
-        /// The producer.
+        /// The id of the producer that has an open transaction.
         producer_id: i64,
     },
     /// The batch's header is invalid, for example a producer id without epoch or sequence, or decreasing
     /// offsets.
     #[error("invalid batch for {topic_partition}: {reason}")]
     InvalidBatch {
-        /// The partition.
+        /// The partition to which the invalid batch was sent.
         topic_partition: TopicPartition,
-        /// What is wrong.
+        /// A description of what is wrong with the batch's header.
         reason: String,
     },
     /// The number of producer ids that this process remembers has reached its limit.
     #[error("cannot add a producer id to {topic_partition}: the limit of {limit} producer ids is reached")]
     TooManyProducerIds {
-        /// The partition.
+        /// The partition on which a new producer id was refused.
         topic_partition: TopicPartition,
-        /// The limit over all logs.
+        /// The maximum number of producer ids in all logs together.
         limit: usize,
     },
     /// The active segment is full, and `max.segments` allows no new segment.
     #[error("cannot roll a full segment of {topic_partition}: max.segments = {limit} is reached")]
     TooManySegments {
-        /// The partition.
+        /// The partition whose log cannot start a new segment.
         topic_partition: TopicPartition,
-        /// The limit over all logs.
+        /// The maximum number of segments in all logs together.
         limit: usize,
     },
     /// The active segment is full, and there is no memory for a new segment.
@@ -166,7 +166,7 @@ pub enum StorageError {
     )]
     #[non_exhaustive]
     SegmentMemoryExhausted {
-        /// The partition.
+        /// The partition whose log has no memory for a new segment.
         topic_partition: TopicPartition,
     },
     /// The segments on disk do not fit in the memory budget.
@@ -175,11 +175,11 @@ pub enum StorageError {
     )]
     #[non_exhaustive]
     SegmentsExceedBudget {
-        /// Segments on disk.
+        /// The number of segments found on disk.
         segments: usize,
-        /// The memory that these segments need.
+        /// The memory that the segments on disk need, in bytes.
         needed_bytes: u64,
-        /// The budget's limit.
+        /// The limit of the memory budget for segments, in bytes.
         limit_bytes: u64,
     },
     /// There are more segments on disk than `max.segments` allows.
@@ -188,9 +188,9 @@ pub enum StorageError {
     )]
     #[non_exhaustive]
     SegmentsExceedCap {
-        /// Sealed segments on disk.
+        /// The number of sealed segments found on disk.
         segments: usize,
-        /// `max.segments`.
+        /// The configured value of `max.segments`.
         limit: usize,
     },
     /// The batch is larger than the maximum segment size.
@@ -198,19 +198,19 @@ pub enum StorageError {
         "a batch of {size_bytes} bytes does not fit into a segment of {limit_bytes} bytes ({topic_partition})"
     )]
     BatchTooLarge {
-        /// The partition.
+        /// The partition to which the oversized batch was sent.
         topic_partition: TopicPartition,
-        /// The size of the batch.
+        /// The size of the oversized batch, in bytes.
         size_bytes: u64,
-        /// `segment.bytes`.
+        /// The topic's `segment.bytes`, which the batch exceeds.
         limit_bytes: u64,
     },
     /// `append_as_is` was given an offset below the log end.
     #[error("offset {offset} cannot be appended to {topic_partition}: the log ends at {expected}")]
     UnexpectedOffset {
-        /// The partition.
+        /// The partition to which a batch with an unexpected offset was appended.
         topic_partition: TopicPartition,
-        /// The base offset of the batch.
+        /// The base offset of the rejected batch.
         offset: i64,
         /// The log end offset.
         expected: i64,
@@ -220,39 +220,39 @@ pub enum StorageError {
         "log directory {} is in use by another process (its {} file is locked)", path.display(), crate::dir::log_dir::LOCK_FILE
     )]
     DirLocked {
-        /// The log directory.
+        /// The path of the log directory that is already locked.
         path: PathBuf,
     },
     /// The same log directory is configured under two paths.
     #[error("{} and {} are the same directory: list it only once", path.display(), other.display())]
     DirNamedTwice {
-        /// The name that came second.
+        /// The later of the two configured paths that name the same log directory.
         path: PathBuf,
-        /// The name that came first.
+        /// The earlier of the two configured paths that name the same log directory.
         other: PathBuf,
     },
     /// `meta.properties` is missing something, or belongs to another node or cluster.
     #[error("{}: {reason}", path.display())]
     MetaProperties {
-        /// The file.
+        /// The path of the `meta.properties` file.
         path: PathBuf,
-        /// What is wrong and how to fix it.
+        /// What is wrong with `meta.properties`, and how to fix it.
         reason: String,
     },
-    /// The directory belongs to another incarnation of the topic.
+    /// A partition's directory belongs to an earlier or later topic of the same name, which has another topic id.
     #[error("{} belongs to topic id {found}, not {expected}", path.display())]
     TopicIdMismatch {
         /// The partition's directory.
         path: PathBuf,
-        /// The id in `partition.metadata`.
+        /// The topic id found in the directory's `partition.metadata` file.
         found: weir_protocol::wire::Uuid,
-        /// The id that the metadata knows.
+        /// The topic id according to the cluster metadata.
         expected: weir_protocol::wire::Uuid,
     },
-    /// The partition has no log here, or already has one.
+    /// The operation does not apply to this partition, for example because it has no log on this broker.
     #[error("{topic_partition}: {reason}")]
     UnknownLog {
-        /// The partition.
+        /// The partition that the refused operation named.
         topic_partition: TopicPartition,
         /// Why the operation does not apply to this partition.
         reason: &'static str,
@@ -260,7 +260,7 @@ pub enum StorageError {
     /// The log is in a directory that cannot be used now; it must not be recreated in another.
     #[error("{topic_partition} is in the log directory with id {directory}, which is missing or offline")]
     HomeOffline {
-        /// The partition.
+        /// The partition whose log directory is offline.
         topic_partition: TopicPartition,
         /// The `directory.id` of the log directory that holds the partition.
         directory: weir_protocol::wire::Uuid,

@@ -42,6 +42,6 @@ offset_kind!(
     LastStableOffset
 );
 offset_kind!(
-    /// Everything below it has been synced to the disk and needs no check after a crash.
+    /// The recovery point: every record below this offset is synced to disk and needs no check after a crash.
     RecoveryPoint
 );

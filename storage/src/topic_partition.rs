@@ -101,7 +101,7 @@ pub enum DirName {
     Stray,
     /// A future replica: one that was being moved to this log directory.
     Future,
-    /// Not a partition.
+    /// The directory's name is not that of a partition.
     Other,
 }
 

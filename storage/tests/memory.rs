@@ -1,4 +1,5 @@
-//! The charges are upper bounds and everything else is a fixed window, measured with the counting allocator.
+//! Checks with a counting allocator that the memory charged for logs is an upper bound, and that all other memory is buffers
+//! of fixed size.
 
 #[path = "storage/budgeted.rs"]
 mod budgeted;
@@ -21,10 +22,11 @@ use common::{Batch, NOW};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
 
-/// Two recovery threads or the scrubber, the open files and the logs themselves.
+/// The allowance for memory that is not leased: the buffers of two recovery threads or the scrubber, the open files and the
+/// logs themselves.
 const WINDOWS_BYTES: u64 = 192 << 10;
 
-/// One test, because the allocator's counters are global.
+/// All memory checks run in one test, because the allocator's counters are global.
 #[test]
 fn memory_stays_within_the_leases_and_fixed_windows() {
     let batch = Batch::new(1, 20 << 20, NOW);
@@ -68,14 +70,14 @@ fn producers() {
         produce(&first, id, 0, NOW + random.i64(0..8)).unwrap();
     }
     first.roll(NOW).unwrap();
-    // Expiring a random eighth at a time leaves the trees sparse.
+    // Expire a random eighth of the producers at a time, which leaves the B-trees sparse.
     for step in -1..8 {
         manager.tick(NOW + 86_400_000 + step);
         check(first.producer_count());
     }
     scrub(&manager);
     drop((first, manager));
-    // Replay first, then a snapshot.
+    // Start twice: the first startup rebuilds the producers from the log, and the second loads them from a snapshot.
     for _ in 0..2 {
         let manager = home.start(NOW).unwrap();
         assert_eq!(manager.shared().producer_ids.used(), 20_000);
@@ -92,7 +94,7 @@ fn segments() {
         LogConfig { segment_bytes: 150, index_interval_bytes: 1, ..LogConfig::default() },
     );
     let check = meter(&home);
-    // One more than a power of two, where the lists have the most slack.
+    // Create one segment more than a power of two, where the lists of segments have the most spare capacity.
     for _ in 0..2 * 2049 {
         Batch::new(1, 1, NOW).append(&log).unwrap();
     }

@@ -24,7 +24,7 @@ pub const CLEANER_OFFSET_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 /// The largest checkpoint that is read, bytes: more than a hundred thousand partitions with the longest names.
 const CHECKPOINT_LIMIT_BYTES: u64 = 32 << 20;
 
-/// Offsets by partition.
+/// The content of an offset checkpoint: one offset per partition.
 pub type OffsetMap = BTreeMap<TopicPartition, i64>;
 
 /// Parses a checkpoint's header and passes each entry's line to `entry`. Input is untrusted.

@@ -39,9 +39,9 @@ static LOCKED: LazyLock<Mutex<HashSet<(u64, u64)>>> = LazyLock::new(Mutex::defau
 /// `meta.properties`, version 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// `cluster.id`.
+    /// The `cluster.id` of the cluster that owns the log directory.
     pub cluster_id: String,
-    /// `node.id`.
+    /// The `node.id` of the node that owns the log directory.
     pub node_id: i32,
     /// `directory.id`; absent in directories of old releases.
     pub directory_id: Option<Uuid>,
@@ -95,7 +95,8 @@ impl MetaProperties {
 
     /// Serializes the properties as a version 1 file.
     pub fn format(&self) -> Vec<u8> {
-        // Kafka's second line is the date. The first release had none, which is how its directories are recognized.
+        // Kafka writes the date on the second comment line. weir's first release wrote no second comment line, which is how
+        // its log directories are recognized.
         let mut text = String::from("#\n#weir\n");
         let mut line = |key: &str, value: &str| {
             let _ = writeln!(text, "{}={}", escape(key, true), escape(value, false));
@@ -221,7 +222,7 @@ pub struct LogDir {
     disk: Disk,
     lock: Mutex<Option<Lock>>,
     had_clean_shutdown: bool,
-    /// The marker of the last clean shutdown is still in the directory.
+    /// Whether the marker file of the last clean shutdown is still in the directory.
     has_marker: AtomicBool,
     previous_broker_epoch: Option<i64>,
     offline: AtomicBool,
@@ -236,7 +237,7 @@ pub struct LogDir {
     id: OnceLock<Uuid>,
     starts: Mutex<LogStarts>,
     starts_file: Mutex<u64>,
-    /// Held from collecting the offsets of a checkpoint until they are written.
+    /// A lock that is held from collecting the offsets for a checkpoint file until that file is written.
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) reserve: Arc<Reserve>,
 }
@@ -245,7 +246,8 @@ pub struct LogDir {
 #[derive(Debug, Default)]
 struct LogStarts {
     offsets: OffsetMap,
-    /// Incremented by each change. `LogDir::starts_file` holds the version that is on disk.
+    /// Incremented whenever a log start offset changes. `LogDir::starts_file` holds the version that is in the checkpoint
+    /// file.
     version: u64,
 }
 
@@ -337,12 +339,12 @@ impl LogDir {
         Ok(())
     }
 
-    /// With `make`, creates the directory if it is missing and locks it. Without, marks it offline.
+    /// Opens a log directory. With `make`, creates it if it is missing and locks it. Without `make`, marks it offline.
     fn take_lock(disk: &Disk, path: &Path, make: bool) -> Result<Self, StorageError> {
         let dir = Self::without_lock(disk, path);
         match make {
             true => *dir.lock.lock() = Some(acquire(disk, path)?),
-            // It is not yet known whether the directory has failed or is new.
+            // A missing log directory stays offline until it is known whether its disk has failed or it is new.
             false => dir.set_offline("the directory does not exist".to_owned()),
         }
         Ok(dir)
@@ -439,7 +441,7 @@ impl LogDir {
         self.hung.store(is_hung, Ordering::Relaxed);
     }
 
-    /// Whether new logs go here only if no other directory can take them (KIP-1066).
+    /// Whether this directory is cordoned: it gets new logs only if no other directory can take them (KIP-1066).
     pub fn is_cordoned(&self) -> bool {
         self.cordoned.load(Ordering::Relaxed)
     }
@@ -580,7 +582,8 @@ impl LogDir {
         self.write_checkpoint(name, offsets.iter().map(|(name, offset)| (name, *offset)))
     }
 
-    /// Prevents the directory from being unlocked during a write. Once unlocked, it may belong to another server.
+    /// Prevents the log directory from being unlocked during a write, because an unlocked directory may belong to another
+    /// server.
     fn hold_lock(&self, path: &Path) -> Result<MutexGuard<'_, Option<Lock>>, StorageError> {
         let lock = self.lock.lock();
         match lock.is_some() {
@@ -690,10 +693,11 @@ impl LogDir {
         fcntl_lock(file, FlockOperation::Unlock).map_err(io::Error::from).context("unlock", &self.path)
     }
 
-    /// Releases the lock. Dropping the `LogDir` does the same.
+    /// Releases the lock on the log directory. Dropping the `LogDir` does the same.
     pub fn unlock(&self) {
         if let Some(Lock { file, identity }) = self.lock.lock().take() {
-            // Closing releases the lock; only then may another part of this process take it.
+            // Close the lock file first, which releases its lock. Only then may another part of this process lock the
+            // directory.
             drop(file);
             LOCKED.lock().remove(&identity);
         }

@@ -18,7 +18,7 @@ const SLICES_PER_WRITE: usize = 64;
 
 /// Bytes per `copy_file_range` call.
 const COPY_STEP_BYTES: u64 = 8 << 20;
-/// Stack window for copies that the kernel cannot do.
+/// The size of the stack buffer for file copies that the kernel cannot do itself.
 const COPY_WINDOW_BYTES: usize = 32 * 1024;
 
 /// A kind of file system operation.
@@ -64,7 +64,7 @@ pub struct Attempt<'a> {
     pub op: Op,
     /// The file or directory accessed.
     pub path: &'a Path,
-    /// Bytes to read or write, or the new length.
+    /// The number of bytes that the operation reads or writes, or the file's new length.
     pub length: u64,
 }
 
@@ -81,9 +81,9 @@ pub enum Verdict {
     Torn(usize, i32),
 }
 
-/// Decides about every access to the disk. For tests.
+/// A test hook that decides for each disk access whether it succeeds or fails.
 pub trait FaultHook: Send + Sync {
-    /// Called before the access is made.
+    /// Decides the outcome of a disk access before it is made.
     fn before(&self, attempt: &Attempt<'_>) -> Verdict;
 }
 
@@ -99,7 +99,8 @@ impl std::fmt::Debug for Disk {
     }
 }
 
-/// Even with `relatime`, the first read after each write would journal a new access time. Only a file's owner may prevent that.
+/// Opens a file with `O_NOATIME` if permitted; only the file's owner may. Even with `relatime`, the first read after each
+/// write would otherwise journal a new access time.
 fn open_without_atime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     match options.custom_flags(rustix::fs::OFlags::NOATIME.bits() as i32).open(path) {
@@ -379,7 +380,7 @@ impl Disk {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         let mut bytes = Vec::with_capacity(length as usize);
-        // With a known length, no second read has to find the end.
+        // Limit the read to the file's length if that is known, which saves a second read to find the end of the file.
         file.take(if length > 0 { length } else { limit }).read_to_end(&mut bytes)?;
         Ok(Some(bytes))
     }
@@ -415,7 +416,7 @@ impl Disk {
         let replaced =
             self.write_file(&temporary, durable, write).and_then(|()| self.rename(&temporary, path));
         if replaced.is_err() {
-            // If this fails too, the next attempt overwrites the file.
+            // If removing the temporary file fails too, the next attempt overwrites it.
             let _ = self.remove_file(&temporary);
         }
         replaced?;
@@ -432,7 +433,7 @@ impl Disk {
         write: impl FnOnce(&mut BufWriter<FileWriter<'_>>) -> io::Result<()>,
     ) -> io::Result<()> {
         let file = self.open_write(path)?;
-        // Truncate only a leftover: ext4 writes a truncated file out when it is closed.
+        // Truncate the file only if it has leftover content, because ext4 writes a truncated file to disk when it is closed.
         if file.metadata()?.len() > 0 {
             self.set_length(&file, path, 0)?;
         }
@@ -472,7 +473,8 @@ impl Disk {
                     .into_iter()
                     .all(|(op, path)| hook.before(&Attempt { op, path, length: step }) == Verdict::Proceed)
             });
-            // File systems and sandboxes refuse the call with many different errors. A real I/O error recurs in the fallback.
+            // Fall back to plain reads and writes after any error, because file systems and sandboxes refuse
+            // `copy_file_range` with many different errors. A real I/O error recurs in the fallback.
             if !allowed
                 || !matches!(
                     rustix::fs::copy_file_range(
@@ -491,7 +493,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Not inlined, so that only callers that need the window touch that much stack.
+    /// Copies a file range through a buffer on the stack. Not inlined, so that only callers that need the buffer use that
+    /// much stack.
     #[inline(never)]
     fn copy_through_window(
         &self,

@@ -31,7 +31,7 @@ struct Rule {
     ops: Vec<Op>,
     suffix: String,
     errno: i32,
-    /// A write stores this many bytes before it fails.
+    /// The number of bytes that a failing write stores before it returns its error.
     bytes_through: usize,
 }
 
@@ -82,7 +82,7 @@ impl Faults {
         state.crash_at = Some((at, bytes_through));
     }
 
-    /// True when the crash has happened.
+    /// Whether the simulated crash has happened.
     pub fn has_crashed(&self) -> bool {
         self.state.lock().crashed
     }

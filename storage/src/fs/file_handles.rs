@@ -24,9 +24,10 @@ pub struct FileHandle {
     file: File,
     path: PathBuf,
     writable: bool,
-    /// Where the last search of an index ended, in that index's own unit.
+    /// If this file is an index, the position at which its last search ended, in a unit that the index chooses.
     pub(crate) search_hint: AtomicU16,
-    /// The file's length at the last `load`. Earlier pages may carry a read-ahead mark.
+    /// The file's length when a range of it was last loaded into the page cache. Reading a page below this position may
+    /// trigger the kernel's read-ahead.
     pub(super) marked_below: AtomicU64,
     open: Arc<AtomicUsize>,
 }
@@ -73,9 +74,10 @@ pub(crate) struct HandleSlot {
     current: Mutex<Option<Arc<FileHandle>>>,
     used: AtomicBool,
     queued: AtomicBool,
-    /// The file must never be reopened. Changed under the lock of `current`.
+    /// Set once the file must never be reopened. It changes only under the lock on the slot's open handle.
     retired: AtomicBool,
-    /// The sweep closed a writable handle. The kernel forgets a write-back error once it evicts the inode.
+    /// Set when the cache closed a writable handle of this file. A later sync may then miss a write-back error, which the
+    /// kernel forgets once it evicts the inode.
     has_evicted_writes: AtomicBool,
 }
 
@@ -194,7 +196,7 @@ impl FileHandles {
     }
 
     fn open(&self, access: Access, mut path: PathBuf) -> io::Result<FileHandle> {
-        // The handle keeps the path, and joining can have doubled its capacity.
+        // Free the path's spare capacity, because the file handle keeps the path and `join` can have doubled its allocation.
         path.shrink_to_fit();
         let attempt = || match access {
             Access::Read => self.disk.open_read(&path),
@@ -222,7 +224,8 @@ impl FileHandles {
         })
     }
 
-    /// Closes files until at most `keep` slots are queued. Each slot is looked at no more than twice.
+    /// Closes files that were not used recently, until at most `keep` are left in the cache. Each file is examined at most
+    /// twice.
     fn sweep(hand: &mut VecDeque<Weak<HandleSlot>>, keep: usize) {
         let mut looks = hand.len() * 2;
         while hand.len() > keep && looks > 0 {
@@ -233,7 +236,7 @@ impl FileHandles {
                 hand.push_back(weak);
                 continue;
             }
-            // A slot that is locked is in use right now; it must not be waited for under the shared lock.
+            // Do not wait for a file's lock while holding the cache's shared lock. A locked file is in use right now.
             match slot.current.try_lock() {
                 Some(mut current) => {
                     if current.take().is_some_and(|handle| handle.writable) {

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-/// A lock that is held for longer than this is assumed to be held across a disk call.
+/// A lookup that must not wait for the disk gives up on a lock after this long, assuming that its holder waits for the disk.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,18 +44,19 @@ pub(crate) fn is_on() -> bool {
     STATE.get() != State::Off
 }
 
-/// Gives up the attempt in progress.
+/// Marks the current lookup as failed because it would have to wait for the disk, and returns a `WouldBlock` error.
 pub(crate) fn miss() -> io::Error {
     STATE.set(State::Missed);
     io::ErrorKind::WouldBlock.into()
 }
 
-/// Fails in no-wait mode. Call it before work that certainly needs the disk.
+/// Fails if the current thread must not wait for the disk. Call it before work that certainly needs the disk.
 pub(crate) fn may_block() -> io::Result<()> {
     if is_on() { Err(miss()) } else { Ok(()) }
 }
 
-/// Takes a lock that others hold across disk calls.
+/// Locks a mutex that other threads hold during disk I/O. If this thread must not wait for the disk, it gives up after a
+/// short timeout.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> io::Result<MutexGuard<'_, T>> {
     if is_on() { mutex.try_lock_for(LOCK_TIMEOUT).ok_or_else(miss) } else { Ok(mutex.lock()) }
 }

@@ -1,7 +1,9 @@
-//! Asks the page cache what it holds, and advises it for readers of a backlog.
+//! Checks which parts of a file are in the page cache, and gives the kernel caching advice for consumers that read old
+//! records.
 //!
-//! The kernel's read-ahead marks a cached page, and the thread that reads that page submits the next requests. It may then wait
-//! for the device. So after [`FileHandle::load`], bytes count as cached only if all that such a mark can reach is cached too.
+//! The kernel's read-ahead marks a cached page, and the thread that reads that page submits the next disk requests. It may
+//! then wait for the device. So after [`FileHandle::load`], bytes count as cached only if everything that such a read-ahead
+//! could request is cached too.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -19,7 +21,8 @@ use super::no_wait;
 
 /// Enough read-ahead for one default fetch of a partition, plus the next fetch's lookup.
 const READ_AHEAD_BYTES: u64 = (1 << 20) + ADVICE_STEP_BYTES;
-/// The kernel limits one advice to the device's read-ahead or request size, which is usually at least this.
+/// The bytes requested per `fadvise` call. The kernel limits one call to the device's read-ahead or request size, which is
+/// usually at least this.
 const ADVICE_STEP_BYTES: u64 = 128 << 10;
 /// The bytes left cached before a backlog reader's position, for a partly sent batch and for a reader slightly behind.
 const KEPT_BYTES: u64 = 1 << 20;
@@ -62,7 +65,7 @@ pub(crate) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Opti
         return is_at_end();
     }
     match read_now(file, buffer, position) {
-        // Linux 5.9 and 5.10 can return 0 before the end.
+        // On Linux 5.9 and 5.10 a non-blocking read can return 0 before the end of the file, so check the file's length.
         Ok(0) => is_at_end(),
         Err(Errno::OPNOTSUPP) if has_page.is_some() => rustix::io::pread(file, buffer, position).ok(),
         read => read.ok(),
@@ -101,7 +104,8 @@ impl FileHandle {
         marked_bytes.clamp(length, length.saturating_add(REACH_BYTES))
     }
 
-    /// Gives up a lookup that must not wait, if this read could continue the kernel's read-ahead.
+    /// Fails a lookup that must not wait for the disk, if reading this range could trigger the kernel's read-ahead of
+    /// uncached pages.
     pub(crate) fn check_reach(&self, position: u64, length: usize) -> io::Result<()> {
         let reach = self.reach(position, length as u64);
         if reach > length as u64 && no_wait::is_on() && has_pages(self.file(), position, reach) == Some(false)
@@ -139,7 +143,8 @@ impl FileHandle {
     /// tails of the logs. It may block.
     pub fn evict_before(&self, position: u64) {
         let (start, end) = (position.saturating_sub(EVICTED_BYTES), position.saturating_sub(KEPT_BYTES));
-        // On a file system that does not say what is cached, every read counts as a miss.
+        // Evict nothing on a file system that cannot report what is cached, because every read there looks like a cache
+        // miss.
         if start < end && read_now(self.file(), &mut [0], position) != Err(Errno::OPNOTSUPP) {
             let _ = fadvise(self.file(), start, NonZeroU64::new(end - start), Advice::DontNeed);
         }

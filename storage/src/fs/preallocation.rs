@@ -56,7 +56,7 @@ impl RoomQuota {
 #[derive(Debug)]
 pub(crate) struct Preallocation {
     quota: Arc<RoomQuota>,
-    /// The bytes charged to the quota.
+    /// The preallocated bytes of this log that count toward the quota of all logs.
     taken_bytes: u64,
     /// The file position at which the preallocation ends. More is requested only when the log reaches it.
     end: u64,
@@ -80,7 +80,7 @@ impl Preallocation {
             return;
         }
         self.forget();
-        // Advance the end even if nothing is allocated, so that not every append retries.
+        // Advance the end of the preallocated range even if no blocks were allocated, so that not every append tries again.
         self.end = end.saturating_add(position.min(MOST_BYTES)).min(most.max(end));
         let bytes = self.end - position;
         if is_low_on_space(file, self.quota.kept_free_bytes) || !self.quota.take(bytes) {
@@ -100,7 +100,8 @@ impl Preallocation {
         self.taken_bytes > 0
     }
 
-    /// Returns the charge to the quota, once the blocks after the file's end are freed or abandoned.
+    /// Gives this log's preallocated bytes back to the shared quota. Call it once the blocks after the file's end are freed
+    /// or abandoned.
     pub(crate) fn forget(&mut self) {
         self.quota.used_bytes.fetch_sub(self.taken_bytes, Ordering::Relaxed);
         (self.taken_bytes, self.end) = (0, 0);

@@ -23,15 +23,17 @@ use crate::fs::disk::Disk;
 
 const FILE_NAME: &str = "weir-reserve";
 const BLOCK_BYTES: u64 = 4096;
-/// The fixed part of the reserve, for the metadata log and the checkpoints.
+/// The fixed part of the disk space reserve, which is for the metadata log and the checkpoints.
 const BASE_BYTES: u64 = 4 << 20;
 /// The space that closing a log can need: a block for each index and one for the producer snapshot.
 pub(crate) const CLOSE_BYTES: u64 = 3 * BLOCK_BYTES;
-/// The file takes at most this fraction of its file system.
+/// The reserve file takes at most this fraction of its file system.
 const FILE_SYSTEM_DIVISOR: u64 = 16;
-/// The bytes released when a call first lacks space. Each further release is twice as large.
+/// The bytes released from the reserve file when a write first fails for lack of space. Each further release is twice as
+/// large.
 const FIRST_STEP_BYTES: u64 = 4 * BLOCK_BYTES;
-/// How long a directory counts as nearly full after a write lacked space. It spans several probes of a read-only log.
+/// How long a log directory counts as nearly full after a write lacked space. This covers several write retries of a
+/// read-only log.
 const FULL_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 thread_local! {
@@ -47,7 +49,8 @@ pub(crate) enum Need {
     Helpful,
 }
 
-/// Lets the thread that holds it write on a full disk. See [`LogDir::use_reserve`](crate::LogDir::use_reserve).
+/// A guard that lets its thread take space from the reserve file when the disk is full. See
+/// [`LogDir::use_reserve`](crate::LogDir::use_reserve).
 #[derive(Debug)]
 #[must_use]
 pub struct ReserveGuard {
@@ -87,7 +90,7 @@ pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Repeats `call` while it lacks space and this thread can release some.
+/// Runs `call`, and repeats it while it fails for lack of disk space and this thread can release space from a reserve file.
 pub(super) fn with_space<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut step_bytes = FIRST_STEP_BYTES;
     loop {
@@ -113,7 +116,7 @@ fn release(bytes: u64) -> bool {
 pub(crate) struct Reserve {
     disk: Disk,
     status: Arc<Status>,
-    /// The manager's other directories.
+    /// The reserves of the broker's other log directories.
     others: OnceLock<Vec<Arc<Status>>>,
     state: Mutex<State>,
     is_maintained: AtomicBool,
@@ -122,7 +125,7 @@ pub(crate) struct Reserve {
     lacked_space_at: Mutex<Option<Instant>>,
 }
 
-/// The part of a reserve that the other directories read.
+/// The state of one log directory's disk reserve that the other log directories read.
 #[derive(Debug)]
 struct Status {
     dir: PathBuf,
@@ -136,13 +139,14 @@ struct State {
     target_bytes: u64,
     /// The space to leave free outside the reserve file.
     headroom_bytes: u64,
-    /// The file is known to have its blocks allocated, so it is not sparse.
+    /// Whether the reserve file is known to have its blocks allocated, so it is not sparse.
     is_checked: bool,
     is_reported: bool,
 }
 
 impl Reserve {
-    /// No file is created before [`Self::maintain`], but an existing file can be used.
+    /// Creates the disk reserve of a log directory. No file is created before [`Self::maintain`], but an existing one can be
+    /// used.
     pub(crate) fn new(disk: &Disk, dir: &Path) -> Arc<Self> {
         Arc::new(Self {
             disk: disk.clone(),
@@ -164,7 +168,7 @@ impl Reserve {
         ReserveGuard::enter(Some((Arc::clone(self), need)))
     }
 
-    /// Tells this reserve about all reserves of its manager. Only the first call has an effect.
+    /// Tells this reserve about the reserves of all log directories. Only the first call has an effect.
     pub(crate) fn link<'a>(&self, all: impl Iterator<Item = &'a Self>) {
         let others = all.map(|it| &it.status).filter(|status| !Arc::ptr_eq(status, &self.status));
         self.others.get_or_init(|| others.cloned().collect());
@@ -207,7 +211,7 @@ impl Reserve {
         }
     }
 
-    /// The bytes that work of this kind could write now.
+    /// The disk space that could be written now, including the part of the reserve that `need` may use.
     pub(crate) fn available_bytes(&self, need: Need) -> u64 {
         let floor_bytes = self.state.lock().floor_bytes(need);
         self.length()
@@ -215,14 +219,14 @@ impl Reserve {
             .saturating_add(self.status.space().map_or(0, |(_, free)| free))
     }
 
-    /// Sizes the file for this many logs. With `has_child`, a part of it is given up as the disk fills, for a child process
-    /// that writes in the directory and cannot ask for space.
+    /// Sizes the reserve file for the given number of logs. With `has_child`, a part of the file is released as the disk
+    /// fills, for a child process that writes in the directory and cannot ask for space.
     pub(crate) fn maintain(&self, logs: usize, has_child: bool) {
         if let Ok(metadata) = fs::metadata(&self.status.dir) {
             self.status.device.store(metadata.dev(), Ordering::Relaxed);
         }
         let Some((total_bytes, free_bytes)) = self.status.space() else {
-            // A file that came with the directory may have been used.
+            // Refill a reserve file that already existed in the directory, if some of its space was used.
             if self.status.is_short.load(Ordering::Relaxed) {
                 self.refill(&mut self.state.lock());
             }
@@ -260,7 +264,8 @@ impl Reserve {
         }
     }
 
-    /// Shortens the file by `bytes` plus any missing headroom. Returns whether the file shrank.
+    /// Shortens the reserve file by `bytes`, plus whatever is missing from the free space to keep outside it. Returns
+    /// whether the file shrank.
     fn release(&self, state: &mut State, bytes: u64, need: Need) -> bool {
         let (path, length) = (self.path(), self.length());
         if state.target_bytes == 0 {
@@ -282,11 +287,12 @@ impl Reserve {
         if let Err(error) = &outcome {
             tracing::debug!(path = %self.path().display(), %error, "cannot fill the reserve");
         }
-        // Only lack of space blocks appends. They detect any other failure themselves.
+        // A failed refill of the reserve blocks appends only if the disk is full. Appends detect any other disk failure
+        // themselves.
         self.status.is_short.store(outcome.is_err_and(|error| is_out_of_space(&error)), Ordering::Relaxed);
     }
 
-    /// Brings the file to its target, or as near as the free space allows.
+    /// Brings the reserve file to its target size, or as near as the free space allows.
     fn resize(&self, state: &mut State) -> io::Result<()> {
         let (path, target_bytes) = (self.path(), state.target_bytes);
         if state.is_checked && self.length() == target_bytes {
@@ -294,7 +300,7 @@ impl Reserve {
         }
         let file = self.disk.open_write(&path)?;
         let metadata = file.metadata()?;
-        // Copying the directory may have made the file sparse.
+        // Copying the log directory may have made the reserve file sparse.
         let is_sparse = !state.is_checked && metadata.blocks() * 512 < metadata.len();
         let mut length = if is_sparse { 0 } else { metadata.len().min(target_bytes) };
         if length < metadata.len() {
@@ -302,7 +308,8 @@ impl Reserve {
         }
         state.is_checked = true;
         let free_bytes = self.status.space().map_or(0, |(_, free)| free).saturating_sub(state.headroom_bytes);
-        // The first attempt may exceed the free space, because root can use more than that.
+        // The first attempt to grow the reserve file may exceed the reported free space, because root can use more than
+        // that.
         let mut step_bytes = if state.headroom_bytes > 0 { whole_blocks(free_bytes) } else { u64::MAX };
         let mut left_bytes = step_bytes;
         while length < target_bytes {

@@ -23,13 +23,13 @@ pub struct Spool {
 impl Spool {
     pub(crate) fn create(disk: &Disk, dir: &Path) -> Result<Self, StorageError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        // Recovery removes names of this form, in case a crash falls between create and unlink.
+        // Log recovery removes spool files with names of this form, in case of a crash between creating and unlinking one.
         let path = dir.join(format!("{:020}.spool.tmp", NEXT.fetch_add(1, Ordering::Relaxed)));
         let file = disk.create_unlinked(dir, &path).context("create", &path)?;
         Ok(Self { disk: disk.clone(), file, path, length: 0 })
     }
 
-    /// Appends `slices`.
+    /// Appends `slices` to the spool file.
     ///
     /// # Errors
     /// [`StorageError::Io`]. The spool keeps its previous content and the log stays writable.
@@ -41,7 +41,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Bytes written.
+    /// The number of bytes written to the spool file.
     pub fn len(&self) -> u64 {
         self.length
     }

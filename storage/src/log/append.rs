@@ -38,9 +38,9 @@ pub struct AppendOptions {
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendInfo {
-    /// The offset of the first record.
+    /// The offset of the appended batch's first record.
     pub first_offset: i64,
-    /// The offset of the last record.
+    /// The offset of the appended batch's last record.
     pub last_offset: i64,
     /// The append time when the batch carries it (`message.timestamp.type=LogAppendTime`), else -1.
     pub log_append_time_ms: i64,
@@ -240,7 +240,7 @@ impl Log {
         self.may_have_aborted.store(true, Ordering::Release);
         transaction_index::append(self.place(writer.active.base_offset), &aborted).map_err(|error| {
             writer.torn = true;
-            // If this fails too, the next append tries again.
+            // If truncating the failed write fails too, the next append tries again.
             let _ = self.trim_active_segment(writer);
             self.note_failure(writer, "index an aborted transaction of", error, now_ms)
         })
@@ -283,13 +283,15 @@ impl Log {
         if header.partition_leader_epoch > writer.current_epoch
             && let Err(error) = self.assign_epoch(writer, header.partition_leader_epoch, first_offset)
         {
-            // The batch is in the log and carries its epoch; the checkpoint is written again at the next opportunity.
+            // A failed write of the leader epoch checkpoint does not fail the append: the batch carries its epoch, and the
+            // checkpoint is written again later.
             tracing::warn!(partition = %self.topic_partition, %error, "cannot write the leader epoch checkpoint");
         }
         self.publish_append(writer, next_offset);
         self.last_append_ms.store(now_ms, Ordering::Relaxed);
         if let Err(error) = indexed {
-            // The batch stays in the log. Its index entry is still in memory and is written by the next successful append.
+            // The batch stays in the log although its index write failed. The index entry is still in memory, and the next
+            // successful append writes it.
             let error = self.io_error("index", place.base_offset, error);
             self.note_failure(writer, "index", error, now_ms);
         }
@@ -317,7 +319,8 @@ impl Log {
             .reserve
             .admit()
             .map_err(|error| self.io_error("append to", segment.base_offset, error))?;
-        // Only a cluster member can miss the deletion of a topic. A standalone server leaves this to the first flush.
+        // A cluster member syncs `partition.metadata` before it writes records, because it can miss the deletion of a topic.
+        // A standalone server syncs that file at the first flush.
         if self.is_replicated {
             self.sync_topic_id()?;
         }
@@ -350,7 +353,8 @@ impl Log {
         let cut = active.handle(self.place(active.base_offset), Access::Write).and_then(|handle| {
             let (disk, size) = (self.shared.handles.disk(), active.size_bytes());
             if !writer.torn && handle.file().metadata()?.len() < size {
-                // The file is shorter than expected. Setting its length would pad it with zeros.
+                // Leave a segment file alone if it is shorter than expected, because setting its length would pad it with
+                // zeros.
                 return Ok(());
             }
             disk.set_length(handle.file(), handle.path(), size)
@@ -367,8 +371,8 @@ impl Log {
         }
     }
 
-    /// Lets appends to `__remote_log_metadata` use the reserve: a local segment can be deleted only after its copy is
-    /// recorded there.
+    /// Lets appends to `__remote_log_metadata` use the reserved disk space, because a local segment can be deleted only
+    /// after its copy is recorded in that topic.
     pub(super) fn reserve_for_appends(&self) -> Option<ReserveGuard> {
         (self.topic_partition.topic() == "__remote_log_metadata")
             .then(|| self.log_dir.reserve.enter(Need::Helpful))
@@ -388,7 +392,8 @@ impl Log {
         self.ensure_not_truncating(writer)?;
         let Some(read_only) = &mut writer.read_only else { return Ok(()) };
         let waited = now_ms.saturating_sub(read_only.last_probe_ms);
-        // A failure for lack of space delays neither a write that may use the reserve, nor one after space was freed.
+        // A log that is read-only for lack of disk space retries at once if this write may use the reserved space, or if
+        // space was freed.
         let is_freed =
             |before: u64| self.log_dir.reserve.free_bytes().is_some_and(|now| now > before + FREED_BYTES);
         let may_succeed = !read_only.rewrite_unflushed
@@ -434,7 +439,8 @@ impl Log {
                 .handle(place, Access::Write)
                 .and_then(|handle| {
                     self.log_dir.reserve.admit()?;
-                    // Write one byte after the last batch and truncate it again. That needs free space and a writable disk.
+                    // Test the disk by writing one byte after the last batch and truncating it again. That needs free space
+                    // and a writable disk.
                     disk.write_all_at(handle.file(), handle.path(), &[0], position)?;
                     disk.set_length(handle.file(), handle.path(), position)
                 })

@@ -54,7 +54,8 @@ impl Log {
             self.ensure_in_service(&writer)?;
             self.ensure_not_truncating(&writer)?;
             if writer.read_only.as_ref().is_some_and(|read_only| read_only.rewrite_unflushed) {
-                // Retry no more often than appends do: after a failed sync, every waiting flush gets here.
+                // A read-only log retries a flush no more often than an append, because after a failed sync every waiting
+                // flush gets here.
                 self.ensure_writable(&mut writer, now_ms)?;
                 self.resume_writes(&mut writer);
             }
@@ -114,7 +115,7 @@ impl Log {
         let disk = self.shared.handles.disk();
         for (index, segment) in segments.iter().enumerate() {
             match self.sync_segment(segment, index + 1 == segments.len()) {
-                // Retention deleted the segment meanwhile.
+                // Skip a segment that retention has deleted meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && segment.has_ended() => {}
                 other => other.map_err(|error| self.io_error("sync", segment.base_offset, error))?,
             }
@@ -137,7 +138,8 @@ impl Log {
         let was_evicted = segment.take_evicted_writes();
         disk.sync_data(handle.file(), handle.path())?;
         if was_evicted {
-            // The sync may have missed a write-back error. The pages are then gone too, so a read shows what is on disk.
+            // The file was closed after a write, so the sync may have missed a write-back error. The cached pages are then
+            // gone too, so reading the unflushed batches verifies what is on disk.
             let verified = self.verify_unflushed(segment, &handle, &mut [0; 4 * LOOKUP_WINDOW_BYTES]);
             verified.map_err(io::Error::other)?;
         }
@@ -165,7 +167,8 @@ impl Log {
         unflushed && !(0..self.config.read().flush_ms).contains(&waited)
     }
 
-    /// Position of the last snapshot in the active segment, 0 when it is older.
+    /// The position in the active segment at which the last producer snapshot was taken; 0 if it was taken before that
+    /// segment.
     fn last_snapshot_position(&self, writer: &Writer) -> u64 {
         let base = writer.active.base_offset;
         let Some(offset) = writer.snapshots.last().copied().filter(|offset| *offset > base) else { return 0 };
@@ -194,7 +197,7 @@ impl Log {
         Ok(())
     }
 
-    /// After a failed sync: reads what is above the recovery point, checks it and writes it once more.
+    /// Repairs the log after a failed sync: reads the data above the recovery point, checks it and writes it again.
     pub(crate) fn rewrite_unflushed(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let disk = self.shared.handles.disk();
         let recovery_point = self.unsynced.recovery_point();
@@ -222,7 +225,7 @@ impl Log {
             }
         }
         self.sync_files(segments)?;
-        // Write the epochs before the recovery point moves past batches of an epoch that the file lacks.
+        // Write the leader epoch checkpoint before the recovery point moves past batches whose epoch that file lacks.
         self.checkpoint_epochs(writer, self.log_end_offset().get())?;
         self.unsynced.mark_flushed(self.offsets.log_end(), self.unsynced.last_flush_ms());
         if let Some(read_only) = &mut writer.read_only {

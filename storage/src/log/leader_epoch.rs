@@ -13,7 +13,7 @@ use crate::fs::disk::Disk;
 /// The name of the file in a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
-/// The largest file that is read, bytes.
+/// The largest `leader-epoch-checkpoint` file that is read, in bytes.
 const LIMIT_BYTES: u64 = 8 << 20;
 
 /// One leader epoch and the first offset that was written in it.
@@ -30,13 +30,13 @@ pub struct EpochEntry {
 pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
     dirty: bool,
-    /// The last entry is not in the file. That alone is worth a write only once the epoch has a batch: after a crash
-    /// every partition gets an epoch, and a shutdown should not replace as many files.
+    /// Whether the newest epoch is missing from the checkpoint file. That causes a write only once the epoch has a batch:
+    /// after a crash every partition gets a new epoch, and a shutdown should not rewrite all their files.
     is_last_unwritten: bool,
-    /// A readable file exists, although it may be out of date.
+    /// Whether a readable checkpoint file exists, although it may be out of date.
     has_file: bool,
-    /// The file's last entry, if that is the only entry missing from memory. Every startup drops an epoch without a batch and
-    /// begins it again, which should not cost a write.
+    /// The checkpoint file's last epoch, if that is the only one missing from memory. Every startup drops an epoch without a
+    /// batch and begins it again, which should not cause a write of the file.
     removed_last_entry: Option<EpochEntry>,
 }
 

@@ -123,15 +123,16 @@ impl Log {
         let mut removed = self.delete_pending_segments(&mut retained);
         if is_active_due {
             self.take_due_segments(&config, now_ms, true)?;
-            // This also retries whatever the first pass could not remove.
+            // This deletion also retries the segment files that could not be removed earlier in this call.
             removed = self.delete_pending_segments(&mut retained);
         }
         self.retry_deferred_roll(now_ms);
         removed.map(|()| retained)
     }
 
-    /// While a roll is deferred, applies `retention.bytes` as soon as it frees a segment. Otherwise the active segment
-    /// would take everything written until the next retention check, and could then not be deleted.
+    /// While a segment roll is postponed for lack of capacity, applies `retention.bytes` as soon as that frees a segment.
+    /// Otherwise the active segment would take everything written until the next retention check, and could then not be
+    /// deleted.
     pub(super) fn free_segment_for_deferred_roll(&self, config: &LogConfig, now_ms: i64) {
         if !self.segment_account.is_deferring() || !config.delete {
             return;
@@ -157,7 +158,8 @@ impl Log {
         if writer.closed || writer.truncation.is_some() {
             return Ok(false);
         }
-        // Under the lock: local retention must not be applied to a log whose tiering was turned off meanwhile.
+        // Read the local retention settings under the writer's lock, so that they are not applied to a log whose tiering was
+        // turned off meanwhile.
         let config = &self.local_retention(Arc::clone(config));
         let deletable_end = self.deletable_end().unwrap_or(i64::MAX);
         let idle_ms = now_ms.saturating_sub(self.last_append_ms.load(Ordering::Relaxed));
@@ -177,7 +179,8 @@ impl Log {
             let next_base = segments.get(index + 1).map(|next| next.base_offset);
             let upper = next_base.unwrap_or(self.offsets.log_end());
             let size = segment.size_bytes();
-            // Kafka keeps an active segment whose records were all deleted, but a full disk needs its space.
+            // Delete an active segment whose records were all deleted if the disk is full, although Kafka keeps such a
+            // segment.
             let is_due = (upper <= log_start && (next_base.is_some() || self.log_dir.is_nearly_full()))
                 || (excess > 0 && excess >= size)
                 || self.is_too_old(segment, config, now_ms);
@@ -279,7 +282,8 @@ impl Log {
     /// The time from which a segment's age is measured: its largest timestamp, or else its file's modification time. A segment
     /// whose time index cannot be read does not expire.
     fn age_reference_ms(&self, segment: &Segment) -> i64 {
-        // The active segment's timestamp is known, so that its index, which the writer's lock guards, is not rebuilt.
+        // Use the active segment's largest timestamp from memory. That avoids a rebuild of its time index, which needs the
+        // writer's lock.
         match self.max_timestamp_of(segment) {
             Ok((timestamp, _)) if timestamp >= 0 => timestamp,
             Ok(_) => {
@@ -364,7 +368,7 @@ impl Log {
         let next_base =
             segments.iter().map(|other| other.base_offset).find(|base| *base > segment.base_offset);
         let end = end.min(next_base.unwrap_or(i64::MAX));
-        // A cap of zero keeps only open transactions.
+        // Use a limit of zero producer ids, so that the replay remembers only producers with open transactions.
         let mut state = ProducerState::new(ProducerIdQuota::new(0));
         let loader = ProducerLoader {
             handles: &self.shared.handles,

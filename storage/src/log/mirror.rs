@@ -17,9 +17,10 @@ use crate::log::recovery::files::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX};
 use crate::segment::{LOG_SUFFIX, Segment};
 
 const STEP_BYTES: u64 = 256 << 10;
-/// Limits the dirty pages that a copy puts in front of the target directory's own syncs.
+/// The most bytes copied between two syncs, so that the copy's dirty pages do not delay other syncs in the target directory.
 const SYNC_EVERY_BYTES: u64 = 32 << 20;
-/// A file that changed more recently may change again within the same tick of the file system's clock.
+/// A file that changed less than this long ago may change again without a new timestamp, because the file system's clock is
+/// coarse.
 const SETTLED_SECONDS: i64 = 2;
 
 /// The metadata that changes whenever a file's content does.
@@ -37,7 +38,7 @@ pub(crate) type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 /// A file of the log at one moment.
 #[derive(Debug, Default)]
 struct Version {
-    /// The file's stamp, or `None` if an equal stamp would not prove equal content.
+    /// The file's inode, length and change time, or `None` if equal values would not prove equal content.
     stamp: Option<Stamp>,
     /// For a `.log` file, its segment and the log's truncation count.
     segment: Option<(Weak<Segment>, u64)>,
@@ -45,7 +46,8 @@ struct Version {
 }
 
 impl Version {
-    /// How many bytes of this version are still a prefix of `segment`.
+    /// The number of bytes of this copied file that still match the start of `segment`; 0 if the segment was replaced or
+    /// truncated.
     fn prefix_of(&self, (segment, truncations): &(Weak<Segment>, u64)) -> u64 {
         let is_same =
             self.segment.as_ref().is_some_and(|(own, count)| own.ptr_eq(segment) && count == truncations);
@@ -87,7 +89,8 @@ impl Mirror {
     pub(crate) fn pass(&mut self, pace: Pace<'_>) -> Result<(), StorageError> {
         let (disk, is_closed) = (self.log.shared.handles.disk().clone(), self.log.is_out_of_service());
         let entries = disk.list(self.log.dir()).context("list", self.log.dir())?;
-        // Recovery decides by the cleaner's other files whether it completes a swap.
+        // While a `.swap` file exists, copy the `.cleaned` and `.deleted` files too, because recovery uses them to decide
+        // whether to complete the swap.
         let is_swapping = entries.iter().any(|(name, _)| name.ends_with(SWAP_SUFFIX));
         let is_wanted =
             |name: &str| is_swapping || !(name.ends_with(CLEANED_SUFFIX) || name.ends_with(DELETED_SUFFIX));
@@ -160,7 +163,7 @@ impl Mirror {
                 disk.sync_data(&target, &to)?;
             }
         }
-        // Retention uses the modification time for records without timestamps.
+        // Keep the file's modification time in the copy, because retention uses it for records without timestamps.
         target.set_modified(found.modified()?)?;
         disk.sync_data(&target, &to)?;
         Ok(version)
@@ -172,7 +175,8 @@ impl Log {
     pub(crate) fn abandon_for_successor(&self) {
         self.abandon();
         let mut writer = self.writer.lock();
-        // Without its producers, a refresh would let readers past the open transactions.
+        // Stop updates of the last stable offset before the producer state is dropped. An update would otherwise let readers
+        // past the open transactions.
         self.offsets.set_first_unstable_stale(false);
         writer.producers.clear(self.log_end_offset().get());
     }

@@ -77,7 +77,7 @@ const PREALLOCATION_BYTES: u64 = 1 << 30;
 /// What the logs of a process share.
 #[derive(Debug)]
 pub struct LogShared {
-    /// The cache of open files.
+    /// The cache of open files that all logs share.
     pub handles: FileHandles,
     /// The producer state of all logs, and its limit.
     pub producer_ids: Arc<ProducerIdQuota>,
@@ -121,9 +121,10 @@ pub struct LogOptions {
     pub config: Arc<LogConfig>,
     /// Whether the previous shutdown was clean, so that no recovery is needed.
     pub clean: bool,
-    /// From `recovery-point-offset-checkpoint`; 0 when unknown. -1 also keeps the segments after a gap.
+    /// The log's recovery point from `recovery-point-offset-checkpoint`; 0 when unknown. With -1, recovery also keeps the
+    /// segments after an offset gap.
     pub recovery_point: i64,
-    /// From `log-start-offset-checkpoint`; 0 when unknown.
+    /// The log start offset from `log-start-offset-checkpoint`; 0 when unknown.
     pub log_start_offset: i64,
     /// True when the log was compacted at some time, so that offsets may have gaps.
     pub compacted: bool,
@@ -141,16 +142,16 @@ pub(crate) struct ReadOnly {
     free_bytes: Option<u64>,
     reason: Arc<str>,
     last_probe_ms: i64,
-    /// A sync failed: what is not on disk must be written again before anything else.
+    /// Set after a failed sync: the unsynced data must be written again before anything else.
     rewrite_unflushed: bool,
 }
 
-/// The state guarded by the writer's lock.
+/// The mutable state of a log that appends, truncation and retention use under the log's writer lock.
 #[derive(Debug)]
 pub(crate) struct Writer {
     active: Arc<Segment>,
     producers: ProducerState,
-    /// Offsets of the snapshot files, in order.
+    /// The offsets of the log's producer snapshot files, in ascending order.
     snapshots: Vec<i64>,
     index: IndexBuilder,
     /// Timestamp of the first batch of the active segment, once known.
@@ -159,12 +160,12 @@ pub(crate) struct Writer {
     jitter_ms: i64,
     current_epoch: i32,
     read_only: Option<ReadOnly>,
-    /// Bytes after the active segment's size may be on disk: the rest of a write that failed.
+    /// Whether a failed write may have left bytes in the file after the active segment's last batch.
     torn: bool,
     /// The blocks preallocated after the end of the active segment.
     preallocation: Preallocation,
     closed: bool,
-    /// Something was written since the log was opened.
+    /// Whether anything was written since the log was opened.
     touched: bool,
     /// The offset up to which the sync in progress makes the log durable. A truncation lowers it.
     syncing_to: i64,
@@ -175,7 +176,7 @@ pub(crate) struct Writer {
 /// Offsets of a batch that is known to be corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// Base offset of the segment.
+    /// The base offset of the segment that contains the corrupt batch.
     pub segment_base_offset: i64,
     /// Where in the segment the corrupt batch begins.
     pub position: u64,
@@ -183,7 +184,7 @@ pub struct Damage {
     pub first_offset: i64,
     /// The first offset after the corrupt range that is known to be readable.
     pub end_offset: i64,
-    /// What is wrong.
+    /// A description of what is wrong with the corrupt batch.
     pub reason: String,
 }
 
@@ -207,7 +208,7 @@ pub struct Log {
     cleaning: cleaner::Cleaning,
     epochs: Mutex<LeaderEpochs>,
     recent: Mutex<RecentBatches>,
-    /// The spooled append in progress holds this lock.
+    /// A lock that is held while a large batch is copied from its temporary spool file into the log.
     spool_copy: Mutex<()>,
     /// Some segment may have a transaction index, so readers of committed records must look for one.
     may_have_aborted: AtomicBool,
@@ -372,7 +373,8 @@ impl Log {
         self.write_epochs(writer, |epochs, disk| epochs.write_if_behind(disk, &self.dir, log_end))
     }
 
-    /// Writes from a copy, so that no reader of the epochs waits for the disk. Only the writer changes them.
+    /// Writes the leader epoch checkpoint from a copy of the epochs, so that no reader of them waits for the disk. Only the
+    /// holder of the writer's lock changes them.
     fn write_epochs(
         &self,
         _writer: &Writer,
@@ -494,7 +496,7 @@ impl Log {
     /// read it must not get an out-of-range error.
     pub(crate) fn settled_log_end(&self) -> LogEndOffset {
         let written_end = self.offsets.written_end();
-        // The append may be blocked on writing an index entry.
+        // Wait only briefly for the append in progress, because it may be blocked on writing an index entry.
         let timeout = if self.log_dir.is_hung() { Duration::ZERO } else { Duration::from_millis(100) };
         if written_end > self.log_end_offset().get() && self.writer.try_lock_for(timeout).is_none() {
             return LogEndOffset(written_end);

@@ -23,21 +23,21 @@ const MAX_ABORTED: usize = 1000;
 /// From this batch size on, sending a partial batch costs more than finding the batch's start in the index.
 const LARGE_BATCH_BYTES: u64 = 32 * 1024;
 
-/// How far a read may see.
+/// The upper bound of the offsets that a read may return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Up to the log end: replicas.
+    /// Read up to the log end offset, as followers do.
     LogEnd,
-    /// Up to the high watermark: consumers.
+    /// Read up to the high watermark, as `read_uncommitted` consumers do.
     HighWatermark,
-    /// Up to the last stable offset: `read_committed` consumers.
+    /// Read up to the last stable offset, as `read_committed` consumers do.
     Committed,
 }
 
 /// A part of a segment file: whole batches, except that the last one may be cut by `max_bytes`.
 #[derive(Debug, Clone)]
 pub struct FileRange {
-    /// The open file.
+    /// The open segment file that contains the range.
     pub file: Arc<FileHandle>,
     /// The byte position in the file at which the range begins.
     pub position: u64,
@@ -114,7 +114,7 @@ impl Log {
         self.recent.lock().find(offset).is_some()
     }
 
-    /// Ends [`Self::if_cached`] before a scan or a repair of `segment`.
+    /// Fails a lookup under [`Self::if_cached`], which must not wait for the disk, before it would scan or repair `segment`.
     fn may_block(&self, segment: &Segment) -> Result<(), StorageError> {
         no_wait::may_block().map_err(|error| self.io_error("read", segment.base_offset, error))
     }
@@ -162,7 +162,7 @@ impl Log {
         min_one_batch: bool,
         isolation: Isolation,
     ) -> Result<LogRead, StorageError> {
-        // Read the bounds before the segment sizes, so that everything below the bounds is completely written.
+        // Load the log's offsets before the segment sizes, so that everything below those offsets is completely written.
         let mut log_end_offset = self.log_end_offset();
         if offset > log_end_offset.get() {
             log_end_offset = self.settled_log_end();
@@ -195,7 +195,8 @@ impl Log {
         let size = segment.size_bytes();
         let segment_end = next_base.unwrap_or(log_end_offset.get());
         let end = if bound < segment_end {
-            // Under replication the bound is usually a few batches before the end.
+            // Look for the read's upper bound among the recent batches first: under replication it is usually a few batches
+            // before the log end.
             let recent = self.recent.lock().find(bound).filter(|_| next_base.is_none());
             recent.map_or_else(|| self.position_of(&segment, bound, size), |it| Ok(it.position.into()))?
         } else if next_base.is_none() && self.has_hidden_appends(bound, isolation) {
@@ -225,7 +226,8 @@ impl Log {
                 self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
             read.aborted = self.aborted_transactions_at_most(found.base_offset, to, MAX_ABORTED)?;
             if read.aborted.len() >= MAX_ABORTED {
-                // Read only the first batch. At most one aborted transaction per producer can overlap it.
+                // With too many aborted transactions, return only the first batch. At most one aborted transaction per
+                // producer can overlap it.
                 length = length.min(u32::try_from(found.size_bytes).unwrap_or(u32::MAX));
                 let to =
                     self.offset_bound_at(&segment, found.position + u64::from(length)).unwrap_or(segment_end);
@@ -236,7 +238,7 @@ impl Log {
         Ok(read)
     }
 
-    /// Whether batches that this reader must not see were appended after it loaded `bound`.
+    /// Whether batches that this reader must not see were appended after the reader loaded its upper offset bound.
     fn has_hidden_appends(&self, bound: i64, isolation: Isolation) -> bool {
         let is_strict = match isolation {
             Isolation::LogEnd => false,
@@ -267,7 +269,8 @@ impl Log {
         u32::try_from(end.checked_sub(start)?).ok()
     }
 
-    /// An offset that no batch before `position` reaches, as near as the index allows. The entry is verified.
+    /// Returns an offset that is above all batches before `position`, and as low as the index allows. The index entry is
+    /// verified.
     fn offset_bound_at(&self, segment: &Segment, position: u64) -> Option<i64> {
         let place = self.place(segment.base_offset);
         let entry = segment.offset_index.first_at(place, position).ok().flatten()?;
@@ -321,7 +324,7 @@ impl Log {
                 }
                 Find::Hole { next } => next,
                 Find::PastEnd { next_offset } => match next_base {
-                    // A compacted log may miss the end of a segment.
+                    // A missing end of a segment is not an error in a compacted log.
                     Some(next) if !self.is_contiguous() => {
                         (segment, next_base) = self.segment_for(next);
                         continue;
@@ -350,7 +353,7 @@ impl Log {
         }
         count(&self.shared.counters.gaps_found, 1);
         let path = self.place(segment.base_offset).path(LOG_SUFFIX);
-        // Log each gap only once, because readers retry.
+        // Report each offset gap only once, because readers retry.
         self.integrity.log_gap_once(offset, || {
             tracing::error!(partition = %self.topic_partition, offset, next, path = %path.display(), "records are missing");
         });
@@ -380,7 +383,8 @@ impl Log {
         mut lookup: impl FnMut() -> Result<T, FindError>,
     ) -> Result<T, StorageError> {
         if no_wait::is_on() {
-            // The caller retries in blocking mode, which repairs the index or reports the error.
+            // Do not repair the index in a lookup that must not wait for the disk. The caller retries in blocking mode,
+            // which repairs it or reports the error.
             return lookup().map_err(|_| self.io_error("read", segment.base_offset, no_wait::miss()));
         }
         let place = self.place(segment.base_offset);
@@ -401,14 +405,14 @@ impl Log {
             "an index is corrupt, rebuilding it from the log"
         );
         let interval = self.config.read().index_interval_bytes;
-        // The active segment's index belongs to the writer.
+        // Rebuilding the active segment's index needs the writer's lock, because appends change that index.
         let is_active =
             self.segments.read().last().is_some_and(|last| last.base_offset == segment.base_offset);
         let rebuilt = if is_active {
             let mut writer = self.writer.lock();
             let size = segment.size_bytes();
             let rebuilt = segment.rebuild_indexes(place, size, interval, seen);
-            // Skip this if the segment was rolled meanwhile.
+            // Update the writer's index state only if the segment was not rolled meanwhile.
             if writer.active.base_offset == segment.base_offset {
                 writer.index.bytes_since_entry = self.bytes_since_last_entry(segment);
             }
@@ -420,7 +424,7 @@ impl Log {
         lookup().map_err(|error| self.find_error(segment, offset, error))
     }
 
-    /// Bytes after the batch of the last index entry.
+    /// The number of bytes in the segment from the position of its last offset index entry on.
     pub(crate) fn bytes_since_last_entry(&self, segment: &Segment) -> u64 {
         let place = self.place(segment.base_offset);
         let last = segment.offset_index.lookup(place, i64::MAX).ok().flatten();
@@ -435,8 +439,8 @@ impl Log {
                 StorageError::CorruptFile { path, reason }
             }
             FindError::Bad { position, offset: missing, reason } => {
-                // Record only the offset that is known to be missing. The requested offset may be intact, or may come after
-                // it.
+                // Record only the offset that is known to be unreadable as corrupt. The requested offset may be intact, or
+                // may come after it.
                 self.record_corruption(Damage {
                     segment_base_offset: segment.base_offset,
                     position,

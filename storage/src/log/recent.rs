@@ -1,6 +1,6 @@
 //! The positions of the last few appended batches, so that a reader at the end of a log needs no index and no read.
 
-/// How many batches are remembered.
+/// The number of recently appended batches whose positions a log remembers.
 const BATCHES: usize = 16;
 
 /// A batch of the active segment.

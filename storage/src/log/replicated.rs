@@ -167,7 +167,8 @@ impl Log {
                 expected,
             });
         }
-        // An epoch that this broker led without writing may be above those of the batches that come now.
+        // Drop any leader epoch that this broker led without writing a batch, because it may be higher than the epochs of
+        // the fetched batches.
         self.truncate_epochs(&mut writer, expected)?;
         Ok(writer)
     }

@@ -106,7 +106,7 @@ impl Log {
         }
     }
 
-    /// Performs a deferred roll if there is capacity now.
+    /// Performs a segment roll that was postponed for lack of capacity, if the segment quota now allows it.
     pub(crate) fn retry_deferred_roll(&self, now_ms: i64) {
         if !self.segment_account.is_deferring() {
             return;
@@ -122,7 +122,7 @@ impl Log {
             && let Some(counted) =
                 self.segment_account.try_add(self.roll_reason(&mut writer, &config, now_ms))
         {
-            // A failure is logged and makes the log read-only.
+            // Ignore a failed roll here: it is logged and makes the log read-only.
             let _ = self.roll_locked(&mut writer, counted, self.log_end_offset().get(), now_ms, &config);
         }
     }
@@ -217,7 +217,7 @@ impl Log {
             // inside its offset range would hide records.
             if base_offset != old.base_offset {
                 for suffix in [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX] {
-                    // If the removal fails, the next startup sets the file aside.
+                    // If removing the new segment's file fails, the next startup sets it aside.
                     let _ = self.shared.handles.disk().remove_file(&place.path(suffix));
                 }
             }

@@ -30,27 +30,28 @@ pub(crate) const VISIT_BYTES: u64 = 64 * 1024;
 /// The result of one scrub step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScrubReport {
-    /// Bytes read.
+    /// The number of bytes that this scrub step read.
     pub bytes: u64,
     /// Corrupt batches found in this step, known ones included.
     pub damaged: usize,
     /// Offset gaps between segments found in this step.
     pub gaps: usize,
-    /// Indexes that were rebuilt.
+    /// The number of indexes that this scrub step rebuilt.
     pub rebuilt: usize,
-    /// True when the step came to the end of the last log; the next one starts over.
+    /// Whether this scrub step reached the end of the last log. The next step then starts again at the first log.
     pub pass_finished: bool,
 }
 
 /// The scrub's position, and its state for the current segment.
 #[derive(Debug, Default)]
 struct Cursor {
-    /// The log that is being read; the next one is found by order, so logs may come and go.
+    /// The log that the scrub is reading. The next one is found by name order, so logs may be created and deleted meanwhile.
     log: Option<TopicPartition>,
     /// Base offset and size of the segment that was active when the scrub came to the log.
     end: (i64, u64),
     base_offset: i64,
-    /// The segment being read. The cleaner may replace it by another with the same base offset. Only its address is used.
+    /// The segment that the scrub is reading, kept only to compare its address: the cleaner may replace it by another with
+    /// the same base offset.
     segment: AssertUnwindSafe<Weak<Segment>>,
     position: u64,
     expected: i64,
@@ -63,7 +64,7 @@ struct Cursor {
     largest_timestamp: i64,
     is_index_corrupt: bool,
     saw_marker: bool,
-    /// The log's truncation count when `end` was recorded.
+    /// The log's truncation count when the scrub recorded where the log ends.
     truncations: u64,
     /// A part of the segment was skipped, so the correct content of its indexes is unknown.
     has_skipped_bytes: bool,
@@ -86,7 +87,7 @@ impl Cursor {
     }
 }
 
-/// Checks logs for corruption. One per process is enough. Holds a window of 64 KiB.
+/// The scrubber, which checks logs for corruption. One per process is enough. It holds a read buffer of 64 KiB.
 #[derive(Debug)]
 pub struct Scrubber {
     window: Box<[u8]>,
@@ -149,7 +150,8 @@ impl Scrubber {
     ) -> Result<bool, StorageError> {
         let truncations = log.segments.truncations().read();
         if *truncations != self.cursor.truncations {
-            // The cursor may point into the middle of a newer batch. The next pass reads this log.
+            // After a truncation the scrub's position may be in the middle of a newer batch, so skip this log until the next
+            // pass.
             return Ok(true);
         }
         let _no_swap = log.pin_files();
@@ -229,7 +231,8 @@ impl Scrubber {
                 Err(ScanError::Io(error)) => return Err(failed(error)),
                 Err(ScanError::Bad { position, reason }) => {
                     report.damaged += 1;
-                    // Segments change only by retention and truncation, after which the file may be shorter.
+                    // Stop scanning if retention or truncation has shortened the segment meanwhile. Nothing else changes a
+                    // segment.
                     if segment.size_bytes() < size {
                         return Ok(true);
                     }
@@ -331,10 +334,11 @@ impl Scrubber {
         let stored = transaction_index::read(log.place(segment.base_offset));
         let reason = match stored {
             Ok(entries) if entries.is_empty() && !self.cursor.saw_marker => return Ok(()),
-            // Cleaning removes the batches that the entries were derived from. The cleaner notices a missing entry.
+            // Skip the comparison for a compacted log, which may have lost the batches that the transaction index was
+            // derived from. The cleaner notices a missing entry.
             Ok(_) if log.cleaner_checkpoint().is_some() => return Ok(()),
             Ok(mut entries) => {
-                // The active segment may have grown since.
+                // Ignore aborted transactions after the scrubbed range, because the active segment may have grown since.
                 entries.retain(|entry| entry.last_offset < end);
                 let mut snapshots = log.writer.lock().snapshots.clone();
                 if entries == log.transactions_from_log(segment, end, &mut snapshots)? {
@@ -384,7 +388,7 @@ fn check_entry(
         Err(_) => cursor.is_index_corrupt = true,
     }
     if batch.position - cursor.last_entry > longest_walk {
-        // Entries that should be here are missing: no lookup fails, but each one walks too far.
+        // The offset index lacks entries here. No lookup fails because of that, but each one scans too far.
         cursor.is_index_corrupt = true;
     }
 }

@@ -58,7 +58,8 @@ impl Log {
         self.spool_copy.is_locked()
     }
 
-    /// Copies queue here, not on the writer lock, and yield that lock to the appends already waiting for it.
+    /// Takes the lock for appending a batch from a spool file. Such appends queue on this lock, and let appends that already
+    /// wait for the writer lock go first.
     pub(super) fn spool_turn(&self) -> MutexGuard<'_, ()> {
         let turn = self.spool_copy.lock();
         MutexGuard::unlock_fair(self.writer.lock());

@@ -29,7 +29,7 @@ use crate::segment::{LOG_SUFFIX, Segment};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Tiering {
-    /// The whole log is local.
+    /// Tiering is off: the whole log is on the local disk.
     #[default]
     Off,
     /// Remote segments stay readable and nothing more is copied. Retention moves the log start, as for a local log.
@@ -56,7 +56,8 @@ pub(crate) struct TierState {
 
 impl TierState {
     pub(super) fn new(is_tiered: bool, first_base: i64) -> Self {
-        // Nothing is deleted locally until the caller has set the mode and reported what is copied.
+        // Creates a log's initial tiering state. No local segment is deleted until the caller has set the mode and reported
+        // what is copied.
         let waiting = Tiering::Copying { local_retention_ms: -1, local_retention_bytes: -1 };
         Self {
             mode: Mutex::new(if is_tiered { waiting } else { Tiering::Off }),
@@ -74,19 +75,19 @@ pub struct SealedSegment {
     pub base_offset: i64,
     /// The base offset of the next segment.
     pub next_offset: i64,
-    /// Bytes of `log` that hold batches.
+    /// The size of the batches in the segment's `.log` file, in bytes.
     pub size_bytes: u64,
-    /// Its largest timestamp or, without timestamps, the time of its last write.
+    /// The segment's largest timestamp or, if it has none, the time of its last write.
     pub max_timestamp_ms: i64,
-    /// The `.log` file.
+    /// The segment's open `.log` file.
     pub log: File,
-    /// The `.index` file.
+    /// The segment's open `.index` file.
     pub offset_index: File,
-    /// The `.timeindex` file.
+    /// The segment's open `.timeindex` file.
     pub time_index: File,
     /// The `.txnindex` file, if a transaction was aborted in this segment.
     pub transaction_index: Option<File>,
-    /// The producer snapshot at `next_offset`.
+    /// The producer snapshot as of the end of this segment.
     pub producer_snapshot: File,
     /// The leader epochs from the log start to the end of the segment.
     pub leader_epochs: LeaderEpochs,
@@ -101,7 +102,8 @@ pub struct RemoteStart {
 }
 
 impl RemoteStart {
-    /// `offsets` reach from the leader's log start to the end of the segment. The snapshot is untrusted.
+    /// Creates the state that a follower restores from a remote segment. `offsets` range from the leader's log start to the
+    /// end of that segment. The snapshot is untrusted.
     pub fn new(offsets: Range<i64>, leader_epochs: LeaderEpochs, producer_snapshot: FileRange) -> Self {
         Self { offsets, leader_epochs, producer_snapshot }
     }
@@ -179,7 +181,7 @@ impl Log {
         };
         self.flush_to(next_offset, now_ms)?;
         let (disk, place) = (self.shared.handles.disk(), self.place(segment.base_offset));
-        // Each of these rebuilds an index that is missing or corrupt.
+        // Each of these three lookups rebuilds an index of the segment if it is missing or corrupt.
         let (timestamp, _) = self.max_timestamp_of(&segment)?;
         self.check_transaction_index(&segment)?;
         self.find_in(&segment, next_offset - 1, segment.size_bytes())?;
@@ -198,7 +200,7 @@ impl Log {
             next_offset,
             size_bytes: segment.size_bytes(),
             max_timestamp_ms,
-            // Open this optional index before the other files, because a deletion removes it last.
+            // Open the optional transaction index before the other files, because a segment's deletion removes it last.
             transaction_index: optional(place.path(TXN_INDEX_SUFFIX))?,
             producer_snapshot: self.durable_snapshot(next_offset, now_ms)?,
             log: open(LOG_SUFFIX)?,
@@ -206,7 +208,7 @@ impl Log {
             time_index: open(TIME_INDEX_SUFFIX)?,
             leader_epochs,
         };
-        // The paths of a deleted log may belong to a new topic.
+        // Check that the log was not deleted meanwhile, because the files just opened could then belong to a new topic.
         self.ensure_in_service(&self.writer.lock())?;
         Ok(Some(sealed))
     }
@@ -305,7 +307,8 @@ impl Log {
             }
         });
         copied.context("write", &path)?;
-        // Record the snapshot before verifying it, so that the next attempt removes it after a failure.
+        // Record the producer snapshot's offset before verifying the file, so that the next attempt removes it after a
+        // failure.
         writer.snapshots.push(end);
         snapshot::read(disk, &self.dir, end, |_| {})?;
         let mut epochs = LeaderEpochs::default();

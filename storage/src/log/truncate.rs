@@ -93,7 +93,8 @@ impl Log {
             Truncation::To(offset) => offset,
             Truncation::Full(_) => -1,
         });
-        // Look this up before taking the writer's lock, which an index repair needs.
+        // Find the truncation point before taking the writer's lock, because the lookup may repair an index, which needs
+        // that lock.
         let (truncation, position) = match wanted {
             Truncation::To(offset) => self.find_cut(offset)?,
             full => (full, 0),
@@ -205,7 +206,7 @@ impl Log {
                 writer.index.largest = end.largest
             }
             Err(FindError::Io(error)) => return Err(failed(error)),
-            // Reads report any corruption before the truncation point.
+            // Ignore corruption before the truncation point here, because reads report it.
             _ => {}
         }
         writer.index.bytes_since_entry = self.bytes_since_last_entry(&segment);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::log::{Log, Writer};
 
-/// A writer that holds its lock for longer is waiting for the disk.
+/// How long to wait for the writer's lock. A writer that holds it for longer is assumed to be waiting for the disk.
 const WRITER_TIMEOUT: Duration = Duration::from_millis(5);
 
 impl Log {
@@ -43,7 +43,7 @@ impl Log {
         if self.offsets.is_first_unstable_stale()
             && let Some(mut writer) = self.writer.try_lock()
         {
-            // A reader that finds the flag cleared must also find the new offset.
+            // Clear the stale flag last, so that a reader that finds it cleared also finds the new first unstable offset.
             let high_watermark = self.high_watermark().get();
             self.publish_first_unstable(&mut writer, high_watermark);
             self.offsets.mark_first_unstable_current(high_watermark);
@@ -52,7 +52,7 @@ impl Log {
 
     pub(super) fn publish_append(&self, writer: &mut Writer, next_offset: i64) {
         let manual = self.offsets.is_high_watermark_manual();
-        // A marker releases its transaction only once the high watermark covers the marker.
+        // A transaction stops holding back the last stable offset only once the high watermark has passed its marker.
         self.publish_first_unstable(writer, self.high_watermark().get());
         self.offsets.finish_append(next_offset);
         if !manual {

@@ -116,7 +116,8 @@ impl LogManager {
             if !last.deleted.is_empty()
                 && let Err(error) = self.checkpoint_dir(dir, &mut last)
             {
-                // Continue anyway: freeing space on a full disk matters more than an accurate report at the next startup.
+                // Continue if the checkpoint cannot be written: freeing space on a full disk matters more than an accurate
+                // report of lost partitions at the next startup.
                 tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
             }
         }
@@ -131,7 +132,7 @@ impl LogManager {
                 if last.deleted.len() >= MAX_DELETED_BETWEEN_CHECKPOINTS
                     && let Err(error) = self.checkpoint_dir(dir, &mut last)
                 {
-                    // The periodic checkpoint retries.
+                    // Only log a failed checkpoint write, because the periodic checkpoint retries it.
                     tracing::warn!(dir = %dir.path().display(), %error, "cannot write a checkpoint");
                 }
             }
@@ -142,7 +143,8 @@ impl LogManager {
 fn digest_of(offsets: &OffsetMap) -> u64 {
     use std::hash::Hash;
     let mut hasher = std::hash::DefaultHasher::new();
-    // Seed the hash, so that an empty map differs from the initial value and is written once.
+    // Seed the hash of the checkpoint's content, so that an empty checkpoint differs from the initial value and is written
+    // once.
     1u8.hash(&mut hasher);
     offsets.hash(&mut hasher);
     hasher.finish()

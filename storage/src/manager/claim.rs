@@ -19,9 +19,10 @@ pub enum Claim {
         /// The topic's id.
         topic_id: Option<Uuid>,
     },
-    /// No topic claims it: the directory is renamed to `-stray` and kept, unless its topic was deleted.
+    /// No topic in the metadata owns the partition's directory: it is renamed to `-stray` and kept, unless its topic was
+    /// deleted.
     Stray,
-    /// Its topic was deleted: the directory is renamed to `-delete` and removed.
+    /// The partition's topic was deleted: its directory is renamed to `-delete` and removed.
     Delete,
     /// Another component opens the log, as for the metadata log.
     Ignore,
@@ -71,7 +72,7 @@ impl<F: Fn(&TopicPartition) -> Claim + Sync> LogTopics for F {
 /// What startup found in the log directories.
 #[derive(Debug, Default)]
 pub struct StartSummary {
-    /// Logs opened.
+    /// The number of logs that startup opened.
     pub opened: usize,
     /// Directories that no topic claimed, or that belong to another topic id.
     pub strays: Vec<PathBuf>,

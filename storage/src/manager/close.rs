@@ -52,7 +52,8 @@ impl LogManager {
         let to_sync = logs.iter().filter(|log| log.must_sync_to_close()).count();
         let one_by_one = to_sync <= SYNC_ONE_BY_ONE;
         let failure = Mutex::new(None);
-        // Unless it is enough for all logs, the reserve is better left to the next startup.
+        // Use the reserved disk space for closing logs only if it is enough for all of them. Otherwise leave it to the next
+        // startup.
         let has_space =
             dir.is_online() && dir.reserve.available_bytes(Need::Helpful) >= to_sync as u64 * CLOSE_BYTES;
         let lacks_space = AtomicBool::new(false);
@@ -72,7 +73,8 @@ impl LogManager {
         if !dir.is_online() {
             return Ok(());
         }
-        // This is needed even if the logs were synced one by one: snapshots and epochs were written without a sync.
+        // Sync the file system even if the logs were synced one by one, because producer snapshots and leader epochs were
+        // written without a sync.
         dir.disk().sync_file_system(dir.path()).context("sync", dir.path())?;
         let _reserve = dir.use_reserve();
         self.checkpoint_dir(dir, last)?;

@@ -53,7 +53,7 @@ impl LogManager {
             topic_id,
             dir: dir.path().join(name.dir_name()),
             config: Arc::clone(&config),
-            // If the directory already exists, it was not closed cleanly.
+            // If the partition's directory already exists, treat its log as not closed cleanly.
             clean: false,
             recovery_point: 0,
             log_start_offset: 0,
@@ -61,8 +61,8 @@ impl LogManager {
             synced_appends: false,
             now_ms,
         };
-        // Retry only in this log directory. A deleted partition of the same name in another one, which may have failed,
-        // is no obstacle.
+        // Retry the rename of a deleted partition of the same name only in this log directory. One in another log directory,
+        // which may have failed, does not block the creation.
         self.retry_renames(Instant::now(), Some(&new.dir))?;
         let is_in_checkpoints = unopened.is_some();
         let opened = match unopened {
@@ -88,7 +88,8 @@ impl LogManager {
             other => other?,
         };
         self.forget_predecessor(log.log_dir(), name)?;
-        // A concurrent checkpoint must find the log in either `unopened` or `logs`.
+        // Block checkpoints while the log moves from the unopened logs to the open ones, because a checkpoint must find it
+        // in one of the two.
         let _no_checkpoint = is_in_checkpoints.then(|| dir.checkpointing.lock());
         self.unopened.lock().remove(name);
         self.logs.write().insert(name.clone(), Arc::clone(&log));

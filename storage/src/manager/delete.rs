@@ -13,7 +13,7 @@ use crate::topic_partition::TopicPartition;
 
 /// How long after a failure a deletion is tried again.
 const DELETE_RETRY: Duration = Duration::from_secs(1);
-/// Longer than any process lives.
+/// A deletion delay that is longer than any process lives.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 impl LogManager {
@@ -52,7 +52,8 @@ impl LogManager {
         let _log = self.logs.write().remove(name);
     }
 
-    /// Forgets a log. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds `changes`.
+    /// Removes a log from the manager. Returns its log directory, its path and its `file.delete.delay.ms`. The caller holds
+    /// the lock that serializes log creation and deletion.
     fn unregister(&self, name: &TopicPartition) -> Result<(Arc<LogDir>, PathBuf, i64), StorageError> {
         self.end_move_of(name);
         let opened = self.logs.write().remove(name);
@@ -88,7 +89,7 @@ impl LogManager {
             };
             let Some(oldest) = oldest else { return };
             if let Err(error) = self.shared.handles.disk().remove_dir_all(&oldest.path) {
-                // The next startup removes the directory.
+                // If the removal fails, the next startup removes the directory.
                 tracing::warn!(path = %oldest.path.display(), %error, "cannot remove a deleted partition");
             }
         }
@@ -102,7 +103,8 @@ impl LogManager {
         };
         let wanted: VecDeque<PendingDelete> = {
             let mut deletes = self.deletes.lock();
-            // This runs for every partition created and rarely finds anything, so check before rebuilding the queue.
+            // Check first whether any rename is due, because this runs for every created partition and rarely needs to
+            // rebuild the queue.
             if !deletes.iter().any(is_wanted) {
                 return Ok(());
             }
@@ -140,7 +142,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Queues a directory that has its `-delete` name already.
+    /// Queues the removal of a deleted partition's directory that already has its `-delete` name.
     pub(super) fn queue_delete(&self, path: PathBuf, due: Instant) {
         self.deletes.lock().push_back(PendingDelete { path, due, named: None });
     }
@@ -165,10 +167,11 @@ impl LogManager {
     /// that cannot be removed is tried again by the next call.
     pub fn run_deletes(&self, now: Instant) -> usize {
         let hung: Vec<&Path> = self.dirs.iter().filter(|dir| dir.is_hung()).map(|dir| dir.path()).collect();
-        // The holder of `changes` may be waiting for a hung directory.
+        // Skip the renames while a log directory is hung, because the holder of the lock for log creation and deletion may
+        // be waiting for it.
         if hung.is_empty() {
             let _turn = self.changes.lock();
-            // The first failure was logged, and the next call retries.
+            // Ignore a failed rename: the first failure was logged, and the next call retries.
             let _ = self.retry_renames(now, None);
         }
         let full: Vec<&Path> =
@@ -202,7 +205,7 @@ impl LogManager {
     }
 }
 
-/// Sixteen bytes that no other directory name has: the standard library's randomness is enough for a name.
+/// Returns sixteen random bytes that make a directory's name unique. The standard library's randomness is enough for that.
 pub(super) fn unique() -> [u8; 16] {
     let mut bytes = [0; 16];
     for half in bytes.chunks_mut(8) {

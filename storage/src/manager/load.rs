@@ -152,7 +152,7 @@ impl LogManager {
                 }
                 DirName::Stray | DirName::Future | DirName::Other => continue,
             };
-            // The partitions of a topic share its name.
+            // Let all partitions of a topic share one allocation of the topic's name.
             let topic = topic_names
                 .entry(partition.topic().to_owned())
                 .or_insert_with(|| Arc::clone(partition.topic_shared()));

@@ -11,7 +11,8 @@ use crate::log::scrub::{ScrubReport, Scrubber, VISIT_BYTES};
 
 /// A log without an append for this long frees the memory that only a busy log needs.
 const IDLE_MS: i64 = 60_000;
-/// How long one tick syncs the topic ids of new replicas, so that their first append need not.
+/// The most time that one maintenance run spends syncing the `partition.metadata` of new replicas, so that their first
+/// append need not.
 const TOPIC_ID_SYNC_TIME: Duration = Duration::from_millis(100);
 /// The most failures logged per retention pass, which a full disk repeats every second.
 const MAX_LOGGED_FAILURES: usize = 5;
@@ -82,14 +83,15 @@ impl LogManager {
         let began = Instant::now();
         for log in self.responsive_logs() {
             if self.is_replicated() && log.log_dir().is_online() && began.elapsed() < TOPIC_ID_SYNC_TIME {
-                // The first append tries again, and reports the error.
+                // Ignore a failed sync of the topic id: the first append tries again, and reports the error.
                 let _ = log.sync_topic_id();
             }
             log.expire_producers(now_ms);
             log.retry_deferred_roll(now_ms);
             log.shrink_if_idle(now_ms, IDLE_MS);
             if log.is_read_only() {
-                // The truncation's first failure was logged, and the probe fails until the truncation is finished.
+                // Ignore a failed retry of the truncation: its first failure was logged, and the log stays read-only until
+                // it is finished.
                 let _ = log.finish_truncation(now_ms);
                 log.probe(now_ms);
             }

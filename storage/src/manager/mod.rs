@@ -63,7 +63,8 @@ pub struct LogManagerConfig {
 }
 
 impl Default for LogManagerConfig {
-    /// 4096 files, any number of segments, a million producer ids for a day, a probe each second, a thread per core.
+    /// The default limits: 4096 open files, any number of segments, a million producer ids kept for a day, a retry of
+    /// read-only logs each second, and a thread per core.
     fn default() -> Self {
         Self {
             max_open_files: 4096,
@@ -92,7 +93,7 @@ struct LastCheckpoints {
     recovery_points: u64,
     high_watermarks: u64,
     cleaner_offsets: u64,
-    /// Partitions deleted since then, which the checkpoints may still name.
+    /// The partitions deleted since the last checkpoints were written, which those files may still name.
     deleted: HashSet<TopicPartition>,
 }
 
@@ -121,7 +122,7 @@ pub struct LogManager {
     deletes: Mutex<VecDeque<PendingDelete>>,
     max_pending_deletes: usize,
     unopened: Mutex<BTreeMap<TopicPartition, Box<Unopened>>>,
-    /// The planned moves between log directories. Changed only under `changes`.
+    /// The planned moves between log directories. They change only under the lock that serializes log creation and deletion.
     moves: Mutex<BTreeMap<TopicPartition, Arc<PlannedMove>>>,
     recovery_threads: usize,
     metadata_dir: Option<PathBuf>,
@@ -201,9 +202,9 @@ impl LogManager {
         })
     }
 
-    /// Call it before [`Self::load`] on a cluster member. A log then opens with the high watermark of its checkpoint, or
-    /// at its start without one, and only [`Log::advance_high_watermark`] moves it. A directory that vanishes stays
-    /// offline.
+    /// Enables replication; a cluster member calls it before [`Self::load`]. A log then opens with the high watermark of its
+    /// checkpoint, or at its start without one, and only [`Log::advance_high_watermark`] moves it. A directory that vanishes
+    /// stays offline.
     pub fn enable_replication(&self) {
         self.dirs.iter().for_each(|dir| dir.stays_offline.store(true, Ordering::Relaxed));
         self.is_replicated.store(true, Ordering::Relaxed);
@@ -278,7 +279,7 @@ impl LogManager {
     /// The estimated memory of all logs and the manager's tables in bytes, for the broker's memory accounting.
     pub fn memory_bytes(&self) -> usize {
         let logs = self.logs.read();
-        // The nodes of the tree may be half empty.
+        // Count the B-tree's entries generously, because its nodes may be half empty.
         let table = 2 * logs.len() * std::mem::size_of::<(TopicPartition, Arc<Log>)>();
         let all: usize = logs.values().map(|log| log.memory_bytes()).sum();
         table + all + self.shared.handles.memory_bytes()

@@ -23,14 +23,15 @@ use crate::log::tiered::Tiering;
 use crate::log::{Log, LogOptions};
 use crate::topic_partition::TopicPartition;
 
-/// The most bytes of records left for the final pass, during which the replica is closed.
+/// The most bytes of records left for a move's final copy pass, during which the replica is closed.
 const SWITCH_BYTES: u64 = 16 << 20;
 /// The space that a move leaves free in its target directory.
 const RESERVE_BYTES: u64 = 16 << 20;
 /// The memory for the names of a segment's five files, in a directory listing and in the copy's table.
 const MEMORY_BYTES_PER_SEGMENT: u64 = 2048;
 
-/// The copy of a replica. Unless it replaces the original, it is deleted after its drop.
+/// The copy of a replica that is moving to another log directory. Unless it replaces the original, it is deleted after this
+/// value is dropped.
 #[derive(Debug)]
 pub struct MovingLog<'a> {
     manager: &'a LogManager,
@@ -48,7 +49,8 @@ impl LogManager {
     pub fn begin_move(&self, planned: Arc<PlannedMove>, lease: Lease) -> Result<MovingLog<'_>, MoveError> {
         let (name, target) = (planned.log.topic_partition(), Arc::clone(&planned.target));
         let staging = target.path().join(name.delete_dir_name(&unique()));
-        // One level down, because Kafka recovers the segments of a directory before it deletes that.
+        // Put the copy in a subdirectory of the `-delete` directory, because Kafka recovers the segments directly inside
+        // such a directory before it deletes it.
         let mirror = Mirror::new(Arc::clone(&planned.log), staging.join("copy"));
         let moving = MovingLog { manager: self, planned, mirror, staging, lease };
         moving.check_directories()?;
@@ -65,7 +67,8 @@ impl LogManager {
         name: &TopicPartition,
         topic_id: Option<Uuid>,
     ) -> Result<(), StorageError> {
-        // A cluster member then has lost any other directory for good, and copies the replica from its leader.
+        // If all log directories are online, a cluster member has lost the move's target for good, and copies the replica
+        // from its leader.
         if self.is_replicated() && self.partition_dirs().all(|dir| dir.is_online()) {
             return Ok(());
         }
@@ -84,7 +87,8 @@ impl PlannedMove {
     /// directory.
     pub fn confirm(&self) {
         let source = self.log.log_dir();
-        // A file that stays matters only if the metadata names this directory again and the log is missing.
+        // Ignore a failure to remove the move's marker file. It matters only if the metadata names this directory again and
+        // the log is missing.
         let _ = source.disk().remove_file(&move_marker_path(
             source,
             self.log.topic_partition(),
@@ -101,8 +105,8 @@ impl MovingLog<'_> {
         })
     }
 
-    /// Copies until little is missing. `pace` is called with the bytes of each step and may sleep; returning false ends the
-    /// copy.
+    /// Copies the replica until the copy lacks only a few bytes. `pace` is called with the bytes of each step and may sleep;
+    /// returning false ends the copy.
     ///
     /// # Errors
     /// See [`MoveError`]. The log is untouched.
@@ -126,7 +130,7 @@ impl MovingLog<'_> {
                 planned.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
                 pace(bytes) && !planned.is_over()
             })?;
-            // Closing syncs the log, and should find little to write.
+            // Flush now, so that the sync when the log is closed for the switch has little to write.
             log.flush(now_ms())?;
             let before = std::mem::replace(&mut missing, self.mirror.missing_bytes());
             if missing <= SWITCH_BYTES {
@@ -166,7 +170,7 @@ impl MovingLog<'_> {
             place_in(log.log_dir());
             planned.target.set_log_start(name, None);
         }
-        // Until here, the source directory's checkpoints also name the log.
+        // Until the log is removed from the manager here, the source directory's checkpoints also name it.
         manager.logs.write().remove(name);
         manager.note_deleted(if switched.is_ok() { log.log_dir() } else { &planned.target }, name);
         manager.forget_move(&planned);
@@ -190,7 +194,8 @@ impl MovingLog<'_> {
         manager.retry_renames(Instant::now(), Some(&path))?;
         let move_marker_path = move_marker_path(source, name, log.topic_id());
         match disk.replace(&move_marker_path, &target.id().unwrap_or_default().0, true) {
-            // Moving a replica away is the remedy for a full disk.
+            // Continue without the marker file if the source disk is full, because moving a replica away is how that disk
+            // gets space.
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
             written => written.context("write", &move_marker_path)?,
         }

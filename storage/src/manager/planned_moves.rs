@@ -36,7 +36,7 @@ impl PlannedMove {
     /// The memory of one move, including its entry in a B-tree whose nodes may be half empty.
     const MEMORY_BYTES: u64 = size_of::<Self>() as u64 + 96;
 
-    /// The log in its current directory.
+    /// The moving replica's log in its current directory.
     pub fn log(&self) -> &Arc<Log> {
         &self.log
     }
@@ -69,16 +69,16 @@ pub enum MoveError {
     /// The topic's name does not fit in the name of the `-future` directory. As in Kafka, it must not be shortened.
     #[error("the topic's name is too long")]
     NameTooLong,
-    /// Another request, or the deletion of the replica, has ended the move.
+    /// The move was ended by another request, or by the deletion of the replica.
     #[error("the move was cancelled")]
     Cancelled,
-    /// Filling the target would fail its other replicas too.
+    /// The target directory has too little free space. Filling it would fail its other replicas too.
     #[error("the target has only {0} bytes free")]
     NoSpace(u64),
-    /// The budget has too little memory.
+    /// The memory budget has too little free memory for the move.
     #[error("not enough memory; raise memory.budget.bytes: {0}")]
     Memory(#[from] BudgetError),
-    /// One of the two directories cannot be used.
+    /// The move's source or target log directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -127,7 +127,8 @@ impl LogManager {
             is_over: AtomicBool::new(false),
             _lease,
         };
-        // Kafka refuses to start with a future log that has no topic id, so the record gets its name last.
+        // Give the `-future` directory its name only after its topic id is written, because Kafka refuses to start with a
+        // future log that has none.
         let (record, disk) = (planned.record()?, target.disk());
         let draft = target.path().join(name.delete_dir_name(&planned.unique));
         disk.create_dir(&draft).context("create", &draft)?;
@@ -158,7 +159,7 @@ impl LogManager {
         }
     }
 
-    /// Ends the partition's move, if it has one. The caller holds `changes`.
+    /// Ends the partition's move, if it has one. The caller holds the lock that serializes log creation and deletion.
     pub(super) fn end_move_of(&self, name: &TopicPartition) {
         let Some(planned) = self.planned_move(name) else { return };
         if let Err(error) = self.remove_record(&planned) {
@@ -227,14 +228,16 @@ impl LogManager {
 
     fn resume_move(&self, future: &Future, topics: &dyn LogTopics) -> Result<(), MoveError> {
         let (Future { dir, name, path }, log) = (future, self.get(&future.name));
-        // The records that Kafka has copied may be the only ones left.
+        // Keep Kafka's future log as a stray if the partition has no other log, because its records may be the only ones
+        // left.
         if log.is_none() && future.has_segments() && matches!(topics.claim(name), Claim::Open { .. }) {
             return Ok(self.rename_stray(path, name).map(drop)?);
         }
         let topic_id = partition_metadata::read(dir.disk(), path)?;
         self.discard(dir, path, name)?;
         let resumed = log.filter(|log| log.topic_id() == topic_id && !future.is_home(topics));
-        // The move needs no lease: its entry fitted in the budget before, and is a small part of the open log's charge.
+        // A move that is resumed at startup leases no memory: its entry fitted in the budget before, and is small beside the
+        // memory charged for its log.
         resumed.map_or(Ok(()), |log| self.record_move(&log, dir, None))
     }
 }

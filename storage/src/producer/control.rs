@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn markers_are_found_and_other_control_records_are_not() {
-        // length, attributes, timestamp delta 5, offset delta 0, key {0, type}, value {0, epoch 7}, no headers
+        // The fields of a marker record: length, attributes, timestamp delta 5, offset delta 0, key {0, type}, value {0,
+        // epoch 7}, no headers.
         let abort = [0x20, 0, 10, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 7, 0];
         let marker = ControlMarker::parse(&abort, 100).unwrap();
         assert_eq!(marker, ControlMarker { kind: MarkerType::Abort, coordinator_epoch: 7, timestamp: 105 });

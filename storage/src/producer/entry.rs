@@ -14,7 +14,7 @@ pub struct BatchMetadata {
     pub last_sequence: i32,
     /// The offset of the batch's last record.
     pub last_offset: i64,
-    /// Last offset minus first offset.
+    /// The batch's last offset minus its first offset.
     pub offset_delta: i32,
     /// The largest timestamp in the batch.
     pub timestamp: i64,

@@ -12,7 +12,7 @@ use crate::charge::Charge;
 use crate::producer::entry::ProducerEntry;
 use crate::producer::table::{Key, Seen, Slot, Table};
 
-/// Entries that a walk over one log handles per lock acquisition.
+/// The number of producer entries that an iteration over one log handles each time it takes the lock.
 const PAGE_ENTRIES: usize = 128;
 
 /// The producer entries (one per producer id and partition) of all logs that share it.
@@ -20,7 +20,7 @@ const PAGE_ENTRIES: usize = 128;
 pub struct ProducerIdQuota {
     limit: usize,
     next_log: AtomicU64,
-    /// The holder of `inner` is growing the lease, which may run the pool's pressure callbacks.
+    /// Set while the holder of the quota's lock grows the memory lease, which may run the memory pool's pressure callbacks.
     growing: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -34,7 +34,7 @@ struct Inner {
 }
 
 impl Inner {
-    /// Removes the next victim and returns its idle time. The lease keeps its size.
+    /// Evicts one producer entry and returns how long it was idle. The memory lease keeps its size.
     fn remove_victim(&mut self, min_idle_ms: i64, now_ms: i64) -> Option<i64> {
         let (key, idle_ms) = self.table.victim(min_idle_ms, now_ms)?;
         self.table.remove(key);
@@ -95,7 +95,8 @@ impl ProducerIdQuota {
         covered
     }
 
-    /// Takes the lock unless its holder may be the caller itself, or be waiting for the caller in a pressure callback.
+    /// Takes the quota's lock, unless it is held while the memory lease grows. Its holder may then be the caller itself, or
+    /// wait for the caller in a memory pressure callback.
     fn lock_unless_growing(&self) -> Option<MutexGuard<'_, Inner>> {
         loop {
             match self.inner.try_lock() {
@@ -107,17 +108,17 @@ impl ProducerIdQuota {
         }
     }
 
-    /// The cap on entries.
+    /// The maximum number of producer entries in all logs together.
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// The number of entries.
+    /// The current number of producer entries in all logs.
     pub fn used(&self) -> usize {
         self.lock().table.len()
     }
 
-    /// Entries evicted for lack of memory, not counting those that recovery left out.
+    /// The number of producer entries evicted for lack of memory, not counting those that log recovery left out.
     pub fn evictions(&self) -> u64 {
         self.lock().evictions
     }
@@ -150,7 +151,7 @@ impl ProducerIdQuota {
         inner.release_unused();
     }
 
-    /// Evicts entries to get under the cap after an append that could not be refused.
+    /// Evicts producer entries to get under `max.producer.ids` after an append that could not be refused.
     pub(crate) fn evict_above_cap(&self, now_ms: i64) {
         if self.limit < usize::MAX {
             let mut inner = self.lock();
@@ -180,7 +181,7 @@ impl ProducerIdQuota {
         Ok(())
     }
 
-    /// Changes or creates an entry. Cannot fail, because the batch is already in the log.
+    /// Changes or creates a producer's entry. It cannot fail, because the producer's batch is already in the log.
     pub(super) fn update<T>(
         &self,
         key: Key,
@@ -195,7 +196,7 @@ impl ProducerIdQuota {
             }
             return inner.table.update(key, seen, change);
         }
-        // Insert before evicting: a recovered entry may itself be the oldest.
+        // Insert the producer entry before evicting any, because an entry from log recovery may itself be the oldest.
         let result = inner.table.update(key, seen, change);
         while (inner.table.len() > self.limit || !self.cover(&mut inner, 0))
             && inner.remove_victim(0, now_ms).is_some()

@@ -11,7 +11,7 @@ use weir_protocol::records::Crc32c;
 use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 
-/// The suffix of the file's name.
+/// The file name suffix of a producer snapshot.
 pub const SNAPSHOT_SUFFIX: &str = ".snapshot";
 
 const VERSION: i16 = 1;
@@ -19,13 +19,13 @@ const VERSION: i16 = 1;
 pub const SNAPSHOT_HEADER_BYTES: usize = 10;
 /// The position from which the CRC-32C covers the file.
 pub const SNAPSHOT_CRC_START: usize = 6;
-/// Bytes of an entry.
+/// The size of one producer's entry in a snapshot file, in bytes.
 pub const SNAPSHOT_ENTRY_BYTES: usize = 46;
 
 const HEADER_BYTES: usize = SNAPSHOT_HEADER_BYTES;
 const CRC_START: usize = SNAPSHOT_CRC_START;
 const ENTRY_BYTES: usize = SNAPSHOT_ENTRY_BYTES;
-/// Entries per read.
+/// The number of producer entries read from a snapshot file at a time.
 const WINDOW_ENTRIES: usize = 256;
 
 /// One producer in a snapshot.
@@ -86,7 +86,7 @@ fn verify(bytes: &[u8], computed: u32, size_bytes: u64, path: &Path) -> Result<(
     Ok(())
 }
 
-/// Reads one entry. Input is untrusted: any bytes are an entry.
+/// Parses one producer's entry of a snapshot. Input is untrusted, and any bytes parse.
 pub fn decode(bytes: &[u8; ENTRY_BYTES]) -> SnapshotEntry {
     fn at<const N: usize>(bytes: &[u8; ENTRY_BYTES], position: usize) -> [u8; N] {
         let mut out = [0; N];
@@ -194,7 +194,8 @@ pub(crate) fn write(
         if count == 0 {
             return Ok(());
         }
-        // Entries can be evicted meanwhile, so the count is known only now.
+        // The number of producers in the snapshot is known only after they are written, because entries can be evicted
+        // meanwhile.
         let (body_bytes, count) = (u64::from(count) * ENTRY_BYTES as u64, count.to_be_bytes());
         let crc = checksum_combine(
             CrcAlgorithm::Crc32Iscsi,

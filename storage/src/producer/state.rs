@@ -22,11 +22,11 @@ use crate::topic_partition::TopicPartition;
 /// The source of an append, which decides which producer checks apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A producer: everything is checked.
+    /// The batch comes from a producer, so both its epoch and its sequence are checked.
     Client,
-    /// A coordinator on this broker: epochs are checked, sequences are not.
+    /// The batch comes from a coordinator on this broker, so its epoch is checked but its sequence is not.
     Coordinator,
-    /// A leader elsewhere, or the log itself during recovery: nothing is checked.
+    /// The batch comes from the partition's leader, or from the log itself during recovery, so nothing is checked.
     Replication,
 }
 
@@ -80,11 +80,11 @@ pub(crate) struct CompletedTxn {
 #[derive(Debug)]
 pub(crate) struct ProducerState {
     quota: Arc<ProducerIdQuota>,
-    /// Identifies this log's entries in `quota`.
+    /// The number that identifies this log's producer entries in the table that all logs share.
     log: u64,
-    /// No entry was last seen before this time, so most expiry checks need no walk.
+    /// A lower bound on when any producer of this log last wrote, so that most expiry checks need not scan the entries.
     earliest_seen_ms: i64,
-    /// When entries were last recovered.
+    /// When log recovery last restored producer entries of this log.
     recovered_ms: i64,
     /// Maps the first offset of each open transaction to its producer id.
     ongoing: BTreeMap<i64, i64>,
@@ -223,7 +223,8 @@ impl ProducerState {
             // A new epoch must start at sequence 0, unless the producer had no epoch.
             first == 0 || entry.producer_epoch == -1
         } else {
-            // Without an epoch nothing is known: retention deleted all the producer's batches.
+            // Accept any sequence from a producer without an epoch: retention has deleted all its batches, so nothing is
+            // known about it.
             entry.producer_epoch == -1
                 || i64::from(first) == i64::from(last) + 1
                 || (first == 0 && last == i32::MAX)
@@ -402,7 +403,7 @@ impl ProducerState {
         self.quota.entries(self.log, |id, slot| slot.entry.to_snapshot(id))
     }
 
-    /// Adds an entry of a snapshot. Without capacity, the oldest entry of all logs is dropped.
+    /// Restores a producer from a snapshot's entry. If the quota is full, the oldest producer entry of all logs is dropped.
     pub(crate) fn restore(&mut self, stored: &SnapshotEntry, now_ms: i64) {
         let seen = Seen::Recovered(stored.timestamp.min(now_ms));
         self.update(stored.producer_id, seen, now_ms, |entry| *entry = ProducerEntry::from_snapshot(stored));
@@ -411,7 +412,7 @@ impl ProducerState {
         }
     }
 
-    /// Bytes on the heap, estimated.
+    /// The estimated heap memory of this log's producer state, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.len() * ProducerIdQuota::ENTRY_BYTES as usize + self.unreplicated.len() * 32
     }

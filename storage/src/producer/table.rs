@@ -10,27 +10,28 @@ use crate::producer::entry::ProducerEntry;
 /// How long after its last write a producer may still retry; five times the default `delivery.timeout.ms`.
 pub(super) const RETRY_MS: i64 = 10 * 60 * 1000;
 
-/// The log's number and the producer id.
+/// The key of a producer entry: the number that identifies its log, and the producer id.
 pub(super) type Key = (u64, i64);
 
 /// When a producer last wrote.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Seen {
-    /// Appended by this process at this time.
+    /// This process appended the producer's last batch at this time.
     Appended(i64),
-    /// Found by recovery, which knows only the batch's timestamp.
+    /// Log recovery found the producer's last batch, so only that batch's timestamp is known.
     Recovered(i64),
 }
 
-/// Recovered entries by timestamp, then the others in the order of their appends, whatever the clock did.
+/// A producer entry's place in the eviction order: recovered entries by timestamp, then the others in the order of their
+/// appends, regardless of the clock.
 type Rank = (i64, u64);
 
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) entry: ProducerEntry,
     pub(super) seen_ms: i64,
-    /// The sequence number of the slot's last update times four, plus the flags below. Packed to keep a slot at 160
-    /// bytes.
+    /// The sequence number of this producer entry's last update times four, plus two flag bits. They are packed to keep the
+    /// entry at 160 bytes.
     stamp: u64,
 }
 
@@ -59,7 +60,8 @@ impl Slot {
 #[derive(Debug, Default)]
 pub(super) struct Table {
     slots: BTreeMap<Key, Box<Slot>>,
-    /// Producers that wrote once, and those that wrote again; longest idle first. Open transactions are in neither.
+    /// Two eviction queues, longest idle first: producers that wrote once, and those that wrote again. Producers with open
+    /// transactions are in neither.
     queues: [BTreeMap<Rank, Key>; 2],
     last_stamp: u64,
 }
@@ -78,7 +80,7 @@ impl Table {
         self.slots.range((log, first)..=(log, i64::MAX)).map(|(key, slot)| (key.1, &**slot))
     }
 
-    /// Changes an entry, creating it if needed, and requeues it.
+    /// Changes a producer's entry, creating it if needed, and updates its place in the eviction order.
     pub(super) fn update<T>(
         &mut self,
         key: Key,

@@ -19,9 +19,9 @@ use crate::fs::no_wait;
 
 /// The number of entries buffered in memory before they are written.
 const TAIL_ENTRIES: usize = 16;
-/// Bytes that the last step of a lookup reads.
+/// The size of the block that an index lookup reads in its last step, in bytes.
 const BLOCK_BYTES: usize = 4096;
-/// The unit of `FileHandle::search_hint`.
+/// The unit in which `FileHandle::search_hint` stores where the last index lookup ended.
 const HINT_ENTRIES: u32 = 32;
 
 /// Where the files of a segment are.
@@ -52,11 +52,11 @@ pub(crate) struct IndexFile<const N: usize> {
 
 #[derive(Debug)]
 struct State<const N: usize> {
-    /// False until the length of the file is known.
+    /// Whether the index file's length has been read yet.
     loaded: bool,
     /// The file is longer than its entries (a JVM broker preallocates it).
     needs_trim: bool,
-    /// Something was written since the last sync.
+    /// Whether the index file was written since its last sync.
     unsynced: bool,
     in_file: u32,
     tail: Vec<[u8; N]>,
@@ -108,7 +108,8 @@ impl<const N: usize> IndexFile<N> {
         let mut count = u32::try_from(length / N as u64).unwrap_or(u32::MAX);
         let last = count.checked_sub(1).map(|slot| self.read_slot(place, &handle, slot)).transpose()?;
         if last == Some([0; N]) {
-            // Zeros are not entries (slot 0 of a time index may be all zero, but then it is the only one).
+            // Trailing zeros are not index entries. The first entry of a time index may be all zero, but then it is the only
+            // one.
             let (mut low, mut high) = (0, count - 1);
             while low < high {
                 let middle = low + (high - low) / 2;
@@ -127,7 +128,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
-    /// The entry in `slot`, `None` after the last.
+    /// The index entry with the number `slot`; `None` beyond the last one.
     pub(crate) fn entry(&self, place: Place<'_>, slot: u32) -> io::Result<Option<[u8; N]>> {
         let in_file = {
             let mut state = no_wait::lock(&self.state)?;
@@ -155,7 +156,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(state.in_file + state.tail.len() as u32)
     }
 
-    /// The last entry.
+    /// The last entry of the index.
     pub(crate) fn last(&self, place: Place<'_>) -> io::Result<Option<[u8; N]>> {
         let in_file = {
             let mut state = no_wait::lock(&self.state)?;
@@ -174,7 +175,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(Some(last))
     }
 
-    /// Adds an entry; every [`TAIL_ENTRIES`]th writes the tail.
+    /// Adds an index entry in memory. Once [`TAIL_ENTRIES`] are buffered, they are written to the file.
     pub(crate) fn append(&self, place: Place<'_>, entry: [u8; N]) -> io::Result<()> {
         let mut state = no_wait::lock(&self.state)?;
         self.load(place, &mut state)?;
@@ -182,11 +183,11 @@ impl<const N: usize> IndexFile<N> {
         if state.tail.len() >= TAIL_ENTRIES { self.write_tail(place, &mut state) } else { Ok(()) }
     }
 
-    /// Writes what is only in memory.
+    /// Writes the index entries that are buffered in memory to the file.
     pub(crate) fn flush_tail(&self, place: Place<'_>) -> io::Result<()> {
         let mut state = self.state.lock();
         self.write_tail_if_needed(place, &mut state)?;
-        // The charge of a sealed segment does not include a tail.
+        // Free the buffer of unwritten entries, because the memory charged for a sealed segment does not cover it.
         state.tail = Vec::new();
         Ok(())
     }
@@ -213,7 +214,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
-    /// Writes and syncs what is not on the disk.
+    /// Writes the buffered index entries and syncs the file.
     pub(crate) fn sync(&self, place: Place<'_>) -> io::Result<()> {
         let mut state = self.state.lock();
         self.write_tail_if_needed(place, &mut state)?;
@@ -249,7 +250,8 @@ impl<const N: usize> IndexFile<N> {
         self.write_tail(place, &mut state)
     }
 
-    /// Forgets what is known about the file, so that the next use looks at it again; what was only in memory is lost.
+    /// Drops the cached state of the index file, so that the next use reads it again. Entries that were only in memory are
+    /// lost.
     #[cfg(test)]
     pub(crate) fn forget(&self) {
         let mut state = self.state.lock();
@@ -294,7 +296,8 @@ impl<const N: usize> IndexFile<N> {
             let (entries, _) = bytes.get(..count).unwrap_or_default().as_chunks::<N>();
             let last = entries.partition_point(&at_most).checked_sub(1);
             let found = last.and_then(|index| Some((low + index as u32, *entries.get(index)?)));
-            // Point the hint slightly earlier, because the next fetch may begin with the batch before this entry.
+            // Remember a slightly earlier position for the next lookup, because the next fetch may begin with the batch
+            // before this entry.
             let hint = found.map_or(0, |(slot, _)| slot.saturating_sub(1) / HINT_ENTRIES);
             handle.search_hint.store(hint as u16, Ordering::Relaxed);
             Ok(found)
@@ -359,12 +362,12 @@ impl<const N: usize> IndexFile<N> {
         Ok(())
     }
 
-    /// Closes the file permanently. Buffered entries stay in memory.
+    /// Closes the index file permanently. Buffered entries stay in memory.
     pub(crate) fn retire(&self) {
         self.slot.retire();
     }
 
-    /// Closes the file and frees the tail's memory if it is empty.
+    /// Closes the index file, and frees the buffer of unwritten entries if it is empty.
     pub(crate) fn close(&self) {
         self.slot.close();
         let mut state = self.state.lock();
@@ -373,7 +376,7 @@ impl<const N: usize> IndexFile<N> {
         }
     }
 
-    /// Bytes on the heap.
+    /// The heap memory that this index uses, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.state.lock().tail.capacity() * N + std::mem::size_of::<HandleSlot>() + 16
     }

@@ -27,7 +27,7 @@ use crate::segment::quota::Counted;
 use crate::segment::scan::{SCAN_WINDOW_BYTES, ScanError, Scanner, StoredBatch};
 use crate::segment::time_index::{TimeIndex, TimestampOffset};
 
-/// The suffix of the file's name.
+/// The file name suffix of a segment's log file.
 pub const LOG_SUFFIX: &str = ".log";
 
 /// The suffixes of all files of a segment.
@@ -38,7 +38,7 @@ pub(crate) const SEGMENT_SUFFIXES: [&str; 4] = [
     transaction_index::TXN_INDEX_SUFFIX,
 ];
 
-/// A scan from an index entry that is longer than this means that index entries are missing.
+/// If a lookup scans more than this many bytes from an index entry, index entries are missing.
 pub(crate) const LONGEST_WALK_BYTES: u64 = 1 << 20;
 
 /// The result of looking for an offset in a segment.
@@ -46,7 +46,7 @@ pub(crate) const LONGEST_WALK_BYTES: u64 = 1 << 20;
 pub(crate) enum Find {
     /// The first batch that ends at or after the offset.
     Found(StoredBatch),
-    /// The offset should be here, but the next one that exists is `next`.
+    /// The requested offset is missing from the segment. The next offset that exists is `next`.
     Hole { next: i64 },
     /// The segment ends before the offset; `next_offset` is the one after its last record.
     PastEnd { next_offset: i64 },
@@ -58,7 +58,7 @@ pub(crate) enum FindError {
     Io(io::Error),
     /// The index is missing or is wrong.
     BadIndex(String),
-    /// There is no batch where one should be.
+    /// The segment has no valid batch at a position where one should begin.
     Bad {
         position: u64,
         /// The first offset that is missing.
@@ -71,7 +71,7 @@ impl From<io::Error> for FindError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::BadIndex("it is missing".to_owned()),
-            // The index was truncated externally, or is being rebuilt now.
+            // An unexpected end of the index file means that it was truncated externally, or is being rebuilt now.
             io::ErrorKind::UnexpectedEof => Self::BadIndex("it was truncated".to_owned()),
             _ => Self::Io(error),
         }
@@ -89,7 +89,7 @@ pub(crate) struct SegmentEnd {
     pub(crate) last_epoch: i32,
 }
 
-/// One segment.
+/// One segment of a log: its `.log` file and its indexes.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base_offset: i64,
@@ -97,7 +97,7 @@ pub(crate) struct Segment {
     slot: Arc<HandleSlot>,
     pub(crate) offset_index: OffsetIndex,
     pub(crate) time_index: TimeIndex,
-    /// The largest timestamp, once it is known.
+    /// The largest timestamp in the segment, once it is known.
     max_timestamp: Mutex<Option<TimestampOffset>>,
     /// How often the indexes were rebuilt; the lock prevents concurrent rebuilds.
     rebuilt: Mutex<u32>,
@@ -141,7 +141,7 @@ impl Segment {
         }
     }
 
-    /// Bytes of whole batches.
+    /// The size of the segment's completely written batches, in bytes.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.size.load(Ordering::Acquire)
     }
@@ -160,7 +160,7 @@ impl Segment {
         self.slot.take_evicted_writes()
     }
 
-    /// Closes all files.
+    /// Closes the segment's log and index files.
     pub(crate) fn close_handles(&self) {
         self.slot.close();
         self.offset_index.0.close();
@@ -481,7 +481,7 @@ impl Segment {
         self.time_index.0.flush_tail(place)
     }
 
-    /// Bytes on the heap, estimated.
+    /// The estimated heap memory of this segment, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         std::mem::size_of::<Self>()
             + 16
@@ -495,9 +495,9 @@ impl Segment {
 /// Decides which batches get an index entry.
 #[derive(Debug)]
 pub(crate) struct IndexBuilder {
-    /// Bytes since the last entry.
+    /// The bytes appended to the segment since its last index entry.
     pub(crate) bytes_since_entry: u64,
-    /// The largest timestamp so far.
+    /// The largest timestamp in the segment so far.
     pub(crate) largest: TimestampOffset,
 }
 

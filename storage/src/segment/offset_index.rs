@@ -6,9 +6,9 @@ use std::io;
 
 use crate::segment::index_file::{IndexFile, Place};
 
-/// The suffix of the file's name.
+/// The file name suffix of an offset index.
 pub const INDEX_SUFFIX: &str = ".index";
-/// Bytes of an entry.
+/// The size of one offset index entry, in bytes.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
 
 /// An offset index entry, which claims that the batch at `position` ends with `offset`.
@@ -32,7 +32,7 @@ impl OffsetPosition {
         }
     }
 
-    /// The bytes of the entry; `None` when the offset is too far from the base.
+    /// Serializes an offset index entry; `None` if its offset is too far from the segment's base offset.
     pub fn encode(&self, base_offset: i64) -> Option<[u8; OFFSET_ENTRY_BYTES]> {
         let relative = i32::try_from(self.offset.checked_sub(base_offset)?).ok().filter(|r| *r >= 0)?;
         let mut bytes = [0; OFFSET_ENTRY_BYTES];

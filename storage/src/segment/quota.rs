@@ -11,7 +11,7 @@ use weir_budget::Budget;
 use crate::charge::Charge;
 use crate::error::StorageError;
 
-/// Segments per log that the partition's own charge pays for.
+/// The number of segments per log whose memory is included in the fixed memory charged for each partition.
 pub(crate) const PREPAID_SEGMENTS: usize = 2;
 /// A segment larger than this, sealed because it could not grow, is exempt from `max.segments`.
 pub(crate) const FULL_SEGMENT_BYTES: u64 = 1 << 30;
@@ -20,15 +20,16 @@ const WARN_INTERVAL_MS: i64 = 10_000;
 /// Why a log rolls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RollReason {
-    /// `segment.bytes`, `segment.ms` or a full index.
+    /// The log rolls because of `segment.bytes`, `segment.ms` or a full index.
     Settings,
     /// Retention needs the roll to delete records. The log may use its prepaid spare segment even if `max.segments` is reached.
     Retention,
-    /// A log with retention has reached the largest possible segment. May exceed the cap and use the headroom.
+    /// The active segment of a log with retention has reached the largest possible size. This roll may exceed `max.segments`
+    /// and use the spare leased memory.
     Full,
 }
 
-/// The segments of all logs that share it.
+/// A limit on the number and the memory of segments, shared by many logs.
 #[derive(Debug)]
 pub struct SegmentQuota {
     limit: usize,
@@ -41,15 +42,17 @@ struct Inner {
     charge: Charge,
     segments: usize,
     logs: usize,
-    /// Segments that are not prepaid.
+    /// The number of segments charged to the memory budget: all but the two per log that the partition's fixed memory
+    /// covers.
     charged: usize,
-    /// Charged segments on disk, leased ahead while the logs are loaded.
+    /// The number of segments on disk whose memory is leased in advance while startup loads the logs.
     reserved: usize,
     deferred_rolls: u64,
     warned_ms: i64,
 }
 
-/// `charged` plus the headroom leased for [`RollReason::Full`]. Each unit of headroom admits up to 2 GiB of records.
+/// The number of segments that the lease covers: the charged ones, plus spares for [`RollReason::Full`]. Each spare admits
+/// up to 2 GiB of records.
 fn with_headroom(charged: usize) -> usize {
     if charged == 0 { 0 } else { charged + (16 + charged / 8).min(1024) }
 }
@@ -63,7 +66,7 @@ impl Inner {
         self.charge.shrink_to(with_headroom(self.charged.max(self.reserved)));
     }
 
-    /// Leases `charged` segments, with headroom if there is memory for it.
+    /// Leases memory for `charged` segments, and for some spare ones if the budget allows.
     fn cover(&mut self, charged: usize) -> bool {
         self.charge.cover(with_headroom(charged)) || self.charge.cover(charged)
     }
@@ -116,7 +119,7 @@ impl SegmentQuota {
         self.lock().sealed()
     }
 
-    /// Appends whose roll was deferred for lack of capacity.
+    /// The number of appends that should have rolled a segment but did not, because the segment quota was exhausted.
     pub fn put_off(&self) -> u64 {
         self.lock().deferred_rolls
     }
@@ -180,12 +183,12 @@ pub(crate) struct SegmentAccount {
     deferring: AtomicBool,
 }
 
-/// One segment in an account, until it is dropped.
+/// A guard that counts one segment toward its log's part of the segment quota until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted(Arc<SegmentAccount>);
 
 impl SegmentAccount {
-    /// Counts a segment that cannot be refused: it is on disk already, or replaces another.
+    /// Counts a segment toward the quota without a limit check, because it is already on disk or replaces another.
     pub(crate) fn add(self: &Arc<Self>) -> Counted {
         self.count(&mut self.quota.lock())
     }
@@ -218,7 +221,7 @@ impl SegmentAccount {
         self.deferring.load(Ordering::Relaxed)
     }
 
-    /// Called under the log's writer lock.
+    /// Records whether this log is waiting for capacity to roll a segment. Call it under the log's writer lock.
     pub(crate) fn set_deferring(&self, deferring: bool) {
         match (self.deferring.swap(deferring, Ordering::Relaxed), deferring) {
             (false, true) => self.quota.deferring_logs.fetch_add(1, Ordering::Relaxed),

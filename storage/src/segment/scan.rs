@@ -14,11 +14,11 @@ use weir_protocol::records::{
 use crate::fs::disk::Disk;
 use crate::fs::file_handles::FileHandle;
 
-/// A window that suits a single lookup.
+/// The size of the read buffer for a single offset lookup.
 pub(crate) const LOOKUP_WINDOW_BYTES: usize = 4096;
-/// A window that suits reading a whole segment.
+/// The size of the read buffer for scanning a whole segment.
 pub(crate) const SCAN_WINDOW_BYTES: usize = 64 * 1024;
-/// The read size used when batch headers are further apart than the window is long.
+/// The read size used when batch headers are further apart than the read buffer is long.
 const SPARSE_READ_BYTES: usize = 256;
 /// Sizes of the smallest batches ("message sets") of magic 0 and 1.
 const MIN_OLD_MESSAGE_BYTES: i32 = 14;
@@ -90,8 +90,8 @@ impl<'a> Scanner<'a> {
         self.position
     }
 
-    /// Makes at least one byte at `position` available and returns what the window holds from there on, at most up
-    /// to the end of the walk.
+    /// Reads at least one byte at `position` into the scan's buffer, and returns the buffered bytes from there on, at most
+    /// up to the end of the scan.
     fn bytes_at(&mut self, position: u64, wanted: usize, full_window: bool) -> io::Result<&[u8]> {
         let inside = position >= self.window_start
             && position + wanted as u64 <= self.window_start + self.window_length as u64;
@@ -149,7 +149,7 @@ impl<'a> Scanner<'a> {
         Ok(Some(batch))
     }
 
-    /// All bytes of `batch`, if they fit the window.
+    /// All bytes of `batch`, if they fit in the scan's read buffer.
     pub(crate) fn buffered(&mut self, batch: &StoredBatch) -> io::Result<Option<&[u8]>> {
         let size = batch.size_bytes as usize;
         if size > self.window.len() {

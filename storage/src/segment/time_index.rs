@@ -7,9 +7,9 @@ use std::io;
 
 use crate::segment::index_file::{IndexFile, Place};
 
-/// The suffix of the file's name.
+/// The file name suffix of a time index.
 pub const TIME_INDEX_SUFFIX: &str = ".timeindex";
-/// Bytes of an entry.
+/// The size of one time index entry, in bytes.
 pub const TIME_ENTRY_BYTES: usize = 12;
 
 /// A timestamp and the last offset of the batch that has it.
@@ -32,7 +32,7 @@ impl TimestampOffset {
         }
     }
 
-    /// The bytes of the entry; `None` when the offset is too far from the base.
+    /// Serializes a time index entry; `None` if its offset is too far from the segment's base offset.
     pub fn encode(&self, base_offset: i64) -> Option<[u8; TIME_ENTRY_BYTES]> {
         let relative = i32::try_from(self.offset.checked_sub(base_offset)?).ok().filter(|r| *r >= 0)?;
         let mut bytes = [0; TIME_ENTRY_BYTES];
@@ -74,7 +74,7 @@ impl TimeIndex {
         Self(IndexFile::empty(TIME_INDEX_SUFFIX))
     }
 
-    /// The last entry.
+    /// The last entry of the time index.
     pub(crate) fn last(&self, place: Place<'_>) -> io::Result<Option<TimestampOffset>> {
         Ok(self.0.last(place)?.map(|bytes| TimestampOffset::decode(&bytes, place.base_offset)))
     }

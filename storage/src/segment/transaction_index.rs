@@ -9,9 +9,9 @@ use crate::error::{IoContext, StorageError};
 use crate::fs::disk::Disk;
 use crate::segment::index_file::Place;
 
-/// The suffix of the file's name.
+/// The file name suffix of a transaction index.
 pub const TXN_INDEX_SUFFIX: &str = ".txnindex";
-/// Bytes of an entry.
+/// The size of one transaction index entry, in bytes.
 pub const TXN_ENTRY_BYTES: usize = 34;
 
 /// Most aborted transactions of one segment that are read into memory.
@@ -32,7 +32,7 @@ pub struct AbortedTxn {
 }
 
 impl AbortedTxn {
-    /// The bytes of an entry.
+    /// Serializes this aborted transaction as a transaction index entry.
     pub fn encode(&self) -> [u8; TXN_ENTRY_BYTES] {
         let mut bytes = [0; TXN_ENTRY_BYTES];
         bytes[..2].copy_from_slice(&VERSION.to_be_bytes());

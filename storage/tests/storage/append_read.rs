@@ -84,7 +84,7 @@ fn a_read_is_bounded_by_bytes_but_for_the_first_batch_on_demand() {
     }
 }
 
-/// Appends 24, so that some entries of the index are in its file and some in memory. Returns the size of one.
+/// Appends 24 large batches, so that some index entries are in the file and some in memory. Returns the size of one batch.
 fn append_large_batches(log: &Log) -> u32 {
     let batch = Batch::new(1, 40_000, NOW);
     for _ in 0..24 {
@@ -219,7 +219,7 @@ fn a_producer_of_old_records_is_remembered_for_as_long_as_one_of_new_ones() {
     let home = Home::default();
     let log = home.open(false);
     let mut old = Batch::idempotent(1, 9, 0, 0);
-    // Records of last year, copied from elsewhere; and some of the next century.
+    // One producer writes records with timestamps a year in the past, and another a century in the future.
     for (producer_id, timestamp) in [(9, NOW - 365 * DAY_MS), (10, NOW + 36_500 * DAY_MS)] {
         old.header.producer_id = producer_id;
         (old.header.base_timestamp, old.header.max_timestamp) = (timestamp, timestamp);

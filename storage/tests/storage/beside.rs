@@ -1,4 +1,4 @@
-//! What others see while one operation is stopped in its middle, at an access to the disk.
+//! Tests what other threads see while one log operation is paused at a disk access.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,10 +14,10 @@ use weir_storage::{
 
 use crate::common::{Batch, NOW, bytes_of, headers, read_all};
 
-/// How long what should wait is watched.
+/// How long a test watches an operation to confirm that it is blocked.
 const WATCHED: Duration = Duration::from_millis(200);
 
-/// Stops the first access of one kind until it may go on.
+/// A disk hook that pauses the first access of one kind until the test releases it.
 struct Gate {
     op: Op,
     suffix: &'static str,
@@ -46,7 +46,7 @@ impl Gate {
         self.shut.lock().unwrap().take()
     }
 
-    /// From now on the next access stops. What tells that it has, and what lets it go on.
+    /// Pauses the next disk access. Returns a channel that reports the pause, and one that ends it.
     fn shut(&self) -> (Receiver<()>, Sender<()>) {
         let ((arrived, has_arrived), (go, may_go)) = (channel(), channel());
         *self.shut.lock().unwrap() = Some((arrived, may_go));
@@ -99,7 +99,7 @@ fn retention_of_a_deleted_topic_takes_nothing_of_a_new_one_of_its_name() {
             let new = create(manager, second);
             batch.append(&new).unwrap();
         });
-        // Either it waits for the files that are being removed, or it is done by then.
+        // Give the concurrent operation time: it either waits for the files that are being removed, or finishes meanwhile.
         std::thread::sleep(WATCHED);
         go.send(()).unwrap();
         retention.join().unwrap();
@@ -157,7 +157,7 @@ fn a_batch_that_is_being_appended_is_never_out_of_range() {
     let manager = open(root.path(), &gate, id);
     let config = LogConfig { index_interval_bytes: 1, ..LogConfig::default() };
     let log = manager.get_or_create(&partition(), Some(id), None, Arc::new(config), NOW).unwrap();
-    // A reader at the end whose response is what there is.
+    // This reader fetches at the end of the log and takes whatever is there.
     let read = |offset| log.read(offset, 1 << 20, true, Isolation::HighWatermark);
     let options = AppendOptions { leader_epoch: 0, origin: AppendOrigin::Client, now_ms: NOW };
     let batch = Batch::new(1, 20, NOW);
@@ -166,14 +166,14 @@ fn a_batch_that_is_being_appended_is_never_out_of_range() {
     let (has_arrived, go) = gate.shut();
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            // Index entries are written some at a time.
+            // Append enough batches to cause a write of the index, whose entries are written in groups.
             for _ in 0..64 {
                 append().unwrap();
             }
         });
         has_arrived.recv().unwrap();
         let end = log.log_end_offset().get();
-        // Among the last ones, so that no index is asked, which the writer has locked.
+        // Read one of the most recent batches, which needs no index lookup, because the writer has the index locked.
         let seen = headers(&bytes_of(&read(end - 1).unwrap().range.unwrap()));
         let next = seen.last().unwrap().next_offset();
         assert!(
@@ -214,7 +214,7 @@ fn a_flush_of_segments_that_retention_takes_meanwhile_is_no_failure_of_the_disk(
     log.flush(NOW).unwrap();
 }
 
-/// Notes which directories are synced, and refuses to while told so.
+/// A disk hook that records which directories are synced, and can make those syncs fail.
 #[derive(Default)]
 struct Syncs {
     done: Mutex<Vec<std::path::PathBuf>>,
@@ -254,7 +254,7 @@ fn what_is_flushed_has_a_name_on_the_disk_also_when_the_first_try_failed() {
     assert_eq!(log.recovery_point().get(), 0);
     syncs.refuses.store(false, Ordering::Relaxed);
     let (dir, parent) = (root.path().join("t-0"), root.path().to_path_buf());
-    // Once for `partition.metadata`, and once for the segment.
+    // The partition's directory is synced twice: once for `partition.metadata`, and once for the segment.
     assert_eq!(flush(NOW + 2000).unwrap(), [dir.clone(), dir.clone(), parent]);
     Batch::new(1, 200, NOW + 2000).append_at(&log, NOW + 2000, 0).unwrap();
     assert!(flush(NOW + 2000).unwrap().is_empty(), "nothing has a new name");

@@ -20,7 +20,7 @@ use crate::common::{Batch, Home, NOW, bytes_of, flip, headers, read_all};
 
 const DAY: i64 = 86_400_000;
 
-/// Timestamp, key and value.
+/// A record's timestamp, key and value.
 type Record = (i64, Vec<u8>, Option<Vec<u8>>);
 /// Committed records by offset.
 type Records = BTreeMap<i64, Record>;
@@ -206,7 +206,8 @@ fn random_logs_keep_the_latest_value_of_each_key_and_end_with_nothing_else() {
             }
         }
         model.end_all(&log, &mut random);
-        // Data goes first; its marker then gets a horizon, and goes after that.
+        // The cleaner removes a transaction's records first. Its marker then gets a delete horizon, and is removed after
+        // that time.
         for round in 1..=4 {
             put(&log, "last", Some("value"));
             model
@@ -222,7 +223,7 @@ fn random_logs_keep_the_latest_value_of_each_key_and_end_with_nothing_else() {
         assert!(markers <= batches.iter().filter(|it| it.is_transactional() && !it.is_control()).count());
         let report = Scrubber::new().step_over(std::slice::from_ref(&log.log), u64::MAX).unwrap();
         assert_eq!((report.damaged, report.gaps, report.rebuilt, leftovers(&home).len()), (0, 0, 0, 0));
-        // The log alone still tells each producer's sequence.
+        // Each producer's sequence can still be recovered from the compacted log alone.
         drop(log);
         for (name, _) in
             Disk::new().list(&home.dir()).unwrap().iter().filter(|it| it.0.ends_with(".snapshot"))
@@ -457,7 +458,7 @@ fn truncation_and_retention_interrupt_a_pass() {
         let mut calls = 0;
         let result = log.clean(&with_map(1000), &Budget::root("cleaner", 1 << 20), NOW, &mut |_| {
             calls += 1;
-            // Both records are mapped by now.
+            // By the third call, the cleaner has added both records to its key map.
             if calls == 3 && truncates {
                 log.truncate_to(1, NOW).unwrap();
             } else if calls == 3 {

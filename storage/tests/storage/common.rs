@@ -48,7 +48,7 @@ impl Batch {
         batch
     }
 
-    /// In a transaction.
+    /// Creates a batch that belongs to a transaction.
     pub(crate) fn transactional(records: usize, producer_id: i64, epoch: i16, sequence: i32) -> Self {
         let mut batch = Self::idempotent(records, producer_id, epoch, sequence);
         batch.header.set_transactional(true);
@@ -80,7 +80,7 @@ impl Batch {
         leader_epoch: i32,
     ) -> Result<AppendInfo, StorageError> {
         let origin = if self.header.is_control() { AppendOrigin::Coordinator } else { AppendOrigin::Client };
-        // The body in two slices, as chunks of a pool would come.
+        // The batch's body in two slices, as it would come in the chunks of a buffer pool.
         let (head, tail) = self.body.split_at(self.body.len() / 3);
         let body = [IoSlice::new(head), IoSlice::new(tail)];
         log.append_as_leader(&self.header, &body, &AppendOptions { leader_epoch, origin, now_ms })

@@ -295,7 +295,7 @@ fn a_corrupt_index_of_a_flushed_segment_hides_no_record() {
         }
         scrub(&log);
         if suffix == ".index" {
-            // Entries that are missing at the end cost time and nothing else.
+            // Entries missing from the end of an index only make lookups slower.
             let found = std::fs::read(&path).unwrap();
             assert!(
                 good.starts_with(&found) && found.len().is_multiple_of(8),
@@ -384,7 +384,7 @@ fn a_removed_segment_is_a_hole_and_not_a_step() {
     assert_eq!(log.shared.counters.gaps_found.load(Ordering::Relaxed), 1);
     let error = log.read(segments[1].0, 1, true, Isolation::LogEnd).unwrap_err();
     assert!(matches!(error, StorageError::SegmentGap { next, .. } if next == segments[2].0), "{error}");
-    // A compacted log may have such steps.
+    // The same offset gap is not an error in a compacted log.
     drop(log);
     let home = Home { compacted: true, ..home };
     let read = home.open(true).read(segments[1].0, 1, true, Isolation::LogEnd).unwrap();
@@ -462,7 +462,7 @@ fn a_corrupt_transaction_index_of_a_flushed_segment_is_rebuilt_from_the_log() {
         }
         let log = home.open(true);
         if damage == "missing" {
-            // No file means no aborted transaction, as for Kafka, so only the scrub can tell.
+            // As in Kafka, a missing transaction index means no aborted transactions, so only the scrub can detect its loss.
             assert!(log.aborted_transactions(0, end).unwrap().len() < expected.len());
             assert_eq!(scrub(&log).rebuilt, 1);
         }

@@ -11,7 +11,7 @@ use weir_storage::{TopicPartition, checkpoint, fuzz, partition_metadata};
 
 type Entry = (&'static str, fn(&[u8]), u64);
 
-/// Name, entry, mutations.
+/// The fuzz targets: the name, the entry function and the number of mutations of each.
 const ENTRIES: [Entry; 11] = [
     ("cleaner_records", fuzz::fuzz_cleaner_records, 5000),
     ("offset_index", fuzz::fuzz_offset_index, 5000),

@@ -32,7 +32,7 @@ impl Kafka {
 
     fn java(&self, args: &[&str]) -> Command {
         let mut command = Command::new("java");
-        // Without the framework's complaint of a machine whose name nothing resolves.
+        // Turn off log4j's status logger, which complains if the machine's host name does not resolve.
         command
             .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.statusLoggerLevel=OFF", "-cp"])
             .arg(self.libs.join("*"))
@@ -376,7 +376,7 @@ fn a_directory_goes_from_kafka_to_here_and_back_without_a_lost_record() {
     let committed = broker.consume(&kafka, "judged");
     broker.stop();
 
-    // A clean stop of the broker: nothing is checked, nothing is rebuilt.
+    // After a clean shutdown of Kafka's broker, opening its logs recovers and rebuilds nothing.
     let (manager, log) = open(&data);
     let epoch = manager.dirs()[0].previous_broker_epoch().expect("a marker with an epoch");
     assert!(manager.dirs()[0].had_clean_shutdown());
@@ -410,7 +410,7 @@ fn a_directory_goes_from_kafka_to_here_and_back_without_a_lost_record() {
     drop(manager);
     judge(&kafka, &dir, batches);
 
-    // The broker goes on, and is then killed with an open transaction.
+    // Kafka's broker continues on the same directory, and is then killed with an open transaction.
     let broker = Broker::start(&kafka, &properties, &address);
     assert_eq!(broker.end_offset(&kafka, "judged"), end + added);
     assert_eq!(broker.consume(&kafka, "judged"), committed + added as usize);

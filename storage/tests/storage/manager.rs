@@ -107,7 +107,7 @@ fn a_second_manager_is_refused_before_it_touches_anything() {
         names
     };
     let before = (listing("d0"), listing("d1"));
-    // Its own first directory is free: even so nothing is left locked or changed when the second is taken.
+    // A manager whose second log directory is locked by another must leave its first, free directory unlocked and unchanged.
     let mixed = [root.path().join("other"), root.path().join("d1")];
     std::fs::create_dir(&mixed[0]).unwrap();
     std::fs::write(mixed[0].join(".kafka_cleanshutdown"), b"").unwrap();
@@ -159,7 +159,7 @@ fn a_deleted_partition_is_gone_at_once_and_its_files_after_the_delay_or_the_next
     assert!(matches!(manager.delete(&name("t", 1), now), Err(StorageError::UnknownLog { .. })));
     assert!(manager.get(&name("t", 0)).is_none());
     assert!(matches!(Batch::new(1, 10, NOW).append(&held), Err(StorageError::Closed { .. })));
-    // Made anew at once, it begins empty.
+    // A partition that is recreated right after its deletion begins empty.
     assert_eq!(create(&manager, &name("t", 0)).log_end_offset().get(), 0);
     let count = |suffix: &str| {
         std::fs::read_dir(root.path().join("d0"))
@@ -172,7 +172,7 @@ fn a_deleted_partition_is_gone_at_once_and_its_files_after_the_delay_or_the_next
     manager.delete(&name("t", 2), Instant::now()).unwrap();
     drop(held);
     drop(manager);
-    // A crash: the removal goes on at once after the start.
+    // After a crash, the next startup continues at once to remove the deleted partition.
     let (manager, summary) =
         open_with(root.path(), 1, |partition: &TopicPartition| match partition.partition() {
             3 => Claim::Delete,
@@ -263,7 +263,7 @@ fn records_that_were_deleted_stay_deleted_when_a_crash_comes_before_their_files_
     for _ in 0..10 {
         Batch::new(1, 300, NOW).append(&log).unwrap();
     }
-    // The log start is where a segment begins: once the ones before it are gone, no checkpoint need say it.
+    // The log start is a segment's base offset, so it needs no checkpoint once the earlier segments are gone.
     let start = log.segments()[2].0;
     assert_eq!(log.delete_records(start).unwrap().get(), start);
     faults.fail(&[Op::Remove], ".log", 5, 0);
@@ -298,7 +298,7 @@ fn the_log_starts_of_many_partitions_are_made_durable_by_one_write() {
     for (log, moved) in logs.iter().zip(moved) {
         assert_eq!(log.persist_log_start(moved).unwrap().get(), 3);
     }
-    // Open, write, sync, rename, sync of the directory.
+    // One checkpoint write covers all logs, in five disk operations: open, write, sync, rename, and sync of the directory.
     assert_eq!(faults.mutations() - before, 5);
     let checkpoint = std::fs::read_to_string(root.path().join("d0/log-start-offset-checkpoint")).unwrap();
     assert_eq!(checkpoint.lines().filter(|line| line.ends_with(" 3")).count(), 20);
@@ -447,13 +447,13 @@ fn a_partition_made_anew_does_not_inherit_the_log_start_of_its_predecessor() {
         Batch::new(1, 10, NOW).append(&log).unwrap();
     }
     drop(log);
-    // A crash: no checkpoint since.
+    // Simulate a crash before any further checkpoint is written.
     drop(manager);
     let manager = open(root.path(), 1);
     let log = manager.get(&name("t", 0)).unwrap();
     assert_eq!((log.log_start_offset().get(), log.log_end_offset().get()), (0, 5));
     drop(log);
-    // The same when the deletion itself was the last thing before the crash.
+    // Repeat the check with a crash that comes right after the partition's deletion.
     let log = manager.get(&name("t", 0)).unwrap();
     log.delete_records(5).unwrap();
     drop(log);
@@ -482,7 +482,7 @@ fn a_deleted_partition_whose_successor_has_no_directory_yet_is_not_lost() {
         if !waits {
             assert_eq!(manager.run_deletes(now + Duration::from_secs(60)), 0);
         }
-        // A crash: the metadata know a new topic of this name, and its directory was not made.
+        // After a crash, the metadata has a new topic of this name whose directory was not created yet.
         drop(manager);
         let (manager, summary) = open_with(root.path(), 1, claim);
         assert_eq!((summary.opened, summary.gone), (0, vec![]), "waits: {waits}");
@@ -516,13 +516,13 @@ fn nothing_is_made_in_the_place_of_a_directory_that_has_just_vanished() {
     let root = tempfile::tempdir().unwrap();
     let manager = open(root.path(), 2);
     let (here, elsewhere) = (root.path().join("d0"), root.path().join("elsewhere"));
-    // As when a disk is unmounted: its mount point is there and empty.
+    // Simulate an unmounted disk, whose mount point still exists and is empty.
     for has_mount_point in [false, true] {
         std::fs::rename(&here, &elsewhere).unwrap();
         if has_mount_point {
             std::fs::create_dir(&here).unwrap();
         }
-        // Before the next periodic look.
+        // New logs must avoid the vanished directory even before the next periodic check notices it.
         for partition in 0..2 {
             let log = create(&manager, &name(&format!("t{has_mount_point}"), partition));
             assert_eq!(log.log_dir().path(), root.path().join("d1"));

@@ -143,7 +143,7 @@ fn what_stands_beside_the_log_is_the_same_after_a_rebuild_as_before() {
         drop(log);
         let indexes = index_files(&home);
         match round % 4 {
-            // All that can be rebuilt is gone.
+            // Remove every file that can be rebuilt from the log.
             0 => {
                 for entry in std::fs::read_dir(home.dir()).unwrap() {
                     let path = entry.unwrap().path();
@@ -152,7 +152,7 @@ fn what_stands_beside_the_log_is_the_same_after_a_rebuild_as_before() {
                     }
                 }
             }
-            // Everything is garbage.
+            // Fill the files that can be rebuilt from the log with garbage.
             1 => {
                 for entry in std::fs::read_dir(home.dir()).unwrap() {
                     let path = entry.unwrap().path();
@@ -351,7 +351,7 @@ fn leftovers_of_a_deletion_and_of_a_compaction_are_dealt_with_as_kafka_does() {
     let all = read_all(&log, 0).unwrap();
     log.close(NOW, true).unwrap();
     drop(log);
-    // Segment 1 was compacted into a swap file, the original is still there; segment 3 was on its way.
+    // Segment 1 was compacted into a `.swap` file and its original still exists. The compaction of segment 3 was unfinished.
     let (swapped, cleaned) = (segments[1], segments[3]);
     let compacted = std::fs::read(home.file(swapped, ".log")).unwrap();
     std::fs::write(home.file(swapped, ".log.swap"), &compacted).unwrap();
@@ -410,7 +410,8 @@ fn a_producer_whose_last_batches_were_deleted_goes_on_with_its_next_sequence_aft
         let home = Home::small_segments(800);
         let log = home.open(false);
         let mut sequence = 0;
-        // So far that the newest snapshot lies below the log start, and batches of the producer between the two.
+        // Append until the newest producer snapshot can lie below the log start, with batches of the producer between the
+        // two.
         loop {
             Batch::idempotent(3, 9, 2, sequence).append(&log).unwrap();
             sequence += 3;
@@ -450,7 +451,7 @@ fn truncation_takes_back_offsets_epochs_and_producers() {
         assert_eq!(&log.leader_epochs().format(), epochs);
         assert!(all.starts_with(&read_all(&log, 0).unwrap()));
     }
-    // Inside of a batch: the batch goes as a whole.
+    // Truncating to an offset inside a batch removes the whole batch.
     let end = log.log_end_offset().get();
     assert_eq!(log.truncate_to(end - 1, NOW).unwrap(), end - 2);
     Batch::new(3, 10, NOW).append(&log).unwrap();
@@ -579,7 +580,8 @@ fn a_header_corrupted_after_a_clean_shutdown_loses_no_record_after_it() {
                 std::fs::copy(&path, home_again.dir().join(path.file_name().unwrap())).unwrap();
             }
             let log = home_again.open(true);
-            // Without the checkpoint nobody knows that what is behind it was flushed.
+            // Without a recovery point, recovery cannot know that the batches after the corrupt one were flushed, and
+            // truncates them.
             let end = if recovery_point == 0 { 2 * at as i64 } else { 20 };
             assert_eq!(log.log_end_offset().get(), end);
             if recovery_point > 0 {
@@ -597,7 +599,7 @@ fn a_producer_of_old_records_is_recognised_after_a_start_too() {
         let home = Home::default();
         let log = home.open(false);
         let mut batch = Batch::idempotent(1, 9, 0, 0);
-        // Records of last year, copied from elsewhere.
+        // Write records whose timestamps are a year old, as if copied from another cluster.
         (batch.header.base_timestamp, batch.header.max_timestamp) = (NOW - 365 * DAY_MS, NOW - 365 * DAY_MS);
         batch.renew_crc();
         batch.append(&log).unwrap();

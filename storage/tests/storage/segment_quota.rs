@@ -15,14 +15,14 @@ fn keep_all() -> LogConfig {
     LogConfig { segment_bytes: 1000, retention_ms: -1, ..LogConfig::default() }
 }
 
-/// One home limited by memory and one by the cap.
+/// Two test setups: one limits segments by a memory budget, and the other by `max.segments`.
 fn homes() -> [Budgeted; 2] {
     let mut capped = Budgeted::new(0, 1000);
     capped.config.max_segments = 10;
     [Budgeted::new(0, 30), capped]
 }
 
-/// Partition 0 takes all capacity.
+/// Lets partition 0 use up the whole segment quota.
 fn exhaust(manager: &LogManager) {
     let log = log_with(manager, 0, keep_all());
     for _ in 0..30 {

@@ -11,17 +11,17 @@ use crate::log::tiered::Tiering;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanerBacklog {
-    /// The first offset whose key was never mapped.
+    /// The first dirty offset: the cleaner has not yet processed the keys from here on.
     pub first_dirty_offset: i64,
     /// The base offset of the first segment that must not be cleaned.
     pub end_offset: i64,
     /// Bytes of the segments before the dirty section.
     pub clean_bytes: u64,
-    /// Bytes of the cleanable segments with dirty records.
+    /// The total size of the cleanable segments that have dirty (not yet compacted) records.
     pub dirty_bytes: u64,
     /// How far the age of the oldest dirty record exceeds `max.compaction.lag.ms`.
     pub delay_ms: i64,
-    /// Whether a pass should run.
+    /// Whether the cleaner should compact this log now.
     pub is_due: bool,
 }
 
@@ -55,7 +55,7 @@ impl Log {
         let bound = self.last_stable_offset().get().min(self.recovery_point().get());
         let mut backlog = CleanerBacklog { first_dirty_offset, ..CleanerBacklog::default() };
         if self.tiering() != Tiering::Off {
-            // Remote segments would keep the values that local tombstones delete.
+            // Do not compact a log with remote segments, because those would keep the values that local tombstones delete.
             return Ok(backlog);
         }
         for pair in self.all_segments().windows(2) {

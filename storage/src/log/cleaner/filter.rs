@@ -23,7 +23,7 @@ pub(super) const STAGING_BYTES: usize = 128 << 10;
 /// The initial decompressor memory, enough for default gzip, lz4 and snappy. Four times as much fits zstd's default window.
 const FIRST_DECOMPRESSOR_BYTES: u64 = 640 << 10;
 const MAX_DECOMPRESSOR_BYTES: u64 = 160 << 20;
-/// The selection grows by this many words of 64 records.
+/// The bitmap of retained records grows by this many words at a time. Each word covers 64 records.
 const SELECTION_STEP_WORDS: usize = 512;
 
 /// Evaluates `$work` with `$source` reading the batch's uncompressed records. Each kind of source gets its own inlined loop.
@@ -55,7 +55,7 @@ pub(super) struct Selected {
     max_timestamp: Option<i64>,
 }
 
-/// One bit per record of the last batch.
+/// A bitmap with one bit per record of the batch being filtered, set if the record is retained.
 struct Selection {
     words: Vec<u64>,
     lease: Lease,
@@ -65,7 +65,7 @@ impl Selection {
     fn push(&mut self, word: u64) -> io::Result<()> {
         if self.words.len() == self.words.capacity() {
             let words = self.words.len() + SELECTION_STEP_WORDS.max(self.words.len() / 4);
-            // Both the old and the new buffer exist while it grows.
+            // Lease twice the bitmap's new size, because the old and the new buffer both exist while it grows.
             self.lease.try_cover(16 * words as u64).map_err(io::Error::other)?;
             self.words.reserve_exact(words - self.words.len());
         }
@@ -130,7 +130,7 @@ pub(super) struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// The caller leases [`STAGING_BYTES`] and one read window.
+    /// Creates a batch filter. The caller must lease memory for [`STAGING_BYTES`] and one read buffer.
     pub(super) fn new(dir: &'a LogDir, memory: &Budget) -> Self {
         let lease = |what| memory.empty_lease(Holder::new(what, 0));
         Self {

@@ -11,7 +11,8 @@ pub(super) const SLOT_BYTES: u64 = 16;
 
 #[derive(Debug)]
 pub(super) struct KeyMap {
-    /// The hash's upper 96 bits, and the offset relative to `base_offset` plus one. Zero is empty.
+    /// One entry of the key map: the upper 96 bits of the key's hash, and its offset relative to the map's base offset, plus
+    /// one. Zero marks an empty slot.
     slots: Vec<u128>,
     len: u64,
     capacity: u64,
@@ -47,7 +48,8 @@ impl KeyMap {
         ((u64::from(hash as u32) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Brings the slots of some keys into the CPU's cache. These loads overlap, whereas each probe waits for its own.
+    /// Prefetches the slots of several keys into the CPU's cache. These memory loads overlap, whereas each lookup would wait
+    /// for its own.
     pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u128>) {
         std::hint::black_box(hashes.fold(0, |sum, hash| sum ^ self.slots[self.home(hash)] as u64));
     }
@@ -62,7 +64,7 @@ impl KeyMap {
         index
     }
 
-    /// Returns false, and changes nothing, if the map is full or cannot express the offset.
+    /// Records a key's latest offset. Returns false, and changes nothing, if the map is full or cannot represent the offset.
     #[inline]
     pub(super) fn put(&mut self, hash: u128, offset: i64) -> bool {
         let Ok(relative @ 1..) = u32::try_from(offset - self.base_offset + 1) else { return false };

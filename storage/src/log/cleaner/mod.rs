@@ -36,11 +36,12 @@ pub struct CleanerConfig {
     pub min_compaction_lag_ms: i64,
     /// `max.compaction.lag.ms`: a log with an older dirty record is cleaned whatever its dirty ratio.
     pub max_compaction_lag_ms: i64,
-    /// `min.cleanable.dirty.ratio`.
+    /// `min.cleanable.dirty.ratio`: the dirty fraction of a log from which it is cleaned.
     pub min_cleanable_dirty_ratio: f64,
-    /// The largest key map, at 16 bytes per slot. It also takes at most half of what its budget has available.
+    /// The maximum size of the cleaner's key map, at 16 bytes per slot. The map also takes at most half of the available
+    /// memory in its budget.
     pub max_map_bytes: u64,
-    /// The part of the key map's slots that may be used; clamped to 0.05..=0.95.
+    /// The fraction of the cleaner's key map that may be filled; clamped to 0.05..=0.95.
     pub map_load_factor: f64,
 }
 
@@ -61,28 +62,28 @@ impl Default for CleanerConfig {
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CleanerStats {
-    /// Bytes of the dirty section that were mapped.
+    /// The bytes of the log's dirty section whose keys were added to the key map.
     pub mapped_bytes: u64,
     /// Bytes of the segments that were filtered.
     pub read_bytes: u64,
     /// Bytes that remain of the filtered segments.
     pub retained_bytes: u64,
-    /// Distinct keys in the map.
+    /// The number of distinct keys in the cleaner's key map.
     pub keys: u64,
-    /// The used part of the map's slots, 0 to 1.
+    /// The fraction of the cleaner's key map that was filled, 0 to 1.
     pub map_utilization: f64,
     /// The first offset that is still dirty.
     pub end_offset: i64,
 }
 
-/// Why a pass ended early. The groups of segments that it had replaced stay replaced.
+/// Why a cleaner pass ended early. The segments that it had already replaced stay replaced.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CleanerError {
     /// The caller stopped the pass, or retention, truncation or deletion removed its segments.
     #[error("the pass was interrupted")]
     Interrupted,
-    /// The budget has too little memory, at least for now.
+    /// The cleaner's memory budget has too little free memory, at least for now.
     #[error("not enough memory; raise memory.budget.bytes if this persists: {0}")]
     Memory(#[from] BudgetError),
     /// The log cannot be read or written.
@@ -93,16 +94,18 @@ pub enum CleanerError {
 /// The cleaner's state in a log.
 #[derive(Debug)]
 pub(crate) struct Cleaning {
-    /// Held exclusively while files are swapped. It is locked after the removal lock and before `Log::writer`.
+    /// A lock that the cleaner holds exclusively while it replaces segment files. It is taken after the removal lock and
+    /// before `Log::writer`.
     files: RecursiveRwLock<()>,
     /// The first dirty offset, or -1 if the log was never cleaned.
     checkpoint: AtomicI64,
-    /// The end of the section that the last pass set out to clean. The log is due until the checkpoint is there.
+    /// The offset up to which the last cleaner pass intended to clean. The log needs more passes until its cleaner
+    /// checkpoint reaches this offset.
     target: AtomicI64,
     truncations: AtomicU64,
-    /// When the last pass failed, or -1.
+    /// When the last cleaner pass failed, or -1 if it did not.
     failed_ms: AtomicI64,
-    /// A swap could be neither completed nor undone; the next startup completes it.
+    /// Set if replacing segments by their cleaned copy could be neither completed nor undone. The next startup completes it.
     has_stuck_swap: AtomicBool,
 }
 
@@ -147,7 +150,7 @@ impl Log {
         self.cleaning.files.read()
     }
 
-    /// [`Self::pin_files`], unless a swap is in progress.
+    /// As [`Self::pin_files`], but gives up after a short wait if the cleaner is replacing segments.
     pub(crate) fn try_pin_files(&self) -> Option<RecursiveRwLockReadGuard<'_, ()>> {
         self.cleaning.files.try_read_for(no_wait::LOCK_TIMEOUT)
     }
@@ -166,7 +169,7 @@ impl Log {
         no_swap
     }
 
-    /// Excludes deletion of the partition, after which a path may be that of another log's file.
+    /// Takes a lock that prevents the partition's deletion. After a deletion, this log's paths may name another log's files.
     fn lock_paths(&self) -> Result<MutexGuard<'_, ()>, CleanerError> {
         let guard = self.lifecycle.lock_removal();
         if self.is_out_of_service() { Err(CleanerError::Interrupted) } else { Ok(guard) }

@@ -82,7 +82,7 @@ impl Drop for Cleanup<'_> {
         {
             for suffix in SEGMENT_SUFFIXES {
                 let path = self.log.place(self.base_offset).path(&format!("{suffix}{CLEANED_SUFFIX}"));
-                // If the removal fails, the next pass overwrites the file and the next startup removes it.
+                // If removing a `.cleaned` file fails, the next cleaner pass overwrites it and the next startup removes it.
                 let _ = self.log.log_dir.disk().remove_file(&path);
             }
         }
@@ -91,8 +91,8 @@ impl Drop for Cleanup<'_> {
 
 /// A segment being written.
 pub(super) struct Output<'a> {
-    /// Declared first, so that the files are still open when they are removed: freeing their blocks then holds
-    /// no lock.
+    /// Removes leftover `.cleaned` files on drop. It is declared first so that the files are still open when they are
+    /// removed, and their blocks are freed later, with no lock held.
     _cleanup: Cleanup<'a>,
     pub(super) base_offset: i64,
     pub(super) batches: BufferedFile<'a>,

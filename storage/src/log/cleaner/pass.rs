@@ -23,11 +23,12 @@ use crate::segment::scan::{ScanError, Scanner, StoredBatch};
 use crate::segment::time_index::TIME_INDEX_SUFFIX;
 use crate::segment::{Find, LOG_SUFFIX, Segment, transaction_index};
 
-/// A batch up to this size is read once and used in place.
+/// A batch up to this size is read into memory once and processed there.
 const WINDOW_BYTES: usize = 128 << 10;
-/// Two scans can be open at once, one of them with the smaller window, and a batch outside its window has another.
+/// The total buffer memory of a cleaner pass. Two segment scans can be open at once, one with the smaller buffer, and a
+/// batch too large for its scan's buffer needs another.
 const BUFFER_BYTES: usize = WINDOW_BYTES + 2 * READ_WINDOW_BYTES + STAGING_BYTES + OUTPUT_BYTES;
-/// Bounds the renames for which a swap excludes readers and writers.
+/// The most segments merged into one. It bounds the number of renames during which readers and writers must wait.
 const MAX_GROUP_SEGMENTS: usize = 128;
 
 impl Log {
@@ -50,7 +51,7 @@ impl Log {
             let reason = "a segment swap failed halfway; fix the disk and restart the broker to complete it";
             return Err(StorageError::corrupt(&self.dir, reason).into());
         }
-        // Read under the lock, so that the count includes no truncation that is still in progress.
+        // Read the truncation count under the lock, so that it includes no truncation that is still in progress.
         let truncations =
             self.lock_paths().map(|_paths| self.cleaning.truncations.load(Ordering::Acquire))?;
         let backlog = self.cleaner_backlog(config, now_ms)?;
@@ -66,7 +67,8 @@ impl Log {
         })?;
         self.integrity.mark_compacted();
         self.cleaning.checkpoint.fetch_max(0, Ordering::AcqRel);
-        // A target that moved with every pass would keep a busy log due forever.
+        // Set a new target offset for cleaning only once the previous one is reached. Otherwise a busy log would always need
+        // another pass.
         if self.cleaning.target.load(Ordering::Acquire) <= dirty.start {
             self.cleaning.target.store(dirty.end, Ordering::Release);
         }
@@ -125,7 +127,7 @@ struct Pass<'a> {
     delete_horizon_ms: i64,
     truncations: u64,
     pace: &'a mut dyn FnMut(u64) -> bool,
-    /// Its `end_offset` is the end of the mapped section; nothing from there on changes.
+    /// The statistics of this pass. Their `end_offset` is where key mapping stopped; no record from there on changes.
     stats: CleanerStats,
 }
 
@@ -213,7 +215,8 @@ impl<'a> Pass<'a> {
         let Some(marker) = ControlMarker::parse(body, batch.header.base_timestamp) else { return Ok(None) };
         let ended = self.transactions.on_marker(&batch.header)?;
         if marker.kind == MarkerType::Abort && ended.has_visible_records {
-            // Continuing would let aborted records supersede committed ones.
+            // Rebuild the incomplete transaction index and end the pass. Continuing would let aborted records supersede
+            // committed ones.
             let reason = format!("it lacks the transaction aborted at offset {}", batch.header.base_offset);
             self.log.rebuild_transaction_index(batch.segment, &reason)?;
             let path = self.log.place(batch.segment.base_offset).path(transaction_index::TXN_INDEX_SUFFIX);
@@ -340,12 +343,14 @@ impl<'a> Pass<'a> {
             }),
         };
         let selected = selected.map_err(|error| batch.error(self.log, error))?;
-        // The horizon must not start before the values that a tombstone deletes are gone.
+        // Set a batch's delete horizon only if the pass has mapped all of the batch, so that the values that its tombstones
+        // delete are gone first.
         let needs_horizon = (selected.has_tombstone || header.is_control())
             && header.delete_horizon().is_none()
             && header.next_offset() <= end_offset;
         let verdict = match selected.records {
-            // The last batch of a pass lets consumers advance to its end.
+            // Keep the last batch of the cleaned section even if it is empty, so that consumers can advance to the section's
+            // end.
             0 if header.next_offset() < end_offset && !self.log.is_last_of_producer(header) => Verdict::Drop,
             records if records == header.record_count && (records == 0 || !needs_horizon) => Verdict::Copy,
             0 => Verdict::Empty,

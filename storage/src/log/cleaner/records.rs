@@ -8,7 +8,7 @@ use std::io::{self, BufRead, IoSlice, Read, Write};
 use siphasher::sip128::{Hasher128, SipHasher13};
 use weir_protocol::records::{Body, Codec, Decompressor, InflateLimits, ReadAt};
 
-/// Stored batches were accepted once, so only memory limits them.
+/// The limits for decompressing stored batches. They were accepted once already, so only memory limits them.
 pub(super) const UNLIMITED: InflateLimits = InflateLimits {
     max_inflated_bytes: u64::MAX,
     max_zstd_window_log: 27,
@@ -30,7 +30,7 @@ pub(super) fn malformed(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// The unread part of one record.
+/// The part of a record that the cleaner has not read yet.
 struct Fields<'a, R> {
     source: &'a mut R,
     left: u64,
@@ -68,7 +68,7 @@ impl<'a, R: BufRead> Fields<'a, R> {
         Err(malformed("a varint is too long"))
     }
 
-    /// Reads a length, or `None` for null.
+    /// Reads the length prefix of a field in a record; `None` for a null field.
     #[inline(always)]
     fn length(&mut self) -> io::Result<Option<u64>> {
         Ok(u64::try_from(self.varint()?).ok())

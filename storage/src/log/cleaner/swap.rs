@@ -47,7 +47,8 @@ impl Log {
             }
         };
         drop(paths);
-        // A later swap relies on this one: it may drop the marker or tombstone for records that this one removed.
+        // Make this segment replacement durable, because a later one may drop the marker or tombstone for records that this
+        // one removed.
         let synced = disk.sync_dir(&self.dir).context("sync", &self.dir);
         for segment in group {
             self.remove_replaced(segment, segment.base_offset == output.base_offset)?;
@@ -55,7 +56,7 @@ impl Log {
         self.remove_inner_snapshots(output.base_offset)?;
         if renamed_indexes.is_err() {
             self.cleaning.has_stuck_swap.store(true, Ordering::Release);
-            // Lookups rebuild the other indexes by themselves.
+            // Rebuild only the transaction index here. Lookups rebuild the offset and time indexes by themselves.
             self.rebuild_transaction_index(&self.segment_for(output.base_offset).0, "its swap failed")?;
         }
         Ok(renamed_indexes.and(synced)?)
@@ -64,7 +65,7 @@ impl Log {
     fn position_in_list(&self, group: &[Arc<Segment>]) -> Option<usize> {
         let segments = self.segments.read();
         let first = segments.partition_point(|segment| segment.base_offset < group[0].base_offset);
-        // The group must be followed by another segment, because the active one is never cleaned.
+        // The segments to replace must be followed by another segment, because the active segment is never cleaned.
         let found = segments.get(first..=first + group.len())?;
         found.iter().zip(group).all(|(a, b)| Arc::ptr_eq(a, b)).then_some(first)
     }
@@ -113,7 +114,8 @@ impl Log {
     /// The reverse of [`Self::stage`]. While `.log.cleaned` exists, a startup discards the other `.swap` files.
     fn unstage(&self, output: &Output<'_>) -> Result<(), StorageError> {
         if self.has_stuck_swap() {
-            // Keep the `.swap` files, because the original segments are incomplete.
+            // Keep the `.swap` files so that a startup completes the replacement, because the original segments are already
+            // incomplete.
             return Ok(());
         }
         for suffix in output.suffixes() {
@@ -122,7 +124,8 @@ impl Log {
         Ok(())
     }
 
-    /// Puts the staged segment in place. The inner result reports whether its indexes were renamed too.
+    /// Renames the cleaned segment's `.swap` files to their final names. The inner result reports whether the indexes were
+    /// renamed too.
     fn replace(
         &self,
         group: &[Arc<Segment>],
@@ -132,7 +135,7 @@ impl Log {
         let writer = self.writer.lock();
         let first =
             self.position_in_list(group).filter(|_| !writer.closed).ok_or(CleanerError::Interrupted)?;
-        // Indexes of the other segments are orphans without their `.log`, which a startup removes.
+        // The indexes of the merged-away segments are orphans once their `.log` files are gone, and a startup removes them.
         let originals = || {
             let others = group[1..].iter().map(|segment| (segment.base_offset, LOG_SUFFIX));
             SEGMENT_SUFFIXES.into_iter().map(|suffix| (output.base_offset, suffix)).chain(others)
@@ -168,7 +171,8 @@ impl Log {
         for suffix in SEGMENT_SUFFIXES {
             let state = if is_first || suffix == LOG_SUFFIX { DELETED_SUFFIX } else { "" };
             let path = self.place(segment.base_offset).path(&format!("{suffix}{state}"));
-            // Freeing a large file takes long, and happens at its last close: after the lock is released.
+            // Keep the old segment file open until the lock is released, because its last close frees its blocks, which
+            // takes long.
             let _open = (suffix == LOG_SUFFIX).then(|| disk.open_read(&path));
             let _paths = self.lock_paths()?;
             // After a truncation, a new segment may have the name of one that was merged away.

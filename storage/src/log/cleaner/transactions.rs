@@ -14,13 +14,13 @@ use crate::segment::transaction_index::{self, AbortedTxn};
 
 /// The memory per entry in either B-tree, whose nodes may be half empty.
 const ENTRY_BYTES: u64 = 112;
-/// The minimum number of index entries per read-ahead.
+/// The minimum number of transaction index entries that the cleaner reads at a time.
 const PORTION: usize = 1024;
 
 /// The transaction that a marker ended.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Ended {
-    /// Whether a batch of the transaction, even an empty one, came before.
+    /// Whether the cleaner saw any batch of the transaction, even an empty one, before its marker.
     pub(super) has_batches: bool,
     /// Whether records of the transaction were treated as committed.
     pub(super) has_visible_records: bool,

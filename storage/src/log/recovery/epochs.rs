@@ -68,7 +68,8 @@ impl Loader<'_> {
                         epochs.assign(epoch, batch.header.base_offset);
                     }
                 }
-                // Tail recovery or a later read reports the corrupt batch.
+                // Ignore a corrupt batch while rebuilding the leader epochs. Recovery of the log's tail or a later read
+                // reports it.
                 Ok(None) | Err(ScanError::Bad { .. }) => return Ok(()),
                 Err(ScanError::Io(error)) => return Err(self.io("read", segment.base_offset, error)),
             }

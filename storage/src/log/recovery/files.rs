@@ -29,7 +29,7 @@ const TEMPORARY_SUFFIX: &str = ".tmp";
 pub(crate) struct Files {
     pub(crate) segments: Vec<i64>,
     pub(crate) snapshots: Vec<i64>,
-    /// There is a transaction index.
+    /// Whether any segment of the log has a transaction index file.
     pub(crate) has_transactions: bool,
 }
 
@@ -39,7 +39,8 @@ pub(crate) fn offset_of(name: &str) -> Option<i64> {
     (digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit())).then(|| digits.parse().ok())?
 }
 
-/// A partition directory, by offsets instead of names: it may hold hundreds of thousands of files.
+/// The listing of a partition's directory. It stores base offsets instead of file names, because there may be hundreds of
+/// thousands of files.
 #[derive(Default)]
 pub(crate) struct Listing {
     files: Files,
@@ -147,7 +148,7 @@ fn finish_swaps(disk: &Disk, dir: &Path, listed: &[(String, bool)]) -> Result<bo
         }
         if name.ends_with(&format!("{LOG_SUFFIX}{SWAP_SUFFIX}")) {
             lowest = lowest.min(offset);
-            // An empty segment replaces the indexes of its original too.
+            // A cleaned segment that is empty must also replace the indexes of its original.
             highest = highest.max(next_offset_of(disk, &path, offset)?.max(offset.saturating_add(1)));
             // Rename the `.log` file first. Otherwise a startup after another crash would mistake renamed indexes for
             // originals.

@@ -73,7 +73,8 @@ impl Log {
         let mut loaded = loader.load()?;
         drop(reserve);
         let compacted = loader.compacted.get();
-        // A checkpoint entry informs the next startup about gaps that the settings do not explain.
+        // Give the log a cleaner checkpoint entry if it was compacted although its settings say otherwise, so that the next
+        // startup accepts its offset gaps.
         let cleaning = Cleaning::new(options.compacted || (compacted && !options.config.compact));
         let active = match loaded.segments.last() {
             Some(active) => Arc::clone(active),
@@ -157,7 +158,7 @@ struct Loaded {
     damages: Vec<Damage>,
 }
 
-/// What the steps of opening a log share.
+/// The state shared by the steps that open and recover a log.
 pub(crate) struct Loader<'a> {
     pub(crate) shared: &'a LogShared,
     pub(crate) options: &'a LogOptions,
@@ -345,8 +346,8 @@ impl<'a> Loader<'a> {
             Some(_) => segments.get(first_checked..).unwrap_or_default(),
             None => &[],
         };
-        // An index of aborted transactions that reaches below the checked part is kept as far as it can be read; if it
-        // cannot, the replay must begin with its segment.
+        // Keep the transaction index entries from before the recovered part of the log, if they can be read. Otherwise the
+        // replay of batches must begin at the start of their segment.
         let mut kept: Vec<(i64, Vec<AbortedTxn>)> = Vec::new();
         let mut latest_snapshot = i64::MAX;
         let mut from = checked_from;

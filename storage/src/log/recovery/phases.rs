@@ -21,12 +21,12 @@ struct Recovery {
     damages: Vec<Damage>,
     /// The log end offset and the state of the active segment's indexes, once they are known.
     end: Option<(i64, IndexBuilder)>,
-    /// The shutdown was clean, and the active segment does not contradict that.
+    /// Whether the previous shutdown was clean and the active segment's content is consistent with that.
     is_clean: bool,
     recovery_point: i64,
     /// The offset from which batches were checked, or `i64::MAX` if none were.
     checked_from: i64,
-    /// Files may have been created or changed.
+    /// Whether loading the log may have created or changed files.
     touched: bool,
 }
 
@@ -35,7 +35,7 @@ impl Loader<'_> {
         let (disk, dir) = (self.shared.handles.disk(), &self.options.dir);
         let files = self.open_directory()?;
         let is_new = files.segments.is_empty();
-        // A new log must not use the reserve, because it would keep the space and frees none.
+        // Creating a new log must not use the reserved disk space, because it would keep that space and free none.
         let _no_reserve = is_new.then(ReserveGuard::none);
         let topic_id_unsynced = self.ensure_topic_id(is_new)?;
         let mut log = self.recover_segments(&files.segments)?;
@@ -98,7 +98,8 @@ impl Loader<'_> {
         let Some(topic_id) = self.options.topic_id else { return Ok(false) };
         let is_written =
             partition_metadata::ensure(self.shared.handles.disk(), &self.options.dir, topic_id, is_new)?;
-        // A crash may have happened before the file was first synced.
+        // Also sync `partition.metadata` after a crash if the log was never flushed, because the file may never have been
+        // synced.
         Ok(is_written || (!self.options.clean && self.options.recovery_point <= 0))
     }
 

@@ -112,7 +112,8 @@ impl Loader<'_> {
             Ok(Find::Found(batch)) if batch.header.base_offset == recovery_point => Ok(Some(batch.position)),
             Ok(Find::PastEnd { next_offset }) if next_offset == recovery_point => Ok(Some(size)),
             Ok(_) | Err(FindError::BadIndex(_)) => Ok(None),
-            // A torn batch right at the recovery point.
+            // The search hit an invalid batch. The indexes can still be kept if it is a torn batch exactly at the recovery
+            // point.
             Err(FindError::Bad { position, .. }) => {
                 match segment.find_end(place, position, self.is_contiguous(), &mut window) {
                     Ok(end) if end.next_offset == recovery_point => Ok(Some(position)),
@@ -203,7 +204,7 @@ impl Loader<'_> {
     /// The largest timestamp in the first `end` bytes. The active segment's time index is not synced with the log and
     /// may have lost entries, so the headers after its last entry are read.
     fn largest_timestamp_before(&self, segment: &Segment, end: u64) -> std::io::Result<TimestampOffset> {
-        // A small window, so that the records between the headers are not read.
+        // Use a small read buffer, so that the records between the batch headers are not read.
         let window = &mut [0; LOOKUP_WINDOW_BYTES];
         let place = self.place(segment.base_offset);
         let mut largest =
@@ -383,7 +384,8 @@ impl Loader<'_> {
                 .map_err(|error| self.io("truncate", base, error))?;
             segment.set_size_bytes(valid_end);
         }
-        // The active segment can keep its last entries in memory. A block for each index of each log could exceed the reserve.
+        // The active segment can keep its last index entries in memory. Writing a block for each index of each log could
+        // exceed the reserved disk space.
         let is_active = bad.is_some() || current + 1 == segments.len();
         let _no_reserve = is_active.then(ReserveGuard::none);
         for flushed in [segment.offset_index.0.flush_tail(place), segment.time_index.0.flush_tail(place)] {

@@ -99,7 +99,7 @@ impl Integrity {
         self.is_compacted.load(Ordering::Relaxed)
     }
 
-    /// Makes gaps legitimate, and returns whether they already were.
+    /// Marks the log as compacted, so that offset gaps are legitimate. Returns whether it was marked already.
     pub(in crate::log) fn mark_compacted(&self) -> bool {
         self.is_compacted.swap(true, Ordering::Relaxed)
     }

@@ -15,7 +15,7 @@ pub(in crate::log) struct Lifecycle {
     removal: Mutex<()>,
     /// The log is closed or abandoned.
     is_out_of_service: AtomicBool,
-    /// This flag mirrors `Writer::read_only`, and changes under the writer's lock.
+    /// Whether the log is read-only. It mirrors `Writer::read_only`, and changes under the writer's lock.
     is_read_only: AtomicBool,
 }
 

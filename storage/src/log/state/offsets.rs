@@ -21,12 +21,13 @@ pub(in crate::log) struct Offsets {
     /// The log end including an append in progress. It moves before the active segment's size does.
     written_end: AtomicI64,
     high_watermark: AtomicI64,
-    /// Appends do not move the high watermark.
+    /// If set, appends do not move the high watermark; replication advances it explicitly.
     is_high_watermark_manual: AtomicBool,
     watermark_update: Mutex<()>,
     /// The first offset of an open transaction.
     first_unstable: AtomicI64,
-    /// The high watermark moved while the writer waited for the disk, so `first_unstable` may be too low.
+    /// Set if the high watermark moved while the writer waited for the disk, so the published first unstable offset may be
+    /// too low.
     is_first_unstable_stale: AtomicBool,
 }
 
@@ -65,7 +66,7 @@ impl Offsets {
         self.written_end.load(Ordering::Acquire)
     }
 
-    /// Announces a written batch. Call it before the batch becomes readable.
+    /// Publishes the end offset of a batch that was just written. Call it before the batch becomes readable.
     pub(in crate::log) fn begin_append(&self, next_offset: i64) {
         self.written_end.store(next_offset, Ordering::Release);
     }

@@ -43,7 +43,7 @@ impl SegmentList {
         &self.truncations
     }
 
-    /// The number of calls that have removed segments.
+    /// How many times segments were removed from this list.
     pub(in crate::log) fn removals(&self) -> u64 {
         self.removals.load(Ordering::Acquire)
     }

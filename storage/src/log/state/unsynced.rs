@@ -1,4 +1,4 @@
-//! What a log has not yet made durable, and the turns in which threads sync it.
+//! Tracks what a log has not yet made durable, and lets one thread at a time sync it.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -19,11 +19,11 @@ pub(in crate::log) struct Unsynced {
     turns: Turns,
     /// A segment was rolled or recovered, so periodic maintenance must flush the log.
     is_flush_requested: AtomicBool,
-    /// The entries of the partition's directory are not synced.
+    /// Whether the entries of the partition's directory still need a sync.
     dir: AtomicBool,
-    /// The partition directory's entry in the log directory is not synced.
+    /// Whether the partition directory's entry in the log directory still needs a sync.
     parent: AtomicBool,
-    /// `partition.metadata` is not synced.
+    /// Whether `partition.metadata` still needs a sync.
     topic_id: AtomicBool,
 }
 
@@ -46,7 +46,8 @@ impl Unsynced {
             recovery_point: AtomicI64::new(recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             turns: Turns::default(),
-            // What a crash left unflushed is flushed soon, or a server that crashes repeatedly would recheck it each time.
+            // Request an early flush of what a crash left unflushed. Otherwise a server that crashes repeatedly would check
+            // it again each time.
             is_flush_requested: AtomicBool::new(recovery_point < log_end),
             dir: AtomicBool::new(metadata.dir),
             parent: AtomicBool::new(metadata.parent),
@@ -54,7 +55,7 @@ impl Unsynced {
         }
     }
 
-    /// Waits until no other thread syncs. Returns `None` if `is_done` becomes true first.
+    /// Waits until no other thread syncs this log, and takes the sync lock. Returns `None` if `is_done` becomes true first.
     pub(in crate::log) fn take_turn(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
         self.turns.take(is_done)
     }
@@ -147,8 +148,8 @@ fn sync_entries(
     sync().inspect_err(|_| are_unsynced.store(true, Ordering::Relaxed))
 }
 
-/// A lock for group commit. When a turn ends, all waiters wake and check whether they still need a turn. A fair lock would wake
-/// only the next waiter, and an unfair one would let newcomers overtake waiters whose work is already done.
+/// A lock for group commit. When it is released, all waiters wake and check whether they still need to sync. A fair lock
+/// would wake only the next waiter, and an unfair one would let newcomers overtake waiters whose work is already done.
 #[derive(Debug, Default)]
 struct Turns {
     taken: Mutex<bool>,
@@ -156,7 +157,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// Waits for a turn. Returns `None` if `is_done` becomes true first.
+    /// Waits for the group commit lock. Returns `None` if `is_done` becomes true first.
     fn take(&self, is_done: impl Fn() -> bool) -> Option<Turn<'_>> {
         let mut taken = self.taken.lock();
         loop {
@@ -172,7 +173,7 @@ impl Turns {
     }
 }
 
-/// A guard that ends the turn when it is dropped.
+/// A guard that releases the group commit lock when it is dropped.
 #[derive(Debug)]
 pub(in crate::log) struct Turn<'a>(&'a Turns);
 
