@@ -22,18 +22,19 @@ pub(super) async fn wait_for(socket: &TcpStream, bytes: usize, timeout: Duration
     if has_arrived(socket, bytes) {
         return;
     }
-    // The buffer grows with what is read from it; asking for more would enlarge it for any peer that declares a large size. The
-    // size that the kernel reports includes its overhead for each packet.
+    // Wait for no more bytes than the receive buffer holds: a higher `SO_RCVLOWAT` would enlarge the buffer for any peer
+    // that declares a large size. The buffer size that the kernel reports includes its overhead for each packet.
     let bytes = bytes.min(SockRef::from(socket).recv_buffer_size().unwrap_or(0) / 4);
     let _low_water = LowWater::set(socket, bytes);
-    // Checked again inside `try_io`, which clears the runtime's earlier readiness of the socket.
+    // Check the unread bytes again inside `try_io`, which clears Tokio's earlier readiness of the socket.
     let look = || if has_arrived(socket, bytes) { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) };
     if socket.try_io(Interest::READABLE, look).is_err() {
         let _ = tokio::time::timeout(timeout, socket.readable()).await;
     }
 }
 
-/// While this lives, the socket is readable only with that many bytes in it, at end of stream, or when its buffer is full.
+/// A guard that raises `SO_RCVLOWAT`. While it lives, the socket is readable only with the requested number of bytes, at end
+/// of stream, or when its buffer is full.
 struct LowWater<'a>(&'a TcpStream);
 
 impl<'a> LowWater<'a> {

@@ -23,9 +23,9 @@ const MAX_BYTES: u32 = 8 * KIB * KIB;
 const SEGMENT_BYTES: u32 = 64 * KIB;
 /// A transfer of this size makes a buffer grow.
 pub(crate) const BULK_BYTES: usize = 4096;
-/// Shares that are kept free for buffers that become busy between two rebalances.
+/// The number of equal shares of the socket buffer total that stay free for buffers that become busy between two rebalances.
 const SPARE_SHARES: u64 = 4;
-/// Rebalances without bulk data after which a buffer may lose its share.
+/// A socket buffer may lose its share of the total after this many rebalances without a large transfer.
 const IDLE_ROUNDS: u8 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,14 +34,14 @@ pub(crate) enum Direction {
     Send,
 }
 
-/// The total that the socket buffers of many transports share.
+/// A memory limit that the kernel socket buffers of many connections share.
 #[derive(Debug)]
 pub struct SocketBuffers {
     limit: u64,
     /// The maximum buffer size for each direction.
     max_bytes: [u32; 2],
     granted: Arc<AtomicU64>,
-    /// The number of buffers that want more than the minimum.
+    /// The number of socket buffers whose traffic calls for more than the minimum size.
     busy: Arc<AtomicU64>,
 }
 
@@ -61,14 +61,14 @@ impl SocketBuffers {
 
     /// Makes a listener's connections start with a small receive window. Call it before `listen`.
     pub fn prepare_listener(listener: &impl AsFd) {
-        // A locked size would also fix the window scale, and the window could never grow. A kernel that cannot unlock keeps
-        // its default initial window.
+        // Set the buffer size only if the kernel can unlock it again, because a locked size fixes the TCP window scale and
+        // the window could never grow. Other kernels keep their default initial window.
         let unlock = || sockopt::unlock_buffers(listener);
         let shrink = |()| SockRef::from(listener).set_recv_buffer_size(MIN_BYTES as usize / 2);
         let _ = unlock().and_then(shrink).and_then(|()| unlock());
     }
 
-    /// The total in bytes.
+    /// The limit on all socket buffers together, in bytes.
     pub fn limit(&self) -> u64 {
         self.limit
     }
@@ -102,7 +102,8 @@ struct Buffer {
     /// The size that the buffer's traffic calls for; 0 unless the buffer is busy.
     wanted: u32,
     size: u32,
-    /// The buffer's part of the total. After shrinking, this still covers the queued bytes.
+    /// The bytes of the shared limit that this socket buffer holds. After the buffer shrinks, they still cover its queued
+    /// bytes.
     granted: u32,
     idle_rounds: u8,
 }
@@ -152,18 +153,19 @@ impl Buffers {
         }
     }
 
-    /// Moves a buffer toward its share, as far as the total allows.
+    /// Resizes a socket buffer toward its fair share of the shared limit, as far as that limit allows.
     fn resize(&self, socket: &TcpStream, direction: Direction, buffer: &mut Buffer) {
         let total = &self.total;
         let mut size = buffer.wanted.min(total.share()).max(MIN_BYTES);
         if size < buffer.size && direction == Direction::Receive {
-            // A sender stalls on a window below its segment size, which is large on loopback.
+            // Do not shrink the buffer below two TCP segments if those are large, as on loopback. A sender stalls on a
+            // window below its segment size.
             let has_large_segments = SockRef::from(socket).tcp_mss().is_ok_and(|mss| mss > MIN_BYTES / 4);
             size = size.max(if has_large_segments { buffer.size.min(2 * SEGMENT_BYTES) } else { 0 });
         }
         let missing = (size - MIN_BYTES).saturating_sub(buffer.granted);
         if missing > 0 {
-            // Grant at most half of what is left, so that every connection in a burst gets something.
+            // Grant a socket buffer at most half of the unused limit, so that every connection in a burst gets something.
             let grant = |granted: u64| u64::from(missing).min((total.grantable() - granted) / 2);
             let (Ok(before) | Err(before)) =
                 total.granted.fetch_update(Relaxed, Relaxed, |it| Some(it + grant(it)));

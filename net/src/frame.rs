@@ -22,7 +22,7 @@ pub enum FrameError {
         what: &'static str,
         /// The value found.
         value: i64,
-        /// Bytes of the frame after the field.
+        /// The number of bytes left in the frame after the malformed field.
         remaining: usize,
     },
 }
@@ -75,17 +75,17 @@ impl<'a> Frame<'a> {
         Ok(out)
     }
 
-    /// A 16-bit integer.
+    /// Reads a 16-bit integer from the frame.
     pub async fn i16(&mut self, what: &'static str) -> Result<i16, FrameError> {
         Ok(i16::from_be_bytes(self.array(what).await?))
     }
 
-    /// A 32-bit integer.
+    /// Reads a 32-bit integer from the frame.
     pub async fn i32(&mut self, what: &'static str) -> Result<i32, FrameError> {
         Ok(i32::from_be_bytes(self.array(what).await?))
     }
 
-    /// A 64-bit integer.
+    /// Reads a 64-bit integer from the frame.
     pub async fn i64(&mut self, what: &'static str) -> Result<i64, FrameError> {
         Ok(i64::from_be_bytes(self.array(what).await?))
     }
@@ -95,7 +95,7 @@ impl<'a> Frame<'a> {
         self.array(what).await
     }
 
-    /// An unsigned varint.
+    /// Reads an unsigned varint from the frame.
     pub async fn uvarint(&mut self, what: &'static str) -> Result<u32, FrameError> {
         let mut value = 0_u32;
         for shift in (0..35).step_by(7) {
@@ -138,7 +138,7 @@ impl<'a> Frame<'a> {
         Ok(self.length(what, flexible, Width::Int).await?.unwrap_or(0))
     }
 
-    /// Number of bytes that follow, `None` for null.
+    /// Reads the length prefix of a bytes field; `None` for null.
     pub async fn bytes_length(
         &mut self,
         what: &'static str,
@@ -147,7 +147,7 @@ impl<'a> Frame<'a> {
         self.length(what, flexible, Width::Int).await
     }
 
-    /// Number of bytes of the string that follows, `None` for null.
+    /// Reads the length prefix of a string; `None` for null.
     pub async fn string_length(
         &mut self,
         what: &'static str,

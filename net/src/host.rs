@@ -79,7 +79,7 @@ pub fn canonical_local_name() -> io::Result<String> {
     };
     Ok(name_of(address).filter(resolves_back).unwrap_or_else(|| match address.ip() {
         IpAddr::V4(address) => address.to_string(),
-        // Java abbreviates no zeros.
+        // Print all eight groups of an IPv6 address, because Java does not abbreviate zeros.
         IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join(":"),
     }))
 }

@@ -51,12 +51,12 @@ impl Principal {
         Self::new(USER, name)
     }
 
-    /// The part before the first colon; `User` for every principal that weir authenticates.
+    /// The principal's type, which precedes the first colon. It is `User` for every principal that weir authenticates.
     pub fn principal_type(&self) -> &str {
         &self.as_str()[..self.colon()]
     }
 
-    /// The part after the type.
+    /// The principal's name, without its type.
     pub fn name(&self) -> &str {
         &self.as_str()[self.colon() + 1..]
     }
@@ -71,7 +71,7 @@ impl Principal {
         self.0.is_none()
     }
 
-    /// The memory that all its clones share, in bytes, with the allocator's rounding.
+    /// The heap memory that all clones of this principal share, in bytes, with the allocator's rounding.
     pub fn heap_bytes(&self) -> u64 {
         self.0.as_ref().map_or(0, |named| (64 + named.text.len() * 5 / 4) as u64)
     }

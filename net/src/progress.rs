@@ -26,7 +26,7 @@ pub struct ConnectionState {
     pub listener: usize,
     clock: Instant,
     last_active_ms: AtomicU64,
-    /// Milliseconds of the last progress while a lease is held, plus one; 0 while none is held.
+    /// While the connection holds leased resources, the time of its last progress in milliseconds, plus one; otherwise 0.
     holding_since_ms: AtomicU64,
     holding: AtomicU32,
     /// Microseconds that the current request has waited for something other than its peer.
@@ -168,7 +168,7 @@ impl ConnectionState {
             && self.held() & contended != 0
             && now_ms.saturating_sub(since - 1) >= timeout_ms
             && self.waits_for_peer()
-            // Check again, because a read in the meantime counts as progress.
+            // Check the time of the last progress again, because a read in the meantime counts as progress.
             && self.holding_since_ms.load(Ordering::Acquire) == since
     }
 
@@ -200,8 +200,7 @@ impl ConnectionState {
     }
 }
 
-/// A wait for bytes from the peer. Each complete portion, which is one chunk or the remainder, counts as
-/// progress.
+/// Tracks a connection's wait for bytes from its peer. Receiving a whole chunk, or all that remains, counts as progress.
 #[derive(Debug)]
 pub(crate) struct Awaited {
     state: Arc<ConnectionState>,
@@ -218,8 +217,8 @@ impl Awaited {
     /// Notes that `count` more bytes were read; a complete portion is progress.
     pub(crate) fn record_read(&mut self, count: usize) {
         if count >= self.portion {
-            // Record progress before awaiting the next portion, so that the reaper never sees the new portion
-            // with the old timestamp.
+            // Record progress before waiting for the next chunk, so that the task that disconnects stalled peers never sees
+            // the new wait with the old timestamp.
             self.state.progressed_if_holding();
         }
         self.read(count);
@@ -243,7 +242,7 @@ impl Drop for Awaited {
     }
 }
 
-/// Dropping this restarts the progress deadline, if there was one.
+/// A guard that suspends the connection's progress deadline. Dropping it restarts the deadline, if there was one.
 #[derive(Debug)]
 pub struct MemoryWait {
     state: Option<Arc<ConnectionState>>,

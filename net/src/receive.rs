@@ -18,11 +18,11 @@ use weir_budget::{Budget, Chunk, ChunkChain, ChunkPool, Holder, Lease};
 use crate::progress::ConnectionState;
 use crate::transport::Transport;
 
-/// Size of the small buffer in bytes: frames up to this size never wait for memory.
+/// The size in bytes of each connection's own small read buffer. Frames up to this size never wait for memory.
 pub const SMALL_BYTES: usize = 1024;
 
-/// Size of a read window in bytes: what a producer of small records sends within its linger fits in one, and is then
-/// appended from where it was read.
+/// The size in bytes of a read window, which is a read buffer borrowed from a shared pool. What a producer of small records
+/// sends within its linger fits in one, and is then appended without a copy.
 pub const WINDOW_BYTES: usize = 64 * 1024;
 
 /// The maximum bytes of one socket read. It fits a whole batch of the usual maximum size, because every
@@ -32,11 +32,11 @@ const READ_WINDOW_BYTES: usize = 1024 * 1024;
 /// How long a peer may take to send a batch before memory is leased for it all the same; 1 MiB takes 8 ms at 1 Gbit/s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Why nothing more can be received.
+/// Why a connection cannot receive any more bytes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReceiveError {
-    /// The peer closed.
+    /// The peer closed the connection.
     #[error("the peer closed the connection")]
     Closed,
     /// The socket failed.
@@ -48,7 +48,7 @@ pub enum ReceiveError {
 enum Storage {
     None,
     Small(Box<[u8; SMALL_BYTES]>),
-    // The chunk is declared before its lease, so it is back in the pool before its bytes are free.
+    // The buffer is declared before its memory lease, so that it returns to the pool before the lease is released.
     Window(Chunk, #[expect(dead_code, reason = "held for its drop")] Lease),
 }
 
@@ -73,19 +73,19 @@ impl Storage {
 /// The receiving half of a connection and its buffer.
 #[derive(Debug)]
 pub struct Receiver {
-    /// The socket; the sender uses it too, never at the same time.
+    /// The connection's socket. The sending half uses it too, but never at the same time.
     pub transport: Arc<Transport>,
-    /// The connection's progress, which the reaper checks.
+    /// The connection's progress, by which a stalled peer is detected.
     pub state: Arc<ConnectionState>,
     windows: Budget,
-    // The pool that read windows come from.
+    // The shared pool from which read buffers are borrowed.
     pool: ChunkPool,
     storage: Storage,
     start: usize,
     end: usize,
-    // The last batch was larger than a window: the next one's header is all that should be read into a buffer.
+    // Set if the last batch was larger than a pooled read buffer. Only the next batch's header should then be buffered.
     batches_are_large: bool,
-    // The window is to be released as soon as its bytes are consumed.
+    // Whether to release the pooled read buffer as soon as its bytes are consumed.
     is_draining: bool,
 }
 
@@ -141,7 +141,7 @@ impl Receiver {
     /// Reads at least one more byte into the buffer.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
         loop {
-            // This is also pending when the task's cooperative budget is used up, so a peer that never pauses
+            // This poll is also pending when the task's Tokio cooperative budget is used up, so a peer that never pauses
             // cannot starve other tasks.
             if self.transport.poll_readable(context)?.is_pending() {
                 self.release_window_if_idle();
@@ -161,7 +161,8 @@ impl Receiver {
         }
     }
 
-    /// Puts a buffer with free space in place: a window if there is one now, else the small one.
+    /// Ensures a read buffer with free space: one from the shared pool if available now, or else the connection's own small
+    /// buffer.
     fn prepare_buffer(&mut self) {
         if self.is_draining {
             self.release_window_if_idle();
@@ -189,8 +190,8 @@ impl Receiver {
         }
     }
 
-    /// Releases the window before a wait, if the unread bytes fit in the small buffer. Without unread bytes,
-    /// no buffer is kept.
+    /// Returns the read buffer to its pool before a wait, if the unread bytes fit in the connection's own small buffer.
+    /// Without unread bytes, no buffer is kept.
     fn release_window_if_idle(&mut self) {
         let pending = self.end - self.start;
         if pending == 0 {
@@ -220,15 +221,15 @@ impl Receiver {
         self.batches_are_large = bytes > WINDOW_BYTES - SMALL_BYTES;
     }
 
-    /// Gives the window back before a long pause. Returns false if more than [`SMALL_BYTES`] of it are unread; no more is then
-    /// read into a window until a call returns true.
+    /// Returns the read buffer to its pool before a long pause. Returns false if more than [`SMALL_BYTES`] of it are unread;
+    /// no more is then read into a pooled buffer until a call returns true.
     pub fn release_window(&mut self) -> bool {
         self.release_window_if_idle();
         self.is_draining = matches!(self.storage, Storage::Window(..));
         !self.is_draining
     }
 
-    /// Gives the window back if it holds nothing; called before a request waits for something else than the peer.
+    /// Returns the read buffer to its pool if it is empty. Called before a request waits for something other than the peer.
     pub fn release_if_empty(&mut self) {
         if self.start == self.end {
             self.storage = Storage::None;
@@ -374,7 +375,7 @@ pub(super) mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             done.send(runtime.block_on(read_a_lot())).unwrap();
         });
-        // A reader that never ends its poll would stop a timer of its own runtime, too.
+        // Time out from outside the runtime, because a reader that never yields would also block that runtime's timers.
         let turns = turns.recv_timeout(Duration::from_secs(60)).expect("the reader did not come to an end");
         // There are 1024 windows to read, and Tokio makes a cooperative reader yield after at most 128 reads.
         assert!(turns >= 6, "the other task had {turns} turns");
@@ -459,7 +460,7 @@ pub(super) mod tests {
         const BODY: usize = 2 * CHUNK_BYTES + 10;
         let Receiving { mut peer, mut receiver, mut chain } = Receiving::begin(BODY).await;
         let (state, socket) = (Arc::clone(&receiver.state), Arc::clone(&receiver.transport));
-        // Whether there was no progress since a moment.
+        // Whether the connection has made no progress since the given time.
         let stalled_since = |moment: u64| state.is_stalled(HELD, moment, 1);
         let _owes_progress = state.holds(HELD);
         let began = state.now_ms();
@@ -571,7 +572,7 @@ pub(super) mod tests {
         drop(peer);
     }
 
-    /// Reads past 64 MiB while another task counts its turns.
+    /// Skips 64 MiB of input while another task counts how often it gets to run.
     async fn read_a_lot() -> u64 {
         const BYTES: usize = 64 << 20;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

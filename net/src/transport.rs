@@ -133,7 +133,7 @@ impl Transport {
         arrival::has_arrived(&self.stream, self.missing(bytes))
     }
 
-    /// What the socket must hold so that `bytes` bytes can be read.
+    /// The number of raw bytes that the socket must hold so that `bytes` plaintext bytes can be read.
     fn missing(&self, bytes: usize) -> usize {
         self.tls.get().map_or(bytes, |tls| tls.missing(bytes))
     }
@@ -231,7 +231,7 @@ impl Transport {
 
     /// Sends all of `parts` in few system calls. Not cancel-safe, like [`Transport::send_bytes`].
     pub async fn send_vectored(&self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
-        /// The kernel's limit for one call.
+        /// The kernel's limit on the number of slices in one vectored send.
         const MAX_PARTS: usize = 1024;
         self.transfer(Direction::Send, parts.iter().map(|part| part.len()).sum());
         while !parts.is_empty() {

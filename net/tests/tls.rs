@@ -171,7 +171,7 @@ async fn bytes_pass_unchanged_whatever_the_records_the_reads_and_the_key_updates
             peer.conn.send_close_notify();
             peer.flush().unwrap();
             let mut echoed = Vec::new();
-            // It fails without the server's close_notify.
+            // Reading to the end fails unless the server sends close_notify.
             peer.read_to_end(&mut echoed).map(|_| echoed).unwrap()
         });
         let mut received = Vec::new();
@@ -247,7 +247,7 @@ async fn sessions_hold_no_more_than_their_leases() {
             let (sessions, buffers) = (server.sessions.used() / COUNT, server.buffers.used() / COUNT);
             let held = bytes_of(transports) / COUNT;
             println!("{:?}, {state}: {held} bytes, leases {sessions} + {buffers}", version.version);
-            // A tenth is left for the allocator's size classes.
+            // The leases must exceed the allocated memory by a tenth, to cover the allocator's size classes.
             assert!(held * 11 / 10 <= sessions + buffers && held > sessions / 2, "{state}: {held}");
             assert!(buffers <= if state == "idle" { 0 } else { 24 << 10 }, "{state}: {buffers}");
         }

@@ -1,4 +1,5 @@
-//! Java's meaning of the text that decides an identity, where Rust's differs, and the options of the JVM that weir replaces.
+//! Handles text as Java does where that decides a user's identity and Rust would differ, and reads the options of the JVM
+//! that weir replaces.
 
 mod options;
 mod pattern;
@@ -10,7 +11,8 @@ pub use options::jvm_property;
 pub(crate) use pattern::{Pattern, PatternError, Replacement};
 pub(crate) use revocation::Revocation;
 
-/// Java's `String.trim`. Rust's also removes Unicode's white space, and so makes two names one.
+/// Trims as Java's `String.trim` does. Rust's `trim` also removes Unicode white space, which could make two different names
+/// equal.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }

@@ -13,7 +13,8 @@ use super::syntax::{self, Caveats};
 const MAX_BYTES: usize = 1 << 20;
 /// The limit for the result of a replacement.
 const MAX_RESULT_BYTES: usize = 64 * 1024;
-/// The engine has the pattern twice: as it is, and followed by the end of the text.
+/// The regex engine holds each pattern twice: as written, for searches, and anchored at the end of the text, for whole
+/// matches.
 const ANYWHERE: PatternID = PatternID::ZERO;
 const WHOLE: PatternID = PatternID::new_unchecked(1);
 
@@ -114,7 +115,7 @@ impl Pattern {
             (self.cache(), Captures::all(self.engine.get_nfa().group_info().clone()));
         let (mut result, mut copied, mut from) = (String::new(), 0, 0);
         while from <= text.len() {
-            // Wherever both patterns match, the first has priority.
+            // The search finds the pattern as written, which has priority over its end-anchored variant wherever both match.
             self.engine.search(&mut cache, &Input::new(text).range(from..), &mut found);
             let Some(whole) = found.get_match() else { break };
             result += &text[copied..whole.start()];

@@ -47,7 +47,8 @@ impl Revocation {
             return Err(RevocationError::Unknown { variable, error });
         }
         let Some(variable) = options.enabled_by(CHECKS) else { return Ok(None) };
-        // It is a security property, but an operator who passes it with -D expects OCSP too.
+        // Also accept OCSP enabled with `-D`. Java reads it only as a security property, but an operator who passes it that
+        // way expects OCSP.
         let mut ocsp = options.enabled_by(OCSP).map(str::to_owned);
         let own = environment("JAVA_HOME").map(|home| format!("{home}/conf/security/java.security"));
         let added = options

@@ -66,7 +66,7 @@ struct Flags {
     has_comments: bool,
 }
 
-/// What follows a backslash, or a member of a class.
+/// A parsed escape sequence, or a member of a character class.
 enum Item {
     Char(char),
     /// A character class in Rust's syntax.
@@ -78,9 +78,9 @@ struct Translator<'a> {
     out: String,
     flags: Flags,
     caveats: Caveats,
-    /// The capturing groups so far.
+    /// The number of capturing groups translated so far.
     groups: usize,
-    /// The places so far that try to match nothing before they try more: lazy quantifiers and alternatives as in `(|a)`.
+    /// The number of constructs so far that first try to match nothing: lazy quantifiers, and alternatives as in `(|a)`.
     lazy_parts: usize,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Translator<'a> {
         Some(c)
     }
 
-    /// Takes the text before `end`, and `end`.
+    /// Consumes the pattern up to and including the character `end`, and returns the text before it.
     fn until(&mut self, end: char) -> Option<&'a str> {
         let (text, rest) = self.rest.split_once(end)?;
         self.rest = rest;
@@ -152,7 +152,7 @@ impl<'a> Translator<'a> {
                 break;
             }
             let comment = self.until('\n').unwrap_or_else(|| std::mem::take(&mut self.rest));
-            // Java may end the comment there.
+            // Refuse a pattern comment with a backslash or an unusual line end, because Java may end the comment there.
             if comment.contains(LINE_ENDS) || comment.contains(['\\', '\0']) {
                 return Err("it has a comment with a backslash or an unusual line end");
             }
@@ -196,7 +196,8 @@ impl<'a> Translator<'a> {
             () => return Ok(is_optional),
         };
         if is_optional && most != Some(1) {
-            // Java leaves a loop at its first empty repetition. Rust does the same only if that is the last choice.
+            // Java ends a repetition at its first empty match. Rust does the same only if the empty match is the last
+            // alternative tried.
             if self.lazy_parts > lazy_parts || least > 1 {
                 return Err("it repeats a part that can match nothing, as in (a*?)*, (|a)* or (a*){2}");
             }
@@ -278,7 +279,7 @@ impl<'a> Translator<'a> {
         if self.eat(")") { Ok(Some(is_optional)) } else { Err("it has an unclosed group") }
     }
 
-    /// Translates what follows `[`.
+    /// Translates a character class, starting after its opening `[`.
     fn class(&mut self, depth: usize) -> Parsed<String> {
         if depth > MAX_DEPTH {
             return Err("it nests more than 32 levels");
@@ -291,7 +292,8 @@ impl<'a> Translator<'a> {
                 ']' if class.len() > start => return Ok(class + "]"),
                 '[' => class += &self.class(depth + 1)?,
                 '&' if self.eat("&") => {
-                    // Java's reading of other forms has changed between versions.
+                    // Accept `&&` only between members and a nested class, because Java's reading of other forms has changed
+                    // between versions.
                     if class.len() == start || !self.eat("[") {
                         return Err("&& must be between members and a nested class, as in [a-z&&[^x]]");
                     }

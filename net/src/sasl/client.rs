@@ -8,7 +8,7 @@ use super::jaas::{self, Module};
 use super::oauthbearer::{self, TokenSource};
 use super::{Mechanism, Secret, plain, require_built_in, scram};
 
-/// Properties that are read, under Java's and librdkafka's names.
+/// The client's SASL properties that weir reads, under Java's and librdkafka's names.
 const PROPERTIES: [&str; 20] = [
     "sasl.jaas.config",
     "sasl.kerberos.keytab",
@@ -90,7 +90,7 @@ impl Settings {
                 .unwrap_or_default(),
         };
         modules.iter().try_for_each(Module::require_built_in)?;
-        // Java takes a name and a password from either module.
+        // Like Java, accept a user name and a password from either the PLAIN or the SCRAM login module.
         let has_password = |it: Mechanism| matches!(it, Mechanism::Plain | Mechanism::Scram(_));
         let fits = |module: &&Module| has_password(mechanism) && module.option("username").is_some();
         match modules.iter().find(|module| module.is_for(mechanism)).or_else(|| modules.iter().find(fits)) {
@@ -104,7 +104,7 @@ impl Settings {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LoginError {
-    /// What went wrong.
+    /// A description of why the login failed.
     pub reason: String,
     /// Whether a retry may succeed, because a token endpoint or a KDC could not be reached.
     pub is_retriable: bool,
@@ -184,7 +184,7 @@ impl Login {
         Ok(Self { mechanism, credentials })
     }
 
-    /// The mechanism.
+    /// The SASL mechanism with which this client logs in.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
@@ -238,7 +238,7 @@ fn extensions(settings: &Settings, module: Option<&Module>) -> Result<Vec<(Strin
     listed.map(|pair| pair.trim().split_once('=').unwrap_or_default()).chain(options).map(check).collect()
 }
 
-/// An exchange that waits for the server's response.
+/// A client's SASL exchange that waits for the server's response.
 #[derive(Debug)]
 pub struct Exchange(State);
 
@@ -248,7 +248,7 @@ enum State {
     ScramVerifier(Secret),
     Bearer,
     Kerberos(gssapi::Client),
-    /// The last message is sent.
+    /// The client has sent its last message of the SASL exchange.
     Sent,
 }
 

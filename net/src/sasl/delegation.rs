@@ -25,7 +25,7 @@ struct Derived {
 pub struct TokenKey {
     key: hmac::Key,
     derived: Mutex<VecDeque<Derived>>,
-    /// Other readings of the same secret, under which tokens may have been issued.
+    /// Keys from other decodings of the same configured secret, under which delegation tokens may have been issued.
     older: Vec<TokenKey>,
 }
 

@@ -49,7 +49,7 @@ impl Mechanism {
         found.ok_or_else(|| ConfigError::UnknownMechanism(name.to_owned()))
     }
 
-    /// The registered name.
+    /// The mechanism's registered SASL name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -114,7 +114,7 @@ pub struct Identity {
 /// A server's reaction to an acceptable message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send this and wait for the next message.
+    /// The server must send this challenge and wait for the client's next message.
     Challenge(Vec<u8>),
     /// The client is authenticated. Some mechanisms end with a message.
     Done(Identity, Option<Vec<u8>>),
@@ -123,7 +123,7 @@ pub enum Step {
 /// Why a server refuses a client. It is for the log: the client gets less detail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// What was wrong.
+    /// Why the client's authentication was refused.
     pub reason: String,
     /// The name that the client claimed, truncated. It must be escaped when it is printed.
     pub user: Option<String>,

@@ -67,7 +67,7 @@ impl Hash {
         salted
     }
 
-    /// `StoredKey` and `ServerKey`, which a server stores.
+    /// Derives RFC 5802's `StoredKey` and `ServerKey`, which a server stores instead of the password.
     pub fn keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
         (self.digest(&self.hmac(salted_password, b"Client Key")), self.hmac(salted_password, b"Server Key"))
     }
@@ -95,13 +95,13 @@ fn base36(bytes: &[u8]) -> String {
 /// What a server stores of a password.
 #[derive(Clone)]
 pub struct Credential {
-    /// The salt.
+    /// The salt with which the password was hashed.
     pub salt: Vec<u8>,
-    /// The iteration count.
+    /// The number of hash iterations with which the password was salted.
     pub iterations: u32,
-    /// `StoredKey`.
+    /// The `StoredKey` of RFC 5802, with which the server verifies a client's proof.
     pub stored_key: Vec<u8>,
-    /// `ServerKey`.
+    /// The `ServerKey` of RFC 5802, with which the server signs its final message.
     pub server_key: Vec<u8>,
 }
 
@@ -122,7 +122,7 @@ pub struct Server {
     header: String,
     client_nonce_bytes: usize,
     nonce: String,
-    /// The start of `AuthMessage`.
+    /// The start of RFC 5802's `AuthMessage`, the transcript that both sides sign.
     transcript: String,
 }
 

@@ -6,9 +6,9 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use libc::{c_int, socklen_t};
 use rustix::net::SendFlags;
 
-/// Holds back a last short packet, because more follows.
+/// The send flag that makes the kernel hold back a last short packet, because more data follows.
 pub(crate) const MORE: SendFlags = SendFlags::MORE;
-/// Makes a closed peer an error instead of SIGPIPE.
+/// The send flag that makes a send to a closed peer return an error instead of raising SIGPIPE.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 
 /// Lets the kernel tune the buffer sizes again after they were set (Linux 5.14).

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use rustix::net::SendFlags;
 
 pub(crate) const MORE: SendFlags = SendFlags::empty();
-/// No flag is needed, because Rust programs ignore SIGPIPE.
+/// No send flag is needed to suppress SIGPIPE, because Rust programs ignore that signal.
 pub(crate) const NO_SIGNAL: SendFlags = SendFlags::empty();
 
 pub(crate) fn unlock_buffers(_: &impl AsFd) -> io::Result<()> {

@@ -24,7 +24,7 @@ use super::handshake::{self, Throttle};
 use super::session::{Session, TlsMemory};
 use crate::{ConnectionState, Principal, Receiver};
 
-/// rustls's state and the future of an admitted handshake, beside what either end has sent.
+/// The memory for rustls's state and the future of an admitted handshake, excluding the bytes that either end has sent.
 const BASE_BYTES: u64 = 8 * 1024;
 /// The bytes that rustls keeps per byte received, for a certificate and for the transcript with its spare
 /// capacity.
@@ -38,10 +38,10 @@ const COMPUTE_BYTES: u64 = 16 * 1024;
 const HEADROOM_BYTES: u64 = 256 * 1024;
 /// A handshake that has run this long and waits for its peer can be evicted.
 const STALLED: Duration = Duration::from_secs(1);
-/// The shorter stall time for a handshake that is not admitted yet, or was admitted only after waiting for
-/// [`STALLED`].
+/// The shorter time after which a waiting handshake can be evicted if it is not admitted yet, or was admitted only after
+/// waiting for [`STALLED`].
 const STALLED_IN_OVERLOAD: Duration = Duration::from_millis(100);
-/// The maximum number of evictions before the budget is checked again.
+/// The maximum number of handshakes evicted before the memory budget is checked again.
 const EVICTED_AT_ONCE: usize = 16;
 const RETRY_EVERY: Duration = Duration::from_millis(2);
 /// How long an admitted handshake waits for more memory. It holds some meanwhile, so others may be waiting for it.
@@ -68,7 +68,7 @@ struct Entry {
     is_admitted: bool,
 }
 
-/// Lets one new handshake at a time try to lease memory.
+/// A queue that lets one new handshake at a time try to lease memory.
 #[derive(Debug, Default)]
 struct AdmissionQueue {
     holder: Option<u64>,
@@ -86,7 +86,8 @@ impl AdmissionQueue {
         Poll::Ready(())
     }
 
-    /// Releases the entrance, or leaves its queue. Returns the waker of the handshake that may enter next.
+    /// Removes a handshake from the admission queue, whether it is being admitted or still waits. Returns the waker of the
+    /// handshake to admit next.
     fn leave(&mut self, id: u64) -> Option<Waker> {
         self.waiting.remove(&id);
         self.holder.take_if(|holder| *holder == id);
@@ -106,7 +107,7 @@ pub struct Acceptor {
     turns: Semaphore,
 }
 
-/// A handshake's place in `pending`, and its memory.
+/// A handshake's registration among those in progress, and its leased memory.
 struct Ticket<'a> {
     acceptor: &'a Acceptor,
     id: u64,
@@ -189,7 +190,8 @@ impl Ticket<'_> {
         let (acceptor, began) = (self.acceptor, Instant::now());
         poll_fn(|context| acceptor.admission_queue.lock().poll_enter(self.id, context.waker())).await;
         let grace = if began.elapsed() < STALLED { STALLED } else { STALLED_IN_OVERLOAD };
-        // Newcomers enter no faster than they can be processed, so admitted handshakes never queue behind many of them.
+        // New handshakes are admitted no faster than they can be processed, so admitted ones never queue behind many of
+        // them.
         drop(acceptor.turns.acquire().await);
         while acceptor.budget.available() < self.base_bytes + HEADROOM_BYTES
             || self.reserve(self.base_bytes).is_err()
@@ -239,7 +241,7 @@ impl Ticket<'_> {
 }
 
 impl Throttle for Ticket<'_> {
-    /// The JDK's limit for one handshake message.
+    /// The most bytes that a peer may send in a handshake. It equals the JDK's limit for one handshake message.
     const MAX_RECEIVED_BYTES: usize = 32 * 1024;
 
     async fn grow(&mut self, received: usize) -> Result<(), TlsError> {
@@ -275,7 +277,7 @@ impl Drop for Ticket<'_> {
     }
 }
 
-/// Goes to the end of the queue of ready tasks, on any executor.
+/// Yields, so that the current task goes to the end of the queue of ready tasks, on any executor.
 async fn requeue() {
     let mut has_waited = false;
     poll_fn(|context| {

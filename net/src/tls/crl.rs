@@ -30,7 +30,7 @@ struct Crl {
     /// When the list was issued, in seconds since 1970.
     this_update: i64,
     next_update: i64,
-    /// Where the serial numbers begin in `der`, in their order.
+    /// The positions of the revoked serial numbers in the CRL's DER bytes, sorted by serial number.
     serials: Vec<usize>,
     scope: Scope,
     /// The key that the signature was verified with, which saves hashing the list in each handshake.
@@ -246,7 +246,8 @@ impl Scope {
         let names_this_list = |point: Value<'_>| {
             let mut fields = Values(point.content);
             let names = Values(full_name(&mut fields).unwrap_or_default());
-            // A point with reasons or with another issuer promises less than a complete list.
+            // Ignore a certificate's CRL distribution point if it names reasons or another issuer, because it does not
+            // promise a complete list.
             fields.end().is_some()
                 && self
                     .point

@@ -59,7 +59,7 @@ impl<'a> Values<'a> {
         self.0.is_empty().then_some(())
     }
 
-    /// Returns these values if all are well-formed.
+    /// Returns this sequence of DER values if all of them are well-formed.
     pub(super) fn checked(self) -> Option<Self> {
         let mut rest = self;
         rest.by_ref().for_each(drop);
@@ -72,7 +72,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// The envelope of a certificate or a CRL.
+/// The outer structure of a certificate or a CRL: its signed content and its signature.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Signed<'a> {
     pub(super) body: Value<'a>,

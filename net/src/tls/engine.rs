@@ -46,7 +46,8 @@ macro_rules! either {
 /// The result of processing input records.
 #[derive(Default)]
 pub(super) struct Processed {
-    /// The bytes to drop. The rest, which rustls may have changed, must begin the next input.
+    /// The number of input bytes that rustls has consumed. The rest, which rustls may have changed, must begin the next
+    /// input.
     pub(super) consumed: usize,
     /// The peer sent close_notify.
     pub(super) is_closed: bool,

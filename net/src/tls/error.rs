@@ -48,11 +48,11 @@ impl From<Refusal> for Error {
 #[error("{name}: {reason}")]
 #[non_exhaustive]
 pub struct TlsConfigError {
-    /// The property, without a listener's prefix.
+    /// The TLS property that cannot be used, without a listener's prefix.
     pub property: &'static str,
-    /// The property as it was written.
+    /// The name of the TLS property as the operator wrote it.
     pub name: String,
-    /// The file, what is wrong, and what to do.
+    /// A message that names the file, what is wrong with it, and what to do.
     pub reason: String,
 }
 
@@ -75,7 +75,7 @@ pub enum TlsError {
     /// The handshake took longer than [`HandshakeLimits::timeout`](super::HandshakeLimits).
     #[error("the TLS handshake did not finish within {0} ms")]
     TimedOut(u128),
-    /// The handshake was the oldest stalled one when another needed its place.
+    /// The handshake was evicted for another one, because it was the oldest that had stalled.
     #[error("the TLS handshake stalled while other connections were waiting for a handshake slot")]
     Evicted,
     /// The memory for a session or a buffer is in use.

@@ -13,7 +13,7 @@ pub fn fuzz_store(bytes: &[u8]) {
     let _ = stores::key_store(bytes, Some("password"), None);
     let mut chain = stores::trust_store(bytes, None).unwrap_or_default();
     chain.push(bytes.to_vec().into());
-    // No mutation has a valid signature, so the checks that follow it are called directly.
+    // No fuzzed certificate has a valid signature, so call the checks that follow signature verification directly.
     let links: Vec<_> = chain.iter().filter_map(|it| Link::parse(Outline::parse(it)?).ok()).collect();
     for link in &links {
         let _ = (link.check_extensions(), link.check_usage(Role::Broker), link.identifies(link));

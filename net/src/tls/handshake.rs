@@ -9,7 +9,7 @@ use super::engine::{Engine, HEADER_BYTES, RECORD_BYTES, record_bytes};
 use super::error::TlsError;
 use crate::{Receiver, foreign_protocol};
 
-/// The input grows by this much at a time, whatever size a header declares.
+/// The handshake's input buffer grows by this much at a time, whatever size a record header declares.
 const READ_BYTES: usize = 2048;
 
 /// What limits a handshake's memory and CPU time.

@@ -149,7 +149,7 @@ impl<'a> Link<'a> {
                 return Err(self
                     .refuse(format_args!("has the critical extension {}, which is not supported", it.oid)));
             }
-            // Name constraints are parsed where they are applied.
+            // Name constraints are not checked for syntax here, because they are parsed where they are applied.
             let is_parsed = !matches!(it.parsed_extension(), ParsedExtension::ParseError { .. })
                 || it.oid.as_bytes() == [0x55, 0x1d, id::NAME_CONSTRAINTS];
             if !is_parsed && (is_processed || it.oid.as_bytes() == NETSCAPE_TYPE_OID) {

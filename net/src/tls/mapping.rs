@@ -85,7 +85,7 @@ impl Rules {
         })
     }
 
-    /// The charge for the patterns and their caches.
+    /// The memory to lease for the rules' patterns and their caches.
     pub(super) fn heap_bytes(&self) -> u64 {
         let bytes = |rule: &Rule| match rule {
             Rule::Default => 0,
@@ -112,7 +112,8 @@ fn escape_missing_groups(replacement: &str, groups: usize) -> String {
     let original: Vec<char> = replacement.chars().collect();
     let mut escaped = original.clone();
     for (position, pair) in original.windows(2).enumerate() {
-        // Kafka drops digits from the end while the number is too large, so the first one decides.
+        // Only the first digit of a group reference decides whether the group exists, because Kafka drops digits from the
+        // end while the number is too large.
         if pair[0] == '$' && groups > 0 && pair[1].to_digit(10).is_some_and(|digit| digit as usize > groups) {
             escaped.insert(position, '\\');
         }

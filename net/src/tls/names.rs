@@ -27,7 +27,7 @@ const MAX_ATTRIBUTES_PER_PART: usize = 8;
 /// The longest text that is normalized for comparison. Longer text must be identical, because a peer's name
 /// is compared with every name in the trust store.
 const MAX_TEXT_BYTES: usize = 256;
-/// The comparisons of a name with a constraint that one handshake may cost.
+/// The maximum number of comparisons of a name with a name constraint in one handshake.
 const MAX_COMPARISONS: usize = 250_000;
 
 /// Why a certificate's names fail an authority's name constraints. The message completes a sentence about the certificate.
@@ -298,7 +298,7 @@ fn address_literal(text: &str) -> Option<IpAddr> {
     Some(octets.into())
 }
 
-/// A name for a message.
+/// Formats a certificate's name for an error message.
 fn show(tag: u8, name: &[u8]) -> String {
     match (tag, address(name)) {
         (IP, Some(address)) => address.to_string(),

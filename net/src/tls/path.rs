@@ -54,7 +54,7 @@ struct Search<'a> {
     steps: usize,
     /// The number of comparisons of names with name constraints so far.
     comparisons: usize,
-    /// The first reason that is more specific than an unknown issuer.
+    /// The first reason for refusing the certificate chain that is more specific than an unknown issuer.
     refusal: Refusal,
 }
 
@@ -120,7 +120,8 @@ impl Search<'_> {
             let (issuer, is_leaf) = (&links[index - 1], index + 1 == links.len());
             link.check_extensions()?;
             link.check_validity(self.now, is_leaf)?;
-            // In a search, the JDK uses the identifier only to order the candidates.
+            // Require a matching authority key identifier only for a path in the order sent. When the JDK searches for a
+            // path, it uses the identifier only to order the candidates.
             if index == 1 && !self.is_searched && !link.identifies(issuer) {
                 return Err(
                     link.refuse("names another certificate of its issuer in its authority key identifier")
@@ -132,7 +133,8 @@ impl Search<'_> {
         }
         policies::check(&links[1..])?;
         links[links.len() - 1].check_usage(self.role)?;
-        // A root's serial number may also be that of a certificate that it issued.
+        // Do not look a self-issued root up in the CRLs, because its serial number may also be that of a certificate that it
+        // issued.
         if !links[0].is_self_issued() {
             self.trust.check_not_listed(&links[0])?;
         }
@@ -161,7 +163,8 @@ pub(super) fn check_anchor(entry: &Link<'_>) -> Result<(), &'static str> {
 fn check_names(link: &Link<'_>, authorities: &[Link<'_>], comparisons: &mut usize) -> Result<(), Refusal> {
     for (index, authority) in authorities.iter().enumerate() {
         if let Some(constraints) = authority.find(id::NAME_CONSTRAINTS) {
-            // The JDK ignores the constraints of a trusted authority. Here they bind the names that are stated.
+            // The JDK ignores the name constraints of a trusted authority. weir applies them to the names that a certificate
+            // states explicitly.
             link.names()
                 .check_constraints(constraints.value, index > 0, comparisons)
                 .map_err(|what| link.refuse(what))?;

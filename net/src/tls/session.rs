@@ -26,7 +26,8 @@ pub const SESSION_BYTES: u64 = 5 * 1024;
 const INCOMING_BYTES: u64 = 24 * 1024;
 /// The most plaintext in one send.
 const SEND_BYTES: usize = 8 * PLAINTEXT_BYTES;
-/// Plaintext begins here in the window. Its records are written from the window's start, and never catch up with it.
+/// The position in the encryption buffer at which plaintext begins. Encrypted records are written from the buffer's start,
+/// and never overwrite unencrypted bytes.
 const PLAINTEXT_START: usize = PLAINTEXT_BYTES + 1024;
 /// The size of the buffer in which records are encrypted and decrypted. Each thread uses at most one at a
 /// time.
@@ -77,20 +78,22 @@ struct State {
     engine: Box<Engine>,
     /// Received bytes that rustls has not consumed: fragments of a handshake message, then a partial record.
     partial: Vec<u8>,
-    /// Where the partial record begins in `partial`.
+    /// Where the incomplete TLS record begins among the received bytes that rustls has not consumed.
     boundary: usize,
-    /// Plaintext that the last read had no capacity for, from `taken` on.
+    /// Decrypted bytes that did not fit in the last read's buffer. Those from the index `taken` on are still unread.
     decrypted: Vec<u8>,
     taken: usize,
     incoming: Option<Lease>,
-    /// The pending lease request for `incoming`, while memory is short.
+    /// The pending request for memory to hold an incoming TLS record, while memory is short.
     starved: Option<LeaseFuture>,
     /// Records that the socket has not taken.
     unsent: Vec<u8>,
-    /// The plaintext bytes in `unsent`, which are reported as sent once the socket has taken those records.
+    /// The number of plaintext bytes in the encrypted records that wait for the socket. They are reported as sent once the
+    /// socket has taken those records.
     accepted: usize,
     outgoing: Option<Lease>,
-    /// While a buffer is held: when it last made a record's worth of progress, and the bytes since.
+    /// While the session holds a buffer: when it last transferred a record's worth of bytes, and the bytes transferred
+    /// since.
     progress: Option<(Instant, usize)>,
     is_closed: bool,
     failure: Option<String>,
@@ -121,7 +124,7 @@ impl Destination<'_, '_> {
 }
 
 impl Session {
-    /// Takes over from a finished handshake.
+    /// Creates a TLS session from a finished handshake.
     pub(super) fn new(engine: Box<Engine>, memory: &TlsMemory, connection: u64) -> Result<Self, TlsError> {
         let certificates = engine.common().peer_certificates().unwrap_or_default();
         let extra: usize = certificates.iter().map(|it| 64 + it.len() * 5 / 4).sum();
@@ -211,7 +214,8 @@ impl Session {
     ) -> io::Result<()> {
         let mut window = None;
         for _ in 0..MAX_READS {
-            // Splitting a record for the last bytes of a buffer is not worth two more system calls.
+            // Do not read a part of a TLS record just to fill the last bytes of a buffer, because that costs two more system
+            // calls.
             let is_full = out.capacity < if out.filled == 0 { 1 } else { PLAINTEXT_BYTES };
             if is_full || state.is_closed || state.failure.is_some() {
                 break;
@@ -247,7 +251,7 @@ impl Session {
         Ok(())
     }
 
-    /// Makes the leases match the buffers, and notes that `moved` bytes have passed.
+    /// Resizes the session's memory leases to match its buffers, and records that `moved` bytes were transferred.
     fn settle(&self, state: &mut State, moved: usize) -> Result<(), TlsError> {
         if state.partial.is_empty() && state.decrypted.is_empty() {
             state.incoming = None;
@@ -288,7 +292,7 @@ impl Session {
             && matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
             && state.decrypted.is_empty()
         {
-            // The peer may have sent the reason for closing.
+            // After a failed send, read once more, because the peer may have sent a TLS alert with its reason for closing.
             let mut nowhere = [0];
             let slices = &mut [IoSliceMut::new(&mut nowhere)];
             let _ = self.receive(state, socket, &mut Destination { slices, capacity: 1, filled: 0 });
@@ -310,7 +314,7 @@ impl Session {
     ) -> io::Result<()> {
         let mut count = length.min(SEND_BYTES);
         if count > SMALL_SEND_BYTES {
-            // An eighth is left for the kernel's own memory per packet.
+            // Fill only seven eighths of the socket's free space, and leave the rest for the kernel's overhead per packet.
             let free = socket.send_capacity(2 * PLAINTEXT_BYTES, self.unsent_limit)? / 8 * 7;
             count = count.min(if free < PLAINTEXT_BYTES {
                 free.max(SMALL_SEND_BYTES)
@@ -329,7 +333,8 @@ impl Session {
             written += encrypted.map_err(TlsError::from)?;
         }
         state.accepted = count;
-        // Bytes that the kernel holds back must not be what keeps the socket from becoming writable.
+        // Let the kernel hold back only small sends for more data, because held-back bytes must not keep the socket from
+        // becoming writable.
         let flags =
             if more && length <= SMALL_SEND_BYTES { crate::sockopt::MORE } else { SendFlags::empty() };
         let sent = match socket.send_socket(&window[..written], flags) {
@@ -381,7 +386,8 @@ impl State {
             }
             Err(error) => self.failure = Some(explain(&error)),
         }
-        // The output is an alert. If the socket does not take it now, the next send flushes it.
+        // Any output from processing received records is a TLS alert. If the socket does not take it now, the next send
+        // flushes it.
         if self.accepted == 0 {
             let _ = self.flush(socket);
         }

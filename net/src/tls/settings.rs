@@ -19,7 +19,7 @@ struct Setting {
 }
 
 impl TlsSettings {
-    /// Kafka's properties.
+    /// The TLS properties that Kafka defines.
     pub const PROPERTIES: [&str; 23] = [
         "security.providers",
         "ssl.allow.dn.changes",
@@ -102,7 +102,7 @@ impl TlsSettings {
             .filter_map(|property| self.get(property))
     }
 
-    /// The value, unless it is empty.
+    /// The value of a TLS property, or `None` if it is unset or empty.
     pub(super) fn get(&self, property: &str) -> Option<&str> {
         self.get_even_empty(property).filter(|value| !value.is_empty())
     }

@@ -111,7 +111,7 @@ pub(super) fn verify_handshake(
     is_tls13: bool,
 ) -> bool {
     use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
-    // RFC 8446, section 4.4.3.
+    // TLS 1.3 forbids RSA PKCS#1 handshake signatures, and allows one algorithm per scheme (RFC 8446, section 4.4.3).
     let allowed = match scheme {
         _ if !is_tls13 => usize::MAX,
         RSA_PKCS1_SHA256 | RSA_PKCS1_SHA384 | RSA_PKCS1_SHA512 => 0,
@@ -166,7 +166,8 @@ pub(super) fn check_key(key: PublicKey<'_>) -> Result<(), Unsupported> {
 }
 
 fn name_of(algorithm: &[u8]) -> String {
-    // No algorithm has a longer identifier, and printing one would fill the log.
+    // Print an algorithm's object identifier only up to 32 bytes. No real one is longer, and a longer one could fill the
+    // log.
     let oid = Oid::from_der(algorithm).ok().filter(|(_, oid)| oid.as_bytes().len() <= 32);
     let oid = oid.map_or_else(|| "?".to_owned(), |(_, oid)| oid.to_id_string());
     let known = NAMES.iter().find(|(known, _)| *known == oid);

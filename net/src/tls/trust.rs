@@ -37,7 +37,7 @@ pub(super) struct Trust {
 
 impl Trust {
     pub(super) fn new(certificates: Certificates, crls: Option<Crls>) -> Result<Self, StoreError> {
-        // Bundles of public authorities contain a few that cannot be parsed.
+        // Skip a certificate that cannot be parsed, because bundles of public authorities contain a few.
         let entry = |der: CertificateDer<'static>| {
             let subject = Link::parse(Outline::parse(&der)?).ok()?.outline.subject.position_in(&der);
             Some(Entry { der, subject })

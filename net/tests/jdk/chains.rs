@@ -44,7 +44,7 @@ const STRICTER: &[(&str, &str, &str)] = &[
     ("a trusted certificate that is revoked", "is revoked", "entry of the trust store that a CRL lists"),
     ("a trusted intermediate that is revoked", "is revoked", "entry of the trust store that a CRL lists"),
 ];
-/// The same for key stores.
+/// The key stores that the JDK accepts and weir refuses.
 const STRICTER_STORES: &[(&str, &str, &str)] = &[
     ("store-rsa:1024.p12", "RSA with 2048", "2048 to 4096"),
     ("store-rsa-pss.p12", "RSASSA-PSS", "RSASSA-PSS"),
@@ -57,7 +57,7 @@ const DOCS: &str = include_str!("../../../docs/reference/tls.md");
 const PASSWORD: &str = "changeit";
 const EURO_PASSWORD: &str = "change\u{20ac}";
 
-/// The directory and the lines of `corpus.sh`.
+/// The directory in which `corpus.sh` generates the test certificates, and that script's output.
 static CORPUS: LazyLock<(String, String)> = LazyLock::new(|| {
     let directory = format!("{}/jdk-corpus", env!("CARGO_TARGET_TMPDIR"));
     let _ = std::fs::remove_dir_all(&directory);
@@ -163,7 +163,7 @@ fn handshake(settings: &TlsSettings, [role, version, identity, host]: [&str; 4])
 struct Comparison {
     both_accept: usize,
     both_refuse: usize,
-    /// The entries of the list that applied.
+    /// The indexes of the documented cases in which weir was indeed stricter than the JDK.
     stricter: BTreeSet<usize>,
     wrong: Vec<String>,
 }
@@ -181,7 +181,7 @@ impl Comparison {
         let entry = stricter.iter().position(|(known, words, _)| *known == name && says(words));
         match (jdk, weir, entry) {
             (Ok(theirs), Ok(ours), _) if ours.is_empty() || ours == theirs => self.both_accept += 1,
-            // A brace would come from a Rust structure.
+            // A brace in an error message means that a Rust structure's debug output leaked into it.
             (_, Err(error), _) if error.contains('{') => self.wrong.push(line),
             (Err(_), Err(_), _) => self.both_refuse += 1,
             (Ok(_), Err(_), Some(entry)) => {
@@ -221,7 +221,7 @@ fn weir_trusts_the_chains_that_the_jdk_trusts_except_the_listed_ones() {
         for (turn, role) in
             ["broker", "client"].into_iter().enumerate().take(if host.is_empty() { 2 } else { 1 })
         {
-            // Only the peer's key matters to the version, so the other cases alternate.
+            // Run both TLS versions only for the cases about the peer's key. The other cases alternate between the versions.
             let count = if name.starts_with("the peer's key") { 2 } else { 1 };
             for version in versions.into_iter().cycle().skip(index + turn).take(count) {
                 let jdk = ask(&["verdict", role, version, &identity, &path("own.pem"), &trust, &crls, host]);
@@ -285,7 +285,7 @@ fn startup_warns_of_trusted_certificates_and_crls_that_will_not_work() {
         let tls = ServerTls::load(&trusting(&files[0], &files[2], "")).unwrap();
         let warnings: String = tls.warnings().iter().map(ToString::to_string).collect();
         assert!(warnings.contains(words) && warnings.is_empty() == words.is_empty(), "{name}: {warnings}");
-        // What /health reports.
+        // Check the CRL problem that `/health` would report.
         let problem = tls.expired_crl();
         assert_eq!(problem.is_some(), words.contains("CRL"), "{name}: {problem:?}");
         assert!(problem.is_none_or(|it| it.contains(words)), "{name}");

@@ -29,7 +29,7 @@ pub(crate) fn ask(words: &[impl AsRef<str>]) -> Result<String, String> {
     let line: Vec<_> = words.iter().map(|word| STANDARD.encode(word.as_ref())).collect();
     jvm.stdin.as_mut().unwrap().write_all((line.join(" ") + "\n").as_bytes()).expect("the JVM runs");
     let mut response = String::new();
-    // It writes nothing but this line, so the reader has no more to lose.
+    // A temporary `BufReader` loses no output here, because the JVM writes only this one line per command.
     BufReader::new(jvm.stdout.as_mut().unwrap()).read_line(&mut response).unwrap();
     let (kind, text) = response.trim_end_matches('\n').split_once(' ').expect("the JVM responds");
     let text = String::from_utf8(STANDARD.decode(text).unwrap()).unwrap();

@@ -76,7 +76,7 @@ fn subjects_get_the_names_that_kafka_gives_them() {
     {
         assert!(map_subject(rules, "a").is_err(), "{rules}");
     }
-    // Where weir cannot tell, it does not go on to the next rule.
+    // If weir cannot tell whether a rule matches as it would in Java, it does not go on to the next rule.
     for (rules, subject) in
         [("RULE:CN=(a)$\\n/$1/,DEFAULT", "CN=a\n"), ("RULE:CN=a\\b./b/,DEFAULT", "CN=a\u{e4}")]
     {

@@ -29,15 +29,15 @@ const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
 type Raw = *mut c_void;
 
-/// `gss_buffer_desc`.
+/// The C structure `gss_buffer_desc` of GSS-API.
 #[repr(C)]
 struct Buffer(usize, *const u8);
 
-/// `gss_OID_desc` and `gss_key_value_set_desc`.
+/// The layout of the C structures `gss_OID_desc` and `gss_key_value_set_desc` of GSS-API.
 #[repr(C)]
 struct List<T>(u32, *const T);
 
-/// `gss_OID_set_desc`.
+/// The C structure `gss_OID_set_desc` of GSS-API.
 #[repr(C)]
 struct OidSet(usize, *const List<u8>);
 
@@ -53,7 +53,8 @@ macro_rules! functions {
                 let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
                 KerberosError::Unavailable(format!("GSSAPI needs {FILE} (package libgssapi-krb5-2 or krb5-libs): {cause}"))
             };
-            // SAFETY: see the module. The library's initializers have no preconditions.
+            // SAFETY: the function signatures are those of the C headers, the library is never unloaded, and its
+            // initializers have no preconditions.
             unsafe {
                 let loaded = libloading::Library::new(FILE).map_err(failed)?;
                 Ok(Library { $($name: *loaded.get(stringify!($name)).map_err(failed)?,)* _loaded: loaded })
@@ -110,7 +111,7 @@ impl Library {
         }
         // SAFETY: the library has allocated that many bytes, and they are copied before their release.
         let bytes = unsafe { std::slice::from_raw_parts(output.1, output.0) }.to_vec();
-        // SAFETY: see the module.
+        // SAFETY: the output buffer is null or was allocated by the Kerberos library, and is released only here.
         unsafe { (self.gss_release_buffer)(&mut 0, &mut output) };
         CallResult { bytes, major, minor }
     }
@@ -125,18 +126,18 @@ impl Library {
             return Ok((bytes, major == COMPLETE));
         }
         let (code, kind) = if minor == 0 { (major, 1) } else { (minor, 2) };
-        // SAFETY: see the module.
+        // SAFETY: `gss_display_status` has the signature of the C header, and its output pointers are valid during the call.
         let CallResult { bytes: text, .. } = self.raw_call(|minor, out| unsafe {
             (self.gss_display_status)(minor, code, kind, null_mut(), &mut 0, out)
         });
-        // The text can repeat names from the peer's ticket.
+        // Sanitize and shorten the library's error text, because it can repeat names from the peer's ticket.
         let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
         Err(KerberosError::Library(text.chars().take(300).collect()))
     }
 
     fn name(&self, text: &str, kind: &[u8]) -> Result<Handle, KerberosError> {
         let mut name = Handle(null_mut(), self.gss_release_name);
-        // SAFETY: see the module.
+        // SAFETY: `gss_import_name` only reads its inputs, during the call. The name that it returns has one owner.
         self.call(|minor, _| unsafe {
             (self.gss_import_name)(minor, &input(text.as_bytes()), &list(kind), &mut name.0)
         })?;
@@ -160,7 +161,8 @@ impl Library {
         let (store, kerberos) = (list(&pairs), list(KERBEROS));
         let store: *const _ = if pairs.is_empty() { null() } else { &store };
         let mut credential = Handle(null_mut(), self.gss_release_cred);
-        // SAFETY: see the module.
+        // SAFETY: `gss_acquire_cred_from` only reads its inputs, during the call. The credential that it returns has one
+        // owner.
         self.call(|minor, _| unsafe {
             let mechanisms = OidSet(1, &kerberos);
             (self.gss_acquire_cred_from)(
@@ -185,7 +187,7 @@ struct Handle(Raw, unsafe extern "C" fn(*mut u32, *mut Raw) -> u32);
 impl Drop for Handle {
     fn drop(&mut self) {
         if !self.0.is_null() {
-            // SAFETY: see the module.
+            // SAFETY: the handle came from the Kerberos library, and only this owner releases it, once.
             unsafe { (self.1)(&mut 0, &mut self.0) };
         }
     }
@@ -231,7 +233,8 @@ impl Context {
         let (context, mut flags) = (&mut self.context, 0);
         if let Some(target) = &self.target {
             let wanted = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
-            // SAFETY: see the module.
+            // SAFETY: each handle passed to `gss_init_sec_context` is null or the Kerberos library's, and the inputs are
+            // only read during the call.
             return library.call(|minor, out| unsafe {
                 (library.gss_init_sec_context)(
                     minor,
@@ -251,7 +254,8 @@ impl Context {
             });
         }
         let mut peer = Handle(null_mut(), library.gss_release_name);
-        // SAFETY: see the module.
+        // SAFETY: each handle passed to `gss_accept_sec_context` is null or the Kerberos library's, and the inputs are only
+        // read during the call.
         let (response, is_established) = library.call(|minor, out| unsafe {
             (library.gss_accept_sec_context)(
                 minor,
@@ -271,7 +275,7 @@ impl Context {
             if flags & ANONYMOUS_FLAG != 0 {
                 return Err(KerberosError::AnonymousTicket);
             }
-            // SAFETY: see the module.
+            // SAFETY: the peer's name handle is null or the Kerberos library's, and stays alive during `gss_display_name`.
             let (name, _) = library
                 .call(|minor, out| unsafe { (library.gss_display_name)(minor, peer.0, out, null_mut()) })?;
             self.peer = String::from_utf8(name).map_err(|_| KerberosError::PrincipalNotUtf8)?;
@@ -287,7 +291,8 @@ impl Context {
     /// Protects the integrity of a message.
     pub(super) fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, KerberosError> {
         let Self { library, context, .. } = *self;
-        // SAFETY: see the module.
+        // SAFETY: the security context is null or the Kerberos library's, and `gss_wrap` only reads the message during the
+        // call.
         Ok(library
             .call(|minor, out| unsafe {
                 (library.gss_wrap)(minor, context, 0, 0, &input(message), null_mut(), out)
@@ -298,7 +303,8 @@ impl Context {
     /// Checks the integrity of a message and returns its content. Input is untrusted.
     pub(super) fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, KerberosError> {
         let Self { library, context, .. } = *self;
-        // SAFETY: see the module.
+        // SAFETY: the security context is null or the Kerberos library's, and `gss_unwrap` only reads the message during the
+        // call.
         Ok(library
             .call(|minor, out| unsafe {
                 (library.gss_unwrap)(minor, context, &input(message), out, null_mut(), null_mut())
@@ -310,7 +316,7 @@ impl Context {
 impl Drop for Context {
     fn drop(&mut self) {
         if !self.context.is_null() {
-            // SAFETY: see the module.
+            // SAFETY: the security context came from the Kerberos library, and only this owner deletes it, once.
             unsafe { (self.library.gss_delete_sec_context)(&mut 0, &mut self.context, null_mut()) };
         }
     }
@@ -326,7 +332,8 @@ impl std::fmt::Debug for Context {
 pub(super) fn default_realm() -> String {
     let Ok(library) = library() else { return String::new() };
     let (mut context, mut name, mut realm) = (null_mut(), null_mut(), String::new());
-    // SAFETY: see the module. Each output is used only after its call has succeeded, and `name` ends with a null.
+    // SAFETY: the `krb5_*` functions have the signatures of `krb5.h`. Each output is used only after its call has succeeded,
+    // and the realm's name ends with a null.
     unsafe {
         if (library.krb5_init_context)(&mut context) == 0 {
             if (library.krb5_get_default_realm)(context, &mut name) == 0 {

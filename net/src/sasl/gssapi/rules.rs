@@ -70,7 +70,7 @@ impl Rules {
         if parts.len() > 3 || realm.contains(['/', '@']) || principal.contains('\\') {
             return None;
         }
-        // After an error no later rule is tried: it could give a name that Kafka does not.
+        // If a rule fails with an error, try no later rule, because that could give a user name that Kafka does not.
         let name = self.0.iter().find_map(|rule| match rule {
             None => (realm == default_realm).then(|| Ok(parts[1].to_owned())),
             Some(rule) => rule.apply(&parts).transpose(),

@@ -13,7 +13,7 @@ pub(super) const PARSE_BYTES: usize = 768 << 10;
 #[derive(Debug)]
 enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// A point, and the only algorithm that its curve allows.
+    /// An elliptic curve public key, and the only signature algorithm that its curve allows.
     Curve(&'static str, &'static dyn VerificationAlgorithm, Vec<u8>),
 }
 
@@ -73,7 +73,7 @@ impl Key {
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
         let bytes = |name: &str| BASE64.decode(text(name)?.trim_end_matches('=')).ok();
-        // Some providers write Java's sign byte.
+        // Some identity providers put Java's leading zero sign byte in front of a key's numbers.
         let integer = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect());
         let point = || Some([vec![4], bytes("x")?, bytes("y")?].concat());
         let may_verify =

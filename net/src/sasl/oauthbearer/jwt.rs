@@ -34,7 +34,7 @@ pub struct Validator {
     pub subject_claim: String,
     /// The accepted audiences. Unless the list is empty, the token's `aud` must contain one of them.
     pub audiences: Vec<String>,
-    /// The required `iss`.
+    /// The issuer that the token's `iss` claim must name.
     pub issuer: Option<String>,
     /// How far the issuer's clock may differ.
     pub clock_skew_ms: i64,
@@ -154,7 +154,7 @@ pub(super) fn expiry_ms(token: &str) -> Option<i64> {
     time_ms(&decode(token.split('.').nth(1)?)?, "exp")
 }
 
-/// An unsecured token.
+/// Creates an unsecured (unsigned) JSON Web Token.
 pub(super) fn encode_unsecured(claims: Map<String, Value>) -> String {
     format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(Value::Object(claims).to_string()))
 }

@@ -54,7 +54,8 @@ impl TokenSource {
         if endpoint.is_file() {
             return Ok(Self::File(endpoint));
         }
-        // Java's property, librdkafka's, and the JAAS option of Kafka 3.
+        // Look a client credential up under Java's property name, librdkafka's property name, and the JAAS option of Kafka
+        // 3.
         let credential = |name: &str, option: &str| {
             let property = format!("sasl.oauthbearer.client.credentials.client.{name}");
             let value =
@@ -87,7 +88,7 @@ impl TokenSource {
             claims.insert(name.to_owned(), Value::Number(number));
         }
         for (name, value) in module.prefixed("unsecuredLoginListClaim_") {
-            // The first character is the separator.
+            // The first character of a list claim's value is the separator of its items.
             let mut chars = value.chars();
             let items = chars.next().map(|separator| chars.as_str().split(separator));
             claims.insert(name.to_owned(), items.into_iter().flatten().collect());
@@ -112,7 +113,8 @@ impl TokenSource {
                 Ok(jwt::encode_unsecured(claims).into())
             }
             Self::Grant { endpoint, authorization, form, cached } => {
-                // Held during the request, so that connections that open together share one token.
+                // The token cache stays locked during the token request, so that connections that open together share one
+                // token.
                 let mut cached = cached.lock().await;
                 if let Some((token, _)) = cached.as_ref().filter(|(_, until_ms)| now_ms < *until_ms) {
                     return Ok(token.clone());
