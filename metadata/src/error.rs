@@ -9,11 +9,11 @@ pub enum MetadataError {
     /// An invalid value of a property. `reason` names the limit.
     #[error("{} for {name}: {reason}", shown(.value))]
     InvalidValue {
-        /// The property as it was written.
+        /// The name of the invalid property, as it was written.
         name: String,
         /// The value as it was written, `[hidden]` for a password.
         value: String,
-        /// What the value must be.
+        /// A description of the values that the property accepts.
         reason: String,
     },
     /// Properties that contradict each other.
@@ -22,27 +22,27 @@ pub enum MetadataError {
     /// A property or value that requests something this server does not support.
     #[error("{name} requests {what}; {remedy}")]
     NotServed {
-        /// The property.
+        /// The name of the property that requests an unsupported feature.
         name: String,
         /// The unsupported feature that the property requests.
         what: String,
-        /// What to write instead.
+        /// What the operator should configure instead of the unsupported setting.
         remedy: String,
     },
     /// A config name that its resource does not have.
     #[error("unknown {scope} config name: {name}{}", suggest(.nearest))]
     UnknownConfig {
-        /// `topic`, `group` or `client metrics`.
+        /// The kind of resource that has no such config: `topic`, `group` or `client metrics`.
         scope: &'static str,
         /// The unknown config name.
         name: String,
-        /// The nearest known name.
+        /// The known config name that is most similar to the unknown one.
         nearest: Option<String>,
     },
     /// A properties file that cannot be read as such.
     #[error("properties file, line {line}: {reason}")]
     MalformedFile {
-        /// Line number, from 1.
+        /// The number of the malformed line in the properties file, from 1.
         line: usize,
         /// Why the line cannot be parsed.
         reason: String,
@@ -59,17 +59,17 @@ pub enum MetadataError {
     /// A metadata record of a version that this version does not know: the log was written by a newer Kafka.
     #[error("{name} has unknown version {version}; the highest supported version is {highest}")]
     UnknownRecordVersion {
-        /// Kafka's name of the record.
+        /// Kafka's name for the type of the metadata record whose version is unknown.
         name: &'static str,
-        /// The version found.
+        /// The version found in the metadata record.
         version: i16,
-        /// The highest version known.
+        /// The highest version of this metadata record that weir knows.
         highest: i16,
     },
     /// A metadata record that does not decode.
     #[error("cannot decode {what}: {source}")]
     Decode {
-        /// Kafka's name of the record.
+        /// Kafka's name for the type of the metadata record that cannot be decoded.
         what: &'static str,
         /// The decoder's error.
         source: DecodeError,
@@ -77,7 +77,7 @@ pub enum MetadataError {
     /// A metadata record that cannot be written.
     #[error("cannot encode {what}: {source}")]
     Encode {
-        /// Kafka's name of the record.
+        /// Kafka's name for the type of the metadata record that cannot be encoded.
         what: &'static str,
         /// The encoder's error.
         source: EncodeError,
@@ -85,7 +85,7 @@ pub enum MetadataError {
     /// A metadata record that does not fit the records before it: the log is corrupt.
     #[error("{record} at offset {offset} is inconsistent with the preceding records: {reason}")]
     Replay {
-        /// Kafka's name of the record.
+        /// Kafka's name for the type of the metadata record that cannot be replayed.
         record: &'static str,
         /// The record's offset in the metadata log.
         offset: i64,

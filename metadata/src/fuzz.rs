@@ -33,7 +33,8 @@ pub fn fuzz_metadata_replay(data: &[u8]) {
     let image = replay.image();
     let records = image.snapshot_records().map(Ok);
     let again = MetadataImage::from_snapshot(records, image.provenance()).expect("a snapshot fits");
-    // Levels that cannot carry a field lose it, and NaN is not equal to itself: compare what was written.
+    // Compare the encoded records instead of the images, because a `metadata.version` may drop a field and NaN is not equal
+    // to itself.
     let written = |image: &MetadataImage| -> Vec<Vec<u8>> {
         image.snapshot_records().filter_map(|record| record.to_bytes().ok()).collect()
     };
@@ -50,7 +51,7 @@ pub fn fuzz_properties(data: &[u8]) {
     {
         assert!(!errors.to_string().is_empty());
     }
-    // The same text as dynamic configs.
+    // Also validate the same properties as dynamic configs.
     if let (Ok(set), Ok(loaded)) = (PropertySet::parse(data), BrokerConfig::embedded()) {
         let configs: crate::properties::ConfigMap =
             set.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();

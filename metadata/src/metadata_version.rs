@@ -1,6 +1,6 @@
 //! Levels of the feature `metadata.version`: their names, and which of them change what the log holds.
 
-/// Name of the feature.
+/// The name of the feature `metadata.version`.
 pub const FEATURE_NAME: &str = "metadata.version";
 
 /// Lowest level that this server works with: the newest that Kafka 3.9 and 4.x both read.
@@ -34,7 +34,7 @@ pub fn name(level: i16) -> Option<&'static str> {
 pub fn from_release(release: &str) -> Option<i16> {
     let parts: Vec<&str> = release.split('.').collect();
     let short = match parts.as_slice() {
-        // 3.9.1 is 3.9.
+        // Ignore a release's patch number: 3.9.1 has the same level as 3.9.
         [major, minor, patch] if patch.chars().all(|c| c.is_ascii_digit()) => format!("{major}.{minor}"),
         _ => release.to_owned(),
     };

@@ -40,7 +40,7 @@ pub fn release(image: &MetadataImage, config: &BrokerConfig) -> Option<Release> 
     let features = image.cluster().controllers().values().flat_map(|it| &it.features);
     let levels = features.filter(|it| it.name == FEATURE_NAME).map(|it| it.min_supported_version);
     let controllers = oldest(levels.filter_map(software));
-    // Only Kafka 3 writes this record: into a new log and into every snapshot.
+    // Only Kafka 3 writes a ZkMigrationStateRecord, and it does so in a new log and in every snapshot.
     let writer = image.features().zk_migration_state().map(|_| Release::Kafka3_9);
     if !config.is_cluster_member() {
         return controllers.or(writer);
@@ -85,7 +85,8 @@ mod tests {
         ZkMigrationStateRecord::default().into()
     }
 
-    /// The result, which must be the same after weir has registered and after a snapshot.
+    /// The Kafka release detected from `records`. Asserts that it stays the same after weir has registered and after a
+    /// snapshot.
     fn release_of(properties: &str, records: &[MetadataRecord]) -> Option<Release> {
         let set = PropertySet::parse(properties.as_bytes()).unwrap();
         let config = BrokerConfig::from_properties(&set).unwrap().config;

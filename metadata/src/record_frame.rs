@@ -8,7 +8,7 @@ use weir_protocol::wire::{Reader, Sink, put_record_frame, read_record_frame};
 
 use crate::MetadataError;
 
-/// Version of the frame itself.
+/// The version of the frame that wraps each metadata record.
 pub const FRAME_VERSION: u32 = 1;
 
 macro_rules! metadata_records {
@@ -20,12 +20,12 @@ macro_rules! metadata_records {
         }
 
         impl MetadataRecord {
-            /// Kafka's name of the record.
+            /// Kafka's name for the type of this metadata record.
             pub fn name(&self) -> &'static str {
                 match self { $(Self::$name(_) => $record::NAME,)* }
             }
 
-            /// Its type.
+            /// The number that identifies this metadata record's type in the log.
             pub fn key(&self) -> i16 {
                 match self { $(Self::$name(_) => $record::KEY,)* }
             }
@@ -190,7 +190,7 @@ impl MetadataRecord {
 /// A metadata record and the version in which it is encoded in the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VersionedRecord {
-    /// The record.
+    /// The decoded metadata record.
     pub record: MetadataRecord,
     /// The record's schema version.
     pub version: i16,
@@ -219,7 +219,7 @@ impl VersionedRecord {
         self.record.encode_message(w, self.version)
     }
 
-    /// The encoded value.
+    /// Encodes the metadata record as the value of a log record.
     ///
     /// # Errors
     /// As [`VersionedRecord::encode`].

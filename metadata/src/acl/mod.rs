@@ -73,11 +73,11 @@ impl Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Resource<'a> {
-    /// The cluster.
+    /// The cluster as the resource of an ACL check.
     Cluster,
     /// A topic, by name.
     Topic(&'a str),
-    /// A group.
+    /// A group, identified by its group id.
     Group(&'a str),
     /// A transactional id.
     TransactionalId(&'a str),
@@ -88,7 +88,7 @@ pub enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// The name that patterns are matched against.
+    /// The resource's name, against which ACL patterns are matched.
     pub fn name(self) -> &'a str {
         match self {
             Self::Cluster => CLUSTER_NAME,
@@ -100,7 +100,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The type, as Kafka's audit log spells it.
+    /// The resource's type, as Kafka's audit log spells it.
     pub fn type_name(self) -> &'static str {
         match self {
             Self::Cluster => "Cluster",

@@ -9,7 +9,7 @@ use crate::MetadataError;
 /// An error for one item of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
-    /// Kafka's code.
+    /// The Kafka protocol error code.
     pub code: ErrorCode,
     /// The error message; empty where Kafka returns only the code.
     pub message: String,

@@ -13,7 +13,7 @@ pub const MAX_RECORDS_PER_USER_OP: usize = 10_000;
 /// The maximum bytes of records in one batch: Kafka's 8 MiB less 64 KiB and the framing of 10,000 records.
 const MAX_BATCH_BYTES: usize = (8 << 20) - (64 << 10) - MAX_RECORDS_PER_USER_OP * 32;
 
-/// Gathers the records of accepted items.
+/// Collects the metadata records for the items of a request that the controller has accepted.
 pub(super) struct Batch<'a> {
     config: &'a BrokerConfig,
     memory: Option<&'a dyn MetadataMemory>,
@@ -43,7 +43,7 @@ impl<'a> Batch<'a> {
         &self.working
     }
 
-    /// Refuses an item that needs `partitions` more partitions and a record for each, before they are made.
+    /// Refuses a request item early if `partitions` more partitions, with a record for each, would exceed a limit.
     pub(super) fn check_partitions(&self, partitions: usize) -> Result<(), ApiError> {
         let limit = usize::try_from(self.config.get(keys::MAX_PARTITIONS)).unwrap_or(0);
         let used = self.working.topics().partition_count();

@@ -33,9 +33,9 @@ pub struct BrokerRegistration {
 /// A block of producer ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// First id.
+    /// The first producer id in the block.
     pub first_id: i64,
-    /// Number of ids.
+    /// The number of producer ids in the block.
     pub size: i32,
 }
 
@@ -122,7 +122,8 @@ impl Controller<'_> {
                             partition_id: partition.partition_id,
                             topic_id: topic.id(),
                             leader: NO_LEADER,
-                            // After a crash, Kafka elects no other replica than this one.
+                            // Record this broker as the last known eligible leader, so that Kafka elects no other replica
+                            // after a crash.
                             last_known_elr: has_elr.then(|| vec![broker_id]),
                             ..Default::default()
                         }));

@@ -17,7 +17,7 @@ use crate::properties::{
 };
 use crate::record_frame::MetadataRecord;
 
-/// One operation of a request.
+/// One operation on one config in an IncrementalAlterConfigs request.
 struct Operation<'a> {
     name: &'a str,
     operation: ConfigOp,
@@ -189,7 +189,7 @@ impl Controller<'_> {
                 None => after.remove(*name),
             };
         }
-        // A reference that is set again is read again, so it is checked like a new value.
+        // A value that refers to a config provider is resolved again whenever it is set, so it is checked like a new value.
         let mut before = current.clone();
         for (name, value) in changes.iter().filter(|_| resource_type == resource_type::BROKER) {
             if value.as_ref().is_some_and(|value| !references(value).is_empty()) {
@@ -267,7 +267,7 @@ impl Controller<'_> {
             Ok(id) if id != node_id => Err(ApiError::invalid_request(format!(
                 "Unexpected broker id, expected {node_id}, but received {name}"
             ))),
-            // `01` would name a different resource than `1`.
+            // A broker id must be in canonical form, because `01` would name a different config resource than `1`.
             Ok(_) if name != node_id.to_string() => Err(ApiError::invalid_request(format!(
                 "Unexpected broker id, expected {node_id}, but received {name}"
             ))),

@@ -16,11 +16,11 @@ use crate::metadata_version::{self, downgrade_loses_metadata};
 /// A feature and the range of its levels that weir supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SupportedFeature {
-    /// Kafka's name.
+    /// The feature's name in Kafka.
     pub name: &'static str,
-    /// Lowest level.
+    /// The lowest level of the feature that weir supports.
     pub min_level: i16,
-    /// Highest level.
+    /// The highest level of the feature that weir supports.
     pub max_level: i16,
 }
 
@@ -170,7 +170,7 @@ impl Controller<'_> {
                 format!("Invalid update version {level} for feature {name}. {reason}"),
             ))
         };
-        // Version 0 of the request has a flag in place of the type.
+        // Version 0 of UpdateFeatures has a flag that allows downgrades, instead of an upgrade type.
         let upgrade_type = if update.allow_downgrade { 2 } else { update.upgrade_type };
         if !(1..=3).contains(&upgrade_type) {
             return refuse("The controller does not support the given upgrade type.".to_owned());

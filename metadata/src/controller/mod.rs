@@ -52,7 +52,7 @@ pub struct ControllerResult<R> {
     pub reply: R,
     /// Whether the records must be written in one batch. Otherwise the caller may split them anywhere.
     pub is_atomic: bool,
-    /// Limits that refused items of the command, each once.
+    /// The limits that caused items of the request to be refused, each listed once.
     pub limits: Vec<LimitReached>,
 }
 
@@ -81,7 +81,7 @@ impl<R> ControllerResult<R> {
 }
 
 impl<R> From<Result<ControllerResult<R>, ApiError>> for ControllerResult<Result<R, ApiError>> {
-    /// An error is a response without records.
+    /// Turns an error into a command result that has a response and no metadata records.
     fn from(result: Result<ControllerResult<R>, ApiError>) -> Self {
         match result {
             Ok(ControllerResult { records, reply, is_atomic, limits }) => {

@@ -12,21 +12,21 @@ use crate::image::QuotaEntity;
 
 /// The entity types and the keys of quotas.
 pub mod names {
-    /// A principal's name.
+    /// The quota entity type for a principal's name.
     pub const USER: &str = "user";
-    /// A client id.
+    /// The quota entity type for a client id.
     pub const CLIENT_ID: &str = "client-id";
-    /// A client's address.
+    /// The quota entity type for a client's IP address.
     pub const IP: &str = "ip";
-    /// Bytes of produce requests per second.
+    /// The quota key that limits the bytes of produce requests per second.
     pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
-    /// Bytes of fetch responses per second.
+    /// The quota key that limits the bytes of fetch responses per second.
     pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
-    /// Percent of one thread's time.
+    /// The quota key that limits request processing time, in percent of one thread.
     pub const REQUEST_PERCENTAGE: &str = "request_percentage";
-    /// Partitions created or deleted per second.
+    /// The quota key that limits the partitions created or deleted per second.
     pub const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
-    /// Connections per second.
+    /// The quota key that limits new connections per second.
     pub const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 }
 

@@ -45,7 +45,8 @@ pub fn creation_configs(broker: &BrokerConfig, topic: &CreatableTopic) -> Vec<Cr
             unknown_tags: UnknownTags::NONE,
         })
         .collect();
-    // What was asked for is shown as it was written, blanks included; sizes with a unit stay plain numbers.
+    // The response shows the requested config values as they were written, including blanks. Sizes with a unit are shown as
+    // plain numbers.
     let without_blanks = |text: &Option<String>| text.as_deref().map(|text| text.replace(' ', ""));
     for written in topic.configs.iter().filter(|written| written.value.is_some()) {
         if let Some(config) = configs.iter_mut().find(|config| config.name == written.name)
@@ -327,7 +328,7 @@ impl Controller<'_> {
     ) -> PartitionRecord {
         let cluster = self.image.cluster();
         let isr: Vec<i32> = replicas.iter().copied().filter(|broker| cluster.is_active(*broker)).collect();
-        // A broker with one directory has nothing to choose.
+        // If a broker has only one log directory, assign the replica to that directory at once.
         let directory = |broker: &i32| match cluster.broker(*broker).map(|broker| broker.log_dirs.as_slice())
         {
             Some([directory]) => *directory,
@@ -373,7 +374,7 @@ impl Controller<'_> {
         request: &DeleteTopicsRequest,
         api_version: i16,
     ) -> ControllerResult<DeleteTopicsResponse> {
-        // Each request has its topics in one of the two lists, by version.
+        // A DeleteTopics request lists its topics in one of two fields, depending on its version.
         let by_name = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
         let asked: Vec<(Option<String>, Uuid)> =
             by_name.chain(request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id))).collect();
@@ -497,7 +498,7 @@ fn failed(name: &str, error: ApiError) -> CreatableTopicResult {
     }
 }
 
-/// An unused id. Ids that begin with `-` would be options on a command line.
+/// Returns an unused topic id. It skips ids that begin with `-`, which a command line would take for options.
 fn free_id(image: &MetadataImage, new_id: &mut dyn FnMut() -> Uuid) -> Uuid {
     loop {
         let id = new_id();

@@ -8,7 +8,7 @@ use weir_protocol::messages::{
 
 use super::{Partition, memory};
 
-/// Registrations by id.
+/// The registrations of brokers and controllers, by node id.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterImage {
     brokers: imbl::OrdMap<i32, Arc<RegisterBrokerRecord>>,
@@ -54,7 +54,7 @@ impl ClusterImage {
 
     pub(super) fn register_broker(&mut self, record: &RegisterBrokerRecord) {
         let mut record = record.clone();
-        // Kafka writes the features in any order.
+        // Sort the broker's features, because Kafka writes them in any order.
         record.features.sort_by(|a, b| a.name.cmp(&b.name));
         self.brokers.insert(record.broker_id, Arc::new(record));
     }
@@ -112,7 +112,8 @@ impl ClusterImage {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        // There are few registrations and their strings are bounded, so they are summed on demand.
+        // Estimates the memory of all registrations. It is summed on each call, because there are few and their strings are
+        // bounded.
         let entry = memory::map_entry(4, 8) + memory::heap(size_of::<RegisterBrokerRecord>());
         let lists = |endpoints: usize, features: usize, dirs: usize| {
             memory::heap(endpoints * 160) + memory::heap(features * 96) + memory::heap(dirs * 16)

@@ -1,4 +1,4 @@
-//! Overrides by resource type and name.
+//! The config overrides in the metadata image, by resource type and resource name.
 
 use weir_protocol::messages::ConfigRecord;
 
@@ -7,19 +7,19 @@ use crate::properties::ConfigMap;
 
 /// Numbers of Kafka's resource types that have configs in the metadata log.
 pub mod resource_type {
-    /// A topic.
+    /// The config resource type of a topic.
     pub const TOPIC: i8 = 2;
-    /// A broker; the empty name stands for all brokers.
+    /// The config resource type of a broker. The empty resource name stands for all brokers.
     pub const BROKER: i8 = 4;
     /// A broker's loggers, whose levels are not stored in the metadata log.
     pub const BROKER_LOGGER: i8 = 8;
     /// A client-metrics subscription.
     pub const CLIENT_METRICS: i8 = 16;
-    /// A group.
+    /// The config resource type of a group.
     pub const GROUP: i8 = 32;
 }
 
-/// Overrides of all resources.
+/// The config overrides of all resources.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ConfigsImage {
     resources: imbl::OrdMap<i8, imbl::OrdMap<String, ConfigMap>>,
@@ -27,7 +27,7 @@ pub struct ConfigsImage {
     broker_records: Count,
 }
 
-/// A record count that depends on where the replay began, so comparisons of images ignore it.
+/// A count of config records that image comparisons ignore, because it depends on where the replay began.
 #[derive(Clone, Copy, Default, Eq)]
 struct Count(u64);
 
@@ -140,7 +140,7 @@ fn resource_bytes(name: &str) -> usize {
     memory::heap(name.len()) + memory::map_entry(text, size_of::<ConfigMap>()) + memory::map_base(text, text)
 }
 
-/// Bytes of one override.
+/// The estimated memory of one config override, in bytes.
 fn config_bytes(name: &str, value: &str) -> usize {
     let text = size_of::<String>();
     memory::map_entry(text, text) + memory::heap(name.len()) + memory::heap(value.len())

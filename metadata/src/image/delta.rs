@@ -31,7 +31,7 @@ pub struct TopicPartitionName {
 /// A resource whose configs changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigResourceName {
-    /// See [`resource_type`].
+    /// The type of the resource whose configs changed; see [`resource_type`].
     pub resource_type: i8,
     /// The resource name, such as a topic name or a broker id.
     pub name: String,
@@ -109,7 +109,7 @@ impl MetadataDelta {
         delta
     }
 
-    /// Whether nothing differs.
+    /// Whether the two metadata images are the same.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -65,12 +65,12 @@ pub struct ProducerIds {
     pub broker_id: i32,
     /// The epoch of the broker that was allocated the latest block.
     pub broker_epoch: i64,
-    /// First id of the next block.
+    /// The first producer id of the next block to allocate.
     pub next_producer_id: i64,
 }
 
 impl MetadataImage {
-    /// The image before any record.
+    /// The empty metadata image, before any record is applied.
     pub fn empty() -> Self {
         Self::default()
     }
@@ -155,9 +155,9 @@ impl MetadataImage {
             }
             MetadataRecord::Topic(record) => {
                 self.topics.add_topic(record).map_err(misfit)?;
-                // A new topic's configs follow its record, so any that exist here belong to a deleted topic:
-                // snapshots of Kafka 4.4 keep the configs of a topic that was created and deleted between two
-                // loads.
+                // Drop any configs that exist under a new topic's name. Its own configs come after its TopicRecord, so these
+                // belong to a deleted topic: snapshots of Kafka 4.4 keep the configs of a topic that was created and deleted
+                // between two loads.
                 self.configs.remove(resource_type::TOPIC, &record.name);
             }
             MetadataRecord::Partition(record) => self.topics.add_partition(record).map_err(misfit)?,

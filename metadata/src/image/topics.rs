@@ -112,7 +112,8 @@ impl Partition {
         let mut directories =
             directories_of(record.directories.as_deref().unwrap_or(&self.directories), replicas.len());
         if directories.len() != replicas.len() && record.directories.is_none() {
-            // Kafka's controllers name the directories whenever they change the replicas, and its brokers skip this record.
+            // Kafka's controllers name the directories whenever they change a partition's replicas. For a change without
+            // them, which Kafka's brokers skip, keep each remaining replica's directory.
             let directory = |replica: &i32| self.directory_of(*replica).unwrap_or(directory_id::UNASSIGNED);
             directories = replicas.iter().map(directory).collect();
         }
@@ -173,7 +174,7 @@ impl Partition {
         ];
         let tags: usize =
             self.unknown_tags.as_slice().iter().map(|tag| 48 + memory::heap(tag.data.len())).sum();
-        // The vector of partitions doubles as it grows.
+        // Count a partition's memory generously, because a topic's vector of partitions doubles as it grows.
         2 * size_of::<Self>()
             + lists.iter().map(|list| memory::heap(list.len() * 4)).sum::<usize>()
             + memory::heap(self.directories.len() * 16)
@@ -234,7 +235,7 @@ impl TopicImage {
     }
 
     fn position(&self, partition_id: i32) -> Result<usize, usize> {
-        // Without gaps the index is the position.
+        // Try the partition index as a position in the list first, which is right unless the indexes have gaps.
         match usize::try_from(partition_id) {
             Ok(index)
                 if self.partitions.get(index).is_some_and(|found| found.partition_id == partition_id) =>
@@ -261,7 +262,7 @@ impl TopicImage {
     }
 }
 
-/// All topics.
+/// All topics of a metadata image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicsImage {
     by_id: imbl::OrdMap<Uuid, Arc<TopicImage>>,
@@ -364,7 +365,7 @@ impl TopicsImage {
             }
             Err(index) => {
                 if topic.partitions.len() < 2 {
-                    // Most topics have few partitions: no spare capacity.
+                    // Allocate no spare capacity for partitions here, because most topics have few.
                     topic.partitions.reserve_exact(1);
                 }
                 topic.partitions.insert(index, partition);

@@ -13,8 +13,8 @@ const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
 pub(super) fn check(config: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     let written = config.written();
-    // Taken literally, a reference could become a password. A plaintext server without providers only gets the warning below,
-    // because its data may already be in a directory of that name.
+    // An unresolved config provider reference is an error, because its literal text could become a password. A plaintext
+    // server without providers gets only a warning, because its data may already be in a directory of that literal name.
     let is_secured =
         |listener: &Listener| listener.security_protocol.uses_sasl() || listener.security_protocol.uses_tls();
     let is_strict =
@@ -61,13 +61,14 @@ pub(super) fn principal_builders<'a>(layer: &Layer, configs: &'a ConfigMap) -> V
 pub fn is_authentication_property(name: &str) -> bool {
     let is_prefixed = match overridden_property(name) {
         Some(row) => row.name.starts_with("sasl.") || row.name.ends_with(".reauth.ms"),
-        // A plug-in's property. The first dot follows the listener's name.
+        // An unknown property with a listener prefix may belong to a SASL plug-in. It counts if `.sasl.` follows the
+        // listener's name.
         None => name.strip_prefix("listener.name.").is_some_and(|rest| rest.contains(".sasl.")),
     };
     is_prefixed || name.starts_with("sasl.") || name.ends_with(PRINCIPAL_BUILDER)
 }
 
-/// The names among `configs` that would seem to change who can log in, and would not.
+/// The names among `configs` that look like dynamic changes of authentication, but would have no effect.
 pub(super) fn ineffective_changes<'a>(broker: &BrokerConfig, configs: &'a ConfigMap) -> Vec<&'a str> {
     let has_sasl = broker.listeners().bind.iter().any(|listener| listener.security_protocol.uses_sasl());
     let is_stored = |name: &String, value| {

@@ -42,7 +42,7 @@ pub struct Ceilings {
 }
 
 impl Default for Ceilings {
-    /// No limits.
+    /// A capacity that does not limit any dynamic config change.
     fn default() -> Self {
         Self { connections: u64::MAX, batch_bytes: u64::MAX }
     }
@@ -77,11 +77,12 @@ struct Inner {
     providers: Option<Arc<dyn ConfigProviders>>,
     dynamic: Layer,
     dynamic_default: Layer,
-    /// Derived defaults that replace those of the property table, by table index.
+    /// The defaults derived from the memory budget, which replace those of the property table. They are indexed by table
+    /// row.
     derived: BTreeMap<usize, Value>,
-    /// The table indexes whose effective value is a dynamic one.
+    /// The rows of the property table whose effective value is a dynamic config.
     overridden: BTreeSet<usize>,
-    /// Effective values by table index.
+    /// The effective value of each property, indexed by its row in the property table.
     values: Vec<Option<Value>>,
     listeners: Listeners,
 }
@@ -116,7 +117,8 @@ impl BrokerConfig {
         let context = Context { resolver: self.resolver([dynamic_default, dynamic]), ignored: &ignored };
         let mut all = Layer::new(dynamic_default, true, &self.inner.dynamic_default, &context, &mut notes);
         let mut own = Layer::new(dynamic, false, &self.inner.dynamic, &context, &mut notes);
-        // The overrides that will be in effect, whatever an earlier dynamic value was.
+        // Find the value of `max.connections.per.ip.overrides` that will be in effect, regardless of any earlier dynamic
+        // value.
         let overrides = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name;
         let written = self.inner.written.get(overrides).map(|setting| setting.value.as_str());
         let effective = own.applied(overrides).or(all.applied(overrides)).or(written);
@@ -141,7 +143,8 @@ impl BrokerConfig {
         }
         let inner = Inner { dynamic: own, dynamic_default: all, overridden, values, ..(*self.inner).clone() };
         let config = Self { inner: Arc::new(inner) };
-        // A directory that was drained has usually left log.dirs. The other entries still apply.
+        // An entry of `cordoned.log.dirs` that is not in `log.dirs` is only a warning, because a drained directory is
+        // usually removed from there. The other entries still apply.
         if let Err(error) = super::cordon::check(&config) {
             notes.push(note(
                 NoteLevel::Warning,
@@ -321,7 +324,7 @@ impl BrokerConfig {
         &self.inner.dynamic_default.stored
     }
 
-    /// The listeners.
+    /// The broker's configured listeners.
     pub fn listeners(&self) -> &Listeners {
         &self.inner.listeners
     }

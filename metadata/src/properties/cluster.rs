@@ -57,7 +57,7 @@ fn voter(text: &str) -> Option<ControllerAddress> {
 }
 
 pub(super) fn address(node_id: Option<i32>, text: &str) -> Option<ControllerAddress> {
-    // Kafka accepts and ignores a listener name in front.
+    // Like Kafka, accept and ignore a listener name in front of a controller's address.
     let text = text.split_once("://").map_or(text, |(_, rest)| rest);
     let (host, port) = split_host_port(text).filter(|(host, port)| !host.is_empty() && *port != 0)?;
     Some(ControllerAddress { node_id, host, port })

@@ -13,24 +13,24 @@ use super::{ConfigMap, Release};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// An override of the topic.
+    /// The value comes from a config override of the topic.
     DynamicTopic = 1,
-    /// A dynamic config of this broker.
+    /// The value comes from a dynamic config of this broker.
     DynamicBroker = 2,
-    /// A dynamic config of all brokers.
+    /// The value comes from a dynamic config of all brokers.
     DynamicDefaultBroker = 3,
-    /// The properties file or the command line.
+    /// The value comes from the properties file or the command line.
     StaticBroker = 4,
-    /// The default.
+    /// The value is the config's default.
     Default = 5,
-    /// A client-metrics subscription.
+    /// The value comes from a client-metrics subscription.
     ClientMetrics = 7,
-    /// An override of the group.
+    /// The value comes from a config override of the group.
     Group = 8,
 }
 
 impl ConfigSource {
-    /// The number on the wire.
+    /// The number of this config source in DescribeConfigs responses.
     pub fn id(self) -> i8 {
         self as i8
     }
@@ -62,16 +62,16 @@ pub struct ConfigEntry {
     pub sensitive: bool,
     /// See [`PropertyType::config_type_id`](super::PropertyType::config_type_id), 0 for an unknown property.
     pub config_type: i8,
-    /// Where the value could come from, if asked for.
+    /// The config's synonyms, which are the places that its value could come from, if they were requested.
     pub synonyms: Vec<ConfigSynonym>,
     /// The config's description, or how weir handles it, if documentation was requested.
     pub documentation: Option<String>,
 }
 
-/// What to describe.
+/// The options of a DescribeConfigs request for one resource.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Describe<'a> {
-    /// The names asked for, `None` for all.
+    /// The config names to describe, or `None` for all.
     pub names: Option<&'a [String]>,
     /// Whether synonyms are asked for.
     pub synonyms: bool,

@@ -108,7 +108,7 @@ pub(super) fn check_ceilings(broker: &BrokerConfig, name: &str, value: &Value) -
     let ceilings = broker.ceilings();
     let (limit, what, property, also) = match name {
         "memory.budget.bytes" => return check_budget(broker, name, value),
-        // Kafka's default means that the operator sets no limit.
+        // Always accept Kafka's default of `max.connections`, which means that the operator sets no limit.
         "max.connections" if *value == Value::Int(i32::MAX) => return Ok(()),
         "max.connections" => {
             (ceilings.connections, "connections", name, " and the file descriptor limit (ulimit -n)")
@@ -188,13 +188,14 @@ pub(crate) fn validate_broker_change(
     per_broker: bool,
 ) -> Result<(), MetadataError> {
     let mut configs = changed(before, after);
-    // Whether this limit may be 0 depends on its overrides.
+    // Check `max.connections.per.ip` again when its overrides change, because they decide whether it may be 0.
     let (per_ip, overrides) =
         (keys::MAX_CONNECTIONS_PER_IP.name, keys::MAX_CONNECTIONS_PER_IP_OVERRIDES.name);
     if let Some(text) = after.get(per_ip).filter(|_| before.get(overrides) != after.get(overrides)) {
         configs.insert(per_ip.to_owned(), text.clone());
     }
-    // The meaning of each reference depends on the providers.
+    // When the config providers change, check the configs with references again, because their values depend on the
+    // providers.
     let changes_providers = before
         .keys()
         .chain(after.keys())
@@ -272,7 +273,8 @@ fn check_value(
     if let Some(reason) = layer.failures.get(name) {
         return Err(MetadataError::Conflict(format!("Cannot resolve {name}: {reason}")));
     }
-    // Kafka checks types with only the providers of the same resource, and would ignore such a value in the metadata.
+    // Kafka checks a value's type with only the config providers declared on the same resource, so it would ignore a value
+    // that needs another provider to parse.
     let is_kafkas = references(stored).iter().all(|it| is_declared_in(&layer.stored, it.provider));
     if layer.provided.is_provided(name) && !is_kafkas && layer::parse(broker.release(), name, stored).is_err()
     {
@@ -413,8 +415,8 @@ pub fn validate_group_configs(broker: &BrokerConfig, configs: &ConfigMap) -> Res
     }
     if let Some(assignor) = configs.get("streams.assignor.name")
         && let Some(Value::List(known)) = broker.value("group.streams.assignors")
-        // An entry that names a class could register any assignor name, which only loading the class would
-        // reveal.
+        // Accept any assignor name if the broker's list names a class, because only loading that class would reveal the name
+        // that it registers.
         && !known.iter().any(|name| name == assignor || name.contains('.'))
     {
         return conflict(format!(

@@ -13,9 +13,9 @@ const OLDER_NAMES: [(&str, &str); 2] = [("log.dir", "log.dirs"), ("broker.id", "
 /// Where a setting was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// A line of the file, from 1.
+    /// The setting was written on this line of the properties file, counted from 1.
     File(usize),
-    /// The command line.
+    /// The setting was given on the command line.
     Override,
     /// weir's embedded defaults for a startup without a properties file.
     Embedded,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for PropertySet {
 }
 
 impl PropertySet {
-    /// Creates an empty set.
+    /// Creates an empty set of properties.
     pub fn new() -> Self {
         Self::default()
     }
@@ -119,7 +119,7 @@ impl PropertySet {
         }
     }
 
-    /// Sets `name`.
+    /// Sets the value of the property `name`.
     pub fn insert(&mut self, name: &str, value: &str, origin: Origin) {
         self.settings.insert(name.to_owned(), Setting { value: value.to_owned(), origin });
     }

@@ -1,4 +1,4 @@
-//! Java's reading of a property's text, where Rust's or the parser's differs. Input is untrusted.
+//! Parses property text as Java does, where Rust or the properties parser would differ. Input is untrusted.
 
 use std::borrow::Cow;
 
@@ -37,7 +37,7 @@ pub(super) fn parse_double(text: &str) -> Option<f64> {
 
 /// Rewrites a properties file so that the parser reads it as `Properties.load` does, with the same line numbers.
 pub(super) fn for_parser(bytes: &[u8]) -> Cow<'_, [u8]> {
-    // Java cannot read UTF-16, so the parser's own reading stands.
+    // Pass a UTF-16 file to the parser unchanged, because Java cannot read such a file at all.
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return bytes.into();
     }

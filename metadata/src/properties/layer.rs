@@ -23,7 +23,8 @@ pub(super) const THROTTLE_RATES: [&str; 3] = [
 /// The listener properties that may be set for all brokers at once.
 const OF_ALL_LISTENERS: [&str; 3] =
     ["max.connections", "max.connection.creation.rate", "num.network.threads"];
-/// A previous value of up to this length is kept even if other references have used up their common limit.
+/// If a config provider reference can no longer be resolved, its previous value of up to this length is kept even if other
+/// references have used up the shared size limit.
 const ALWAYS_KEPT_BYTES: usize = 256;
 /// The prefixes of key store and trust store properties, which are dynamic only with a listener prefix.
 const OF_STORES: [&str; 3] = ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"];
@@ -75,10 +76,10 @@ pub(super) struct Layer {
     skipped: BTreeSet<String>,
 }
 
-/// What both layers of a configuration are built with.
+/// The inputs shared by a configuration's two levels of dynamic configs: this broker's and the cluster-wide defaults.
 pub(super) struct Context<'a> {
     pub(super) resolver: Resolver<'a>,
-    /// `dynamic.config.ignore`.
+    /// The value of `dynamic.config.ignore`.
     pub(super) ignored: &'a [String],
 }
 
@@ -110,7 +111,8 @@ impl Layer {
                 if let Err(reason) = layer.resolve(name, text, &context.resolver) {
                     layer.keep(name, reason, previous, &context.resolver, notes);
                 }
-            // The listener validates its own properties, and never falls back to a weaker setting.
+            // Skip this validation for listener properties: the listener validates them itself, and never falls back to a
+            // weaker setting.
             } else if !name.starts_with("listener.name.")
                 && let Err(error) = parse(Release::Kafka3_9, name, text)
             {

@@ -11,7 +11,7 @@ use crate::MetadataError;
 pub enum SecurityProtocol {
     /// Neither encryption nor authentication.
     Plaintext,
-    /// TLS.
+    /// TLS without SASL authentication.
     Ssl,
     /// SASL in plain text.
     SaslPlaintext,
@@ -30,7 +30,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Kafka's name.
+    /// Kafka's name for the security protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -57,7 +57,7 @@ impl SecurityProtocol {
     }
 }
 
-/// One `NAME://host:port`.
+/// One listener, configured as `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
     /// The listener name in upper case.
@@ -206,7 +206,7 @@ impl Listeners {
             && properties.written.get("security.inter.broker.protocol").is_none()
             && advertised.len() == 1
         {
-            // The only listener has another name, so use it.
+            // The only listener does not have the default inter-broker listener's name, so use it between brokers.
             advertised.first().map(|listener| listener.name.clone()).unwrap_or_default()
         } else {
             errors.push(conflict(format!(

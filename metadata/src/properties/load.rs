@@ -32,7 +32,7 @@ impl std::error::Error for StartErrors {}
 /// A configuration and the notes to print with it.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The configuration.
+    /// The validated broker configuration.
     pub config: BrokerConfig,
     /// The notes, in the order of the properties.
     pub notes: Vec<Note>,
@@ -55,7 +55,7 @@ impl BrokerConfig {
         let given = written;
         let written = &with_both_ids(given);
         let mut errors = Vec::new();
-        // An id that was copied to its other name is reported only once.
+        // Report an invalid id only once, although it was copied between `node.id` and `broker.id`.
         let mut copied_errors = Vec::new();
         let mut notes = Vec::new();
         for (name, line) in written.repeated() {
@@ -106,12 +106,13 @@ impl BrokerConfig {
         let listeners = match listeners {
             Ok(listeners) => listeners,
             Err(more) => {
-                // A controller's file lacks what a broker needs, but the error to report is its role.
+                // For a controller's properties file, report the unsupported role instead of the broker settings that it
+                // lacks.
                 if is_broker {
                     errors.extend(more);
                 }
-                // These listeners are never bound, because `errors` is not empty. They let the other checks
-                // run.
+                // Use placeholder listeners so that the other checks can run. They are never bound, because errors were
+                // already found.
                 Listeners {
                     bind: vec![],
                     advertised: vec![],

@@ -33,7 +33,7 @@ file only, and a broker with a SASL listener refuses a dynamic change. A propert
 it is set. [Limits](limits.md) lists the features that are not supported.
 ";
 
-/// The whole page.
+/// Renders the whole reference page of the properties.
 pub fn to_markdown() -> String {
     let mut page = HEAD.to_owned();
     let broker = |own: bool| move |row: &&Property| row.scope == Scope::Broker && row.own == own;
@@ -103,7 +103,7 @@ fn without_effect(page: &mut String, title: &str, rows: &[&Property]) {
     }
 }
 
-/// The first five cells, with the closing bar.
+/// The first five cells of a property's row in the Markdown table, with the closing bar.
 fn cells(row: &Property) -> String {
     let release = match (row.only_before_4, row.since_4) {
         (true, _) => " (3.9)",

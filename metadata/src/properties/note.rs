@@ -16,7 +16,7 @@ pub enum NoteLevel {
 pub struct Note {
     /// The note's severity.
     pub level: NoteLevel,
-    /// The property as it was written.
+    /// The name of the property that the note is about, as it was written.
     pub property: String,
     /// The message for the operator.
     pub text: String,

@@ -63,7 +63,7 @@ fn class_property(provider: &str) -> String {
     format!("{PROVIDERS}.{provider}.class")
 }
 
-/// One pass over the dynamic configs of a broker.
+/// Resolves the config provider references in one pass over a broker's dynamic configs.
 pub(super) struct Resolver<'a> {
     providers: Option<&'a dyn ConfigProviders>,
     settings: PropertySet,

@@ -35,9 +35,9 @@ pub enum Aspect {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The property.
+    /// The name of the property that differs in Kafka 3.9.
     pub property: &'static Property,
-    /// What differs.
+    /// The aspect of the property that differs in Kafka 3.9.
     pub aspect: Aspect,
     /// Whether a node that follows 3.9 behaves as 3.9 does.
     pub is_applied: bool,

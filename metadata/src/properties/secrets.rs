@@ -17,9 +17,9 @@ pub struct Reference<'a> {
     pub range: Range<usize>,
     /// The provider's name, as listed in `config.providers`.
     pub provider: &'a str,
-    /// The path; empty if the reference has none.
+    /// The path in a config provider reference; empty if the reference has none.
     pub path: &'a str,
-    /// The key to look up.
+    /// The key that a config provider reference looks up.
     pub key: &'a str,
 }
 
@@ -100,7 +100,8 @@ impl PropertySet {
                 }
             }
         }
-        // By start, the end and the reference of the longest value. Only `message` is searched, never an inserted reference.
+        // Maps each position in the message at which a secret begins to the end and the provider reference of the longest
+        // such secret. Only the original message is searched, never an inserted reference.
         let mut found = BTreeMap::new();
         for ((_, piece), reference) in &pieces {
             for (start, _) in message.match_indices(piece.as_str()) {
@@ -109,7 +110,7 @@ impl PropertySet {
         }
         let (mut hidden, mut position) = (String::new(), 0);
         for (start, (end, reference)) in found {
-            // Values that overlap are hidden together, by the reference of the first.
+            // Secrets that overlap in a message are replaced together, by the provider reference of the first.
             if start >= position {
                 hidden.push_str(&message[position..start]);
                 hidden.push_str(reference);

@@ -8,13 +8,13 @@ use super::value::{PropertyType, Range, Value};
 /// The kind of resource that a property configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scope {
-    /// A broker: `server.properties` and broker resources.
+    /// The property configures a broker, in `server.properties` or as a dynamic config.
     Broker,
-    /// A topic.
+    /// The property configures a topic.
     Topic,
-    /// A group.
+    /// The property configures a group.
     Group,
-    /// A client-metrics subscription.
+    /// The property configures a client-metrics subscription.
     ClientMetrics,
 }
 
@@ -64,7 +64,7 @@ pub struct Property {
     pub kind: PropertyType,
     /// The default as text; `None` if there is no default.
     pub default: Option<&'static str>,
-    /// The valid values.
+    /// The values that the property accepts.
     pub range: Range,
     /// How the property may change while the server runs.
     pub change: Change,
@@ -110,9 +110,10 @@ impl Property {
         self.change == Change::ReadOnly || self.by_restart
     }
 
-    /// The default as a value.
+    /// The property's default, parsed as a value of its type.
     pub fn default_value(&self) -> Option<Value> {
-        // The tests parse every default without its range; Kafka has defaults outside their own range.
+        // Parse a default without checking its range, because some of Kafka's defaults lie outside their own range. The
+        // tests parse every default.
         self.default.and_then(|text| Value::parse(self.name, self.kind, &Range::Any, text).ok())
     }
 }

@@ -43,7 +43,7 @@ impl TopicTiering {
             return None;
         }
         let config = TopicConfig::resolve(broker, overrides);
-        // A broker default may exceed the total, which then applies.
+        // A broker's default for local retention may exceed the topic's total retention, in which case the total applies.
         let local = |name, total: i64| match resolver.get::<i64>(name) {
             AS_RETENTION => total,
             local if total >= 0 && !(0..=total).contains(&local) => total,
@@ -62,11 +62,11 @@ impl TopicTiering {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreLocation {
-    /// `remote.log.storage.url`.
+    /// The remote store is at the URL in `remote.log.storage.url`.
     Url(String),
-    /// `rsm.config.dir` of Kafka's LocalTieredStorage.
+    /// The remote store is the directory in `rsm.config.dir`, as for Kafka's LocalTieredStorage.
     Directory(String),
-    /// The class of any other RemoteStorageManager.
+    /// The remote store is reached through this Java RemoteStorageManager class.
     Plugin(String),
 }
 
@@ -136,7 +136,7 @@ pub fn is_protected(broker: &BrokerConfig, topic: &str) -> bool {
 /// Checks the broker's properties. A metadata plug-in is refused at startup, where the topics that need it are known.
 pub(super) fn check(broker: &BrokerConfig, errors: &mut Vec<MetadataError>, notes: &mut Vec<Note>) {
     let url = broker.get(keys::REMOTE_LOG_STORAGE_URL);
-    // The URL appears in logs and in DescribeConfigs.
+    // Refuse secrets in the remote store's URL, because it appears in logs and in DescribeConfigs.
     let has_secret = |url: &String| {
         let authority =
             url.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or_default();

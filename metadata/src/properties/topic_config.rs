@@ -9,16 +9,16 @@ const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
 const UNLIMITED: Value = Value::Long(i64::MAX);
 
-/// `compression.type`.
+/// The values of the topic config `compression.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// The codec that the producer chose.
+    /// Keep the compression codec that the producer chose.
     Producer,
     /// No compression.
     Uncompressed,
     /// gzip with its level, -1 for the codec's own default.
     Gzip(i32),
-    /// snappy.
+    /// Compress batches with snappy.
     Snappy,
     /// lz4 with its level.
     Lz4(i32),
@@ -26,12 +26,12 @@ pub enum CompressionType {
     Zstd(i32),
 }
 
-/// `message.timestamp.type`.
+/// The values of the topic config `message.timestamp.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's time.
+    /// Records keep the timestamps that the producer set.
     CreateTime,
-    /// The time of the append.
+    /// Records get the broker's time of the append as their timestamp.
     LogAppendTime,
 }
 

@@ -123,7 +123,8 @@ impl BrokerConfig {
     /// [`BrokerConfig::with_dynamic`] reports.
     pub fn unhonoured_dynamic(&self, name: &str) -> Option<String> {
         let text = self.dynamic_value(name).filter(|_| !THROTTLE_RATES.contains(&name))?;
-        // Only providers are configured by both the file and dynamic configs.
+        // Config providers can be set both in the file and dynamically, whereas the authorizer and the remote store are read
+        // from the file only.
         if name.starts_with("config.providers") {
             None
         } else if super::authorization::is_of_the_authorizer(name) || name.starts_with("rsm.config.") {
@@ -145,7 +146,8 @@ impl BrokerConfig {
             None => "it is unknown",
             Some(row) if row.handling == Handling::Served => return None,
             Some(row) if row.text.starts_with(FOR_CONTROLLERS) && self.is_cluster_member() => return None,
-            // Tools that copy topics also set the defaults.
+            // Do not warn about a topic config that has its default value, because tools that copy topics also set the
+            // defaults.
             Some(row) if scope == Scope::Topic && row.parse_stored(text).ok() == row.default_value() => {
                 return None;
             }

@@ -12,23 +12,23 @@ use crate::MetadataError;
 /// Kafka's type of a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PropertyType {
-    /// `true` or `false`.
+    /// A property whose value is `true` or `false`.
     Boolean,
-    /// A 32-bit integer.
+    /// A property whose value is a 32-bit integer.
     Int,
-    /// A 64-bit integer.
+    /// A property whose value is a 64-bit integer.
     Long,
-    /// A 16-bit integer.
+    /// A property whose value is a 16-bit integer.
     Short,
-    /// A floating point number.
+    /// A property whose value is a floating point number.
     Double,
-    /// Text.
+    /// A property whose value is a string.
     String,
     /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// A property whose value is a password, which is never shown.
     Password,
 }
 
@@ -72,13 +72,13 @@ impl PropertyType {
 /// The valid values of a property.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Range {
-    /// Every value of the type.
+    /// Every value of the property's type is valid.
     Any,
     /// A number between two inclusive bounds, or one special value outside them.
     Number {
-        /// Smallest value.
+        /// The smallest valid value of the property.
         min: f64,
-        /// Largest value.
+        /// The largest valid value of the property.
         max: f64,
         /// A value outside the bounds that is also accepted.
         or: Option<f64>,
@@ -171,7 +171,7 @@ impl Range {
             },
             Self::ThrottledReplicas => {
                 let is_number = |text: &str| !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
-                // As in Kafka, elements may be empty, and the literal stands alone.
+                // As in Kafka, a list of throttled replicas may have empty elements, and `*` must be its only element.
                 let fits = |text: &String| {
                     text.is_empty()
                         || text
@@ -195,19 +195,19 @@ impl Range {
 /// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// See [`PropertyType::Boolean`].
+    /// The value of a property of type [`PropertyType::Boolean`].
     Boolean(bool),
-    /// See [`PropertyType::Int`].
+    /// The value of a property of type [`PropertyType::Int`].
     Int(i32),
-    /// See [`PropertyType::Long`].
+    /// The value of a property of type [`PropertyType::Long`].
     Long(i64),
-    /// See [`PropertyType::Short`].
+    /// The value of a property of type [`PropertyType::Short`].
     Short(i16),
-    /// See [`PropertyType::Double`].
+    /// The value of a property of type [`PropertyType::Double`].
     Double(f64),
     /// A string, a class name or a password.
     String(String),
-    /// See [`PropertyType::List`].
+    /// The value of a property of type [`PropertyType::List`].
     List(Vec<String>),
 }
 
@@ -291,7 +291,7 @@ impl Value {
         match self {
             Self::Int(number) => Some(f64::from(*number)),
             Self::Short(number) => Some(f64::from(*number)),
-            // Exact up to 2^53: far above every bound of the table.
+            // The conversion to `f64` is exact up to 2^53, which is far above every bound in the property table.
             Self::Long(number) => Some(*number as f64),
             Self::Double(number) => Some(*number),
             _ => None,

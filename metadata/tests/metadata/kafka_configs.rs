@@ -114,11 +114,11 @@ fn a_broker_is_described_as_kafka_describes_it() {
     let kafkas = printed("broker.txt");
     let mut ours = ours(describe_broker(&broker(), &ALL));
     for name in ["node.id", "process.roles", "controller.listener.names"] {
-        // Required in Kafka; here they have a default.
+        // These properties are required in Kafka but have a default in weir, so leave that default out of the comparison.
         let synonyms = &mut ours.get_mut(name).unwrap().2;
         *synonyms = format!("{}}}", synonyms.split(", DEFAULT_CONFIG:").next().unwrap());
     }
-    // Left to the system: Kafka's fixed 100 KiB cost CPU and throughput.
+    // weir leaves socket buffer sizes to the operating system, because Kafka's fixed 100 KiB cost CPU time and throughput.
     let buffers = ["socket.receive.buffer.bytes", "socket.send.buffer.bytes"];
     for name in buffers {
         let row = ours.remove(name).unwrap();

@@ -15,7 +15,7 @@ struct Key {
     scope: String,
     name: String,
     kind: String,
-    /// `=` and the value, `null` or `required`.
+    /// The property's default in Kafka: `=` followed by the value, or `null`, or `required`.
     default: String,
     validator: String,
     is_internal: bool,
@@ -70,7 +70,7 @@ impl Kafka {
 
 fn broker(release: Release, words: &str) -> BrokerConfig {
     let set = PropertySet::parse(words.replace(' ', "\n").as_bytes()).unwrap();
-    // As a server does it: the release is known only after the properties are read.
+    // Builds a configuration as a server does: it reads the properties first, and applies the Kafka release afterwards.
     BrokerConfig::from_properties(&set).unwrap().config.with_release(release)
 }
 

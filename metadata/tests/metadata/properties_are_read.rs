@@ -1,4 +1,4 @@
-//! What the table calls served is read by code: a property cannot be promised and forgotten.
+//! Checks that code reads every property that the property table lists as supported.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ fn keys(text: &str) -> Vec<(&str, &str)> {
     text.lines().filter_map(row).collect()
 }
 
-/// Such a property is read through the topic config that it is the default of.
+/// Whether a broker property is the default of a supported topic config, through which it is read.
 fn is_topic_default(name: &str) -> bool {
     properties().iter().any(|row| row.handling == Handling::Served && row.broker_names.contains(&name))
 }

@@ -86,9 +86,10 @@ fn canonical(mut versioned: VersionedRecord, is_kafka_4: bool) -> Option<Version
         }
         MetadataRecord::ClientQuota(quota) => quota.entity.sort_by(|a, b| a.entity_type.cmp(&b.entity_type)),
         MetadataRecord::ProducerIds(ids) => (ids.broker_id, ids.broker_epoch) = (-1, -1),
-        // Where the releases differ, weir keeps this state like 3.9, which also writes its default...
+        // Leave the ZooKeeper migration state out of the comparison where Kafka's releases differ. weir keeps it like 3.9,
+        // which also writes its default.
         MetadataRecord::ZkMigrationState(it) if is_kafka_4 || it.zk_migration_state == 0 => return None,
-        // ...and ignores this feature like 4.
+        // Leave `kraft.version` out of the comparison with Kafka 3.9, because weir ignores its record like Kafka 4.
         MetadataRecord::FeatureLevel(it) if !is_kafka_4 && it.name == "kraft.version" => return None,
         _ => {}
     }
@@ -123,7 +124,8 @@ fn run(oracle: &mut Oracle, types: &[i16], seed: u64) -> BTreeSet<i16> {
         if replay.open_transaction().is_some() {
             continue;
         }
-        // A record that need not fit. If Kafka applies it, an error would stop a broker that the cluster expects to go on.
+        // Try a record that may be inconsistent with the image. If Kafka applies it, weir must too, or a broker would stop
+        // while its cluster goes on.
         let stray = [generator.stray(replay.image())];
         if let Ok(kafkas) = oracle.image("try", &stray) {
             let mut image = replay.image().clone();

@@ -333,7 +333,7 @@ impl Generator {
         })
     }
 
-    /// One of `existing`; for a stray record perhaps `other`.
+    /// Picks a random one of `existing`. For a record that need not fit the image, it may pick `other` instead.
     fn one_of<T: Clone>(&mut self, existing: impl Iterator<Item = T>, other: T) -> Option<T> {
         let existing: Vec<T> = existing.collect();
         match !self.fits && self.flip() {
@@ -376,7 +376,7 @@ impl Generator {
         self.some_of(&[Uuid::from_halves(1, 1), Uuid::from_halves(2, 2), Uuid::from_halves(u64::MAX, 3)])
     }
 
-    /// In random order.
+    /// Picks a random subset of `all`, in random order.
     fn some_of<T: Clone>(&mut self, all: &[T]) -> Vec<T> {
         let (mut left, count) = (all.to_vec(), self.rng.u64(..=all.len() as u64));
         (0..count).map(|_| left.swap_remove(self.rng.usize(..left.len()))).collect()
