@@ -27,7 +27,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// Every part.
+    /// All kinds of object that a remote segment can have.
     pub const ALL: [Part; 6] = [
         Part::Log,
         Part::OffsetIndex,

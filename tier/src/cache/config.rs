@@ -9,7 +9,7 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 /// The unit in which batch headers are downloaded.
 pub(super) const BLOCK_BYTES: u64 = 16 * KIB;
-/// The memory of one entry and one claim in their tables, with a key for the longest topic name.
+/// The memory of one cache entry and one reader's claim on entries, with a key for the longest topic name.
 const ENTRY_BYTES: u64 = 1536;
 
 /// Where the cache lives and how large it may grow.
@@ -20,14 +20,15 @@ pub struct CacheConfig {
     pub dir: PathBuf,
     /// The most bytes on disk. Values below [`CacheConfig::MIN_CAPACITY_BYTES`] are raised to that minimum.
     pub capacity_bytes: u64,
-    /// The most files. Each holds a descriptor. Lower it if descriptors are scarce; values below 32 count as 32.
+    /// The most files in the cache. Each holds a descriptor. Lower it if descriptors are scarce; values below 32 count as
+    /// 32.
     pub max_entries: usize,
     /// How long a finished download is kept for a reader that has not come for it, while others need the space.
     pub grace: Duration,
 }
 
 impl CacheConfig {
-    /// The smallest cache.
+    /// The smallest allowed capacity of the cache, in bytes.
     pub const MIN_CAPACITY_BYTES: u64 = 4 * MIB;
 
     /// A cache of `capacity_bytes` in `dir`, with 1,024 files up to 2 GiB and at most 8,192.
@@ -41,7 +42,7 @@ impl CacheConfig {
         self.max_entries.max(32) as u64 * ENTRY_BYTES
     }
 
-    /// The limits of the three lanes: batch headers, whole objects and records.
+    /// The limits of the cache's three parts (lanes), which hold batch headers, whole objects and records.
     pub(super) fn shapes(&self) -> [Shape; 3] {
         let capacity = self.capacity_bytes.max(Self::MIN_CAPACITY_BYTES);
         let quarter = self.max_entries.max(32) / 4;

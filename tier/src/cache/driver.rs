@@ -1,4 +1,5 @@
-//! The cache's three lanes behind one lock, and the task that runs their downloads on the store's threads.
+//! The cache's three parts (lanes) behind one lock, and the driver task that runs their downloads on the remote store's
+//! threads.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +15,7 @@ use super::lane::{Download, Lane, Outcome, ReadRequest};
 use super::{CacheStats, Lookup, Object};
 use crate::store::{CacheFile, ErrorKind, Store, StoreError, StoreKind};
 
-/// The lanes, in the order in which they get download slots.
+/// The cache's three parts (lanes), in the order in which they get download slots.
 const HEADERS: usize = 0;
 const OBJECTS: usize = 1;
 const RECORDS: usize = 2;
@@ -32,7 +33,7 @@ pub(super) struct Shared {
     dir: Arc<Path>,
     capacity_bytes: u64,
     state: Mutex<State>,
-    /// Wakes the driver, because there may be something to do.
+    /// Wakes the task that runs the cache's downloads, because it may have work to do.
     wakeup: Arc<Notify>,
 }
 
@@ -91,7 +92,7 @@ impl Shared {
             Ok(request) => request,
             Err(error) => return Lookup::Failed(error),
         };
-        // Readers of the same blocks share a claim.
+        // Readers of the same header blocks share one reservation of cache space.
         let request =
             ReadRequest { owner: position / BLOCK_BYTES + (request.need.end - 1) / BLOCK_BYTES, ..request };
         let in_chunks = self.state.lock().lanes[RECORDS].cached(
@@ -175,7 +176,7 @@ impl Shared {
         }
     }
 
-    /// One pass of the driver. Returns how soon the next one is due.
+    /// Runs one round of the cache's evictions and downloads. Returns how soon the next round is due.
     fn step(self: &Arc<Self>) -> Duration {
         let (slots, is_direct) = (self.store.download_slots(), self.store.kind() == StoreKind::File);
         let (mut files_to_close, mut downloads) = (Vec::new(), Vec::new());
@@ -186,10 +187,11 @@ impl Shared {
             if let Some(cutoff) = now.checked_sub(WARM_FOR).filter(|_| is_direct) {
                 lane.evict_idle(cutoff);
             }
-            // An index or a header is needed again at the reader's next attempt, so none is evicted before it must be.
+            // Evict cached indexes and batch headers only when their space is needed, because a reader needs them again at
+            // its next attempt.
             lane.schedule(if index == RECORDS { usize::MAX } else { slots }, now);
             files_to_close.append(&mut lane.files_to_close);
-            // Read-ahead leaves a slot for a reader that waits.
+            // Read-ahead leaves one download slot free for a reader that waits for its bytes.
             while state.active_downloads < slots
                 && let Some(download) = lane.start_download(state.active_downloads + 1 < slots)
             {

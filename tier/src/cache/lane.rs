@@ -20,47 +20,48 @@ use super::{Lookup, Wait};
 use crate::store::StoreError;
 
 const MAX_READ_AHEAD_BYTES: u64 = 128 << 20;
-/// A failure is reported for this long before the download is tried again.
+/// A failed download is reported to readers for this long before it is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A place in the queue, or a failure, that no reader polls for this long is dropped.
+/// A reader's place in the queue for cache space, or a recorded download failure, is dropped if no reader polls it for this
+/// long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// How long the lane stays smaller after its disk was full.
+/// How long this part of the cache keeps a reduced capacity after its disk was full.
 const SHRINK_DURATION: Duration = Duration::from_secs(10);
 
-/// The capacity to which a lane keeps for a while after its disk was full.
+/// The reduced capacity that a part of the cache keeps for a while after its disk was full.
 #[derive(Clone, Copy, Debug)]
 struct ReducedCapacity {
     bytes: u64,
     until: Instant,
 }
 
-/// The limits of a lane.
+/// The limits of one part (lane) of the cache.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) capacity_bytes: u64,
-    /// The limit on entries, and separately on claims.
+    /// The maximum number of cache entries, which separately also limits the readers' claims on entries.
     pub(super) max_entries: usize,
     pub(super) unit_bytes: u64,
     pub(super) grace: Duration,
 }
 
-/// An object's key with the number of a unit, or with the owner of a claim.
+/// Identifies a cache entry or a reader's claim on entries: the object's key, with the chunk's number or the reader's id.
 type Id = (Arc<str>, u64);
 
 pub(super) struct Lane {
     shape: Shape,
     entries: HashMap<Id, Entry>,
     claims: HashMap<Id, Claim>,
-    /// Invalidated files, counted until their responses end.
+    /// Invalidated cache files, whose space stays counted until the responses that use them end.
     retired: Vec<FileRange>,
-    /// Files to close, which the driver does outside the lock.
+    /// Cache files to close. The task that runs the downloads closes them outside the cache's lock.
     pub(super) files_to_close: Vec<FileRange>,
-    /// Woken when the table of claims is no longer full.
+    /// Wakes waiting readers when the table of their claims on cache space is no longer full.
     vacancy: Arc<Notify>,
     reduced_capacity: Option<ReducedCapacity>,
     sequence: u64,
     pub(super) used_bytes: u64,
-    /// The first claim in the queue lacks space.
+    /// Whether the first reader in the queue is waiting for cache space.
     pub(super) is_blocked: bool,
     pub(super) hits: u64,
     pub(super) misses: u64,
@@ -76,19 +77,19 @@ struct Entry {
 
 enum Content {
     Reserved,
-    /// The unit is being downloaded; the value is the download's number.
+    /// This chunk of the object is being downloaded; the value is the download's number.
     Loading(u64),
     Ready(FileRange),
 }
 
 struct Claim {
     state: State,
-    /// The claim's position in the queue.
+    /// The position of this reader's claim in the queue for cache space.
     order: u64,
     size_bytes: Option<u64>,
-    /// The units without which the reader cannot be served.
+    /// The chunks of the object that must be cached before the reader can be served.
     need: Range<u64>,
-    /// The unit up to which the claim should extend if there is space.
+    /// The chunk up to which to read ahead for this reader, if the cache has space.
     want_end: u64,
     held: Range<u64>,
     /// Whether the reader's last call found its bytes missing.
@@ -113,7 +114,7 @@ pub(super) struct ReadRequest {
     /// The byte range that the reader must have. It is not empty, and lies within the object.
     pub(super) need: Range<u64>,
     pub(super) want_end: u64,
-    /// The reader continues in this object, so its claim stays and reads ahead.
+    /// Whether the reader will continue in this object, so the cache keeps its chunks for it and reads ahead.
     pub(super) is_sequential: bool,
 }
 
@@ -176,7 +177,7 @@ impl Lane {
     /// Serves a reader, or records what it waits for.
     pub(super) fn request(&mut self, request: &ReadRequest, now: Instant) -> Lookup<Vec<FileRange>> {
         let id = (Arc::clone(&request.key), request.owner);
-        // One response must not pin so much that others cannot read.
+        // Limit a response to a quarter of this part of the cache, so that it cannot pin so much that others cannot read.
         let end =
             request.want_end.min(request.need.start + self.shape.capacity_bytes / 4).max(request.need.end);
         let end = if request.size_bytes.is_some() { end } else { request.want_end };
@@ -285,7 +286,8 @@ impl Lane {
             }
         }
         self.misses += u64::from(!claim.is_waiting);
-        // Under contention a reader gets enough at once that the unit it shares with its next turn costs little.
+        // Even under contention, give a reader a large share of the cache at once, so that downloading its last chunk again
+        // for its next read costs little.
         let share = self.shape.capacity_bytes / (2 * (self.claims.len() as u64 + 1)).clamp(4, 16);
         claim.want_end = self.read_ahead_end(&claim, request, request.need.start, share).max(need.end);
         (claim.need, claim.is_waiting, claim.requested_at) = (need, true, now);
@@ -294,11 +296,13 @@ impl Lane {
         Lookup::Pending(wait)
     }
 
-    /// The unit up to which to download. The distance grows with what the reader has read, up to its `share`.
+    /// The chunk up to which to read ahead. The distance grows with what the reader has read, up to its `share` of the
+    /// cache.
     fn read_ahead_end(&self, claim: &Claim, request: &ReadRequest, from: u64, share: u64) -> u64 {
         let (Some(size_bytes), true) = (request.size_bytes, request.is_sequential) else { return 0 };
         let distance = (request.want_end - request.need.start).max(claim.served_bytes.saturating_mul(4));
-        // The next batches are probably of this one's size, and a partial batch is useless.
+        // Round the read-ahead up to a multiple of this batch's size, because the next batches are probably as large and a
+        // partial batch is useless.
         let distance = distance
             .min(share)
             .min(MAX_READ_AHEAD_BYTES)
@@ -321,7 +325,7 @@ impl Lane {
         }
     }
 
-    /// Whether another claim fits, after dropping one without a waiter.
+    /// Whether the table of readers' claims on cache space can take one more, after dropping one for which nobody waits.
     fn make_claim_slot(&mut self) -> bool {
         if self.claims.len() < self.shape.max_entries {
             return true;
@@ -348,7 +352,7 @@ impl Lane {
         claim.changed.notify_waiters();
     }
 
-    /// Makes the claim hold exactly `units`, and reserves those that have no entry.
+    /// Makes a reader's claim pin exactly the chunks `units`, and reserves cache space for those that are not cached.
     fn hold(&mut self, key: &Arc<str>, claim: &mut Claim, units: Range<u64>, now: Instant) {
         for unit in units.clone() {
             let bytes = self.unit_size(claim.size_bytes, unit);
@@ -379,7 +383,8 @@ impl Lane {
         }
     }
 
-    /// Expires claims, evicts, admits and reads ahead. No more is admitted while `backlog` downloads have not started.
+    /// Expires readers' claims on cache space, evicts files, admits queued readers and reads ahead. No more are admitted
+    /// while `backlog` downloads have not started.
     pub(super) fn schedule(&mut self, backlog: usize, now: Instant) {
         for range in self.retired.extract_if(.., |range| !is_pinned(range)) {
             self.used_bytes -= u64::from(range.length);
@@ -421,7 +426,8 @@ impl Lane {
 
     fn expire(&mut self, now: Instant) {
         let (entries, grace) = (&self.entries, self.shape.grace);
-        // A consumer fetches again as soon as it has its response. Otherwise it has left, or is in no hurry.
+        // Expire an idle reader's claim on cache space soon. An active consumer fetches again as soon as it has its
+        // response, so this one has left or is in no hurry.
         let max_idle = grace / if self.is_blocked { 100 } else { 10 };
         let mut expired = Vec::new();
         for (id, claim) in &mut self.claims {
@@ -463,7 +469,8 @@ impl Lane {
         let units = if self.evict_for(&id.0, claim.size_bytes, wanted.clone()) {
             Some(wanted)
         } else if is_alone {
-            // Only open responses and abandoned downloads hold space now. The excess is one batch at most.
+            // Only open responses and abandoned downloads hold cache space now. Admitting this reader anyway exceeds the
+            // capacity by at most one batch.
             let never_fits = !self.fits(self.missing(None, claim.size_bytes, need.clone()));
             let is_overdue = matches!(claim.state, State::Queued { since } if now > since + self.shape.grace);
             let (bytes, count) = self.missing(Some(&id.0), claim.size_bytes, need.clone());
@@ -517,7 +524,7 @@ impl Lane {
         true
     }
 
-    /// Evicts the files that were last used before `cutoff`.
+    /// Evicts the cached files that were last used before `cutoff`.
     pub(super) fn evict_idle(&mut self, cutoff: Instant) {
         let idle = self.entries.iter().filter(|(_, entry)| entry.used_at < cutoff && entry.is_spare());
         idle.map(|(id, _)| id.clone()).collect::<Vec<_>>().iter().for_each(|id| self.remove_entry(id));
@@ -593,7 +600,8 @@ impl Lane {
         for (id, claim) in self.claims.extract_if(|id, _| id.0.starts_with(prefix)).collect::<Vec<_>>() {
             self.close(&id.0, claim);
         }
-        // Only files and running downloads are left, and the bytes of both are released later.
+        // Only cached files and running downloads of the invalidated objects are left. The cache space of both is released
+        // later.
         for (_, entry) in self.entries.extract_if(|id, _| id.0.starts_with(prefix)) {
             if let Content::Ready(range) = entry.content {
                 self.retired.push(range);

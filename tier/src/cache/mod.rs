@@ -101,7 +101,7 @@ pub struct CacheStats {
     pub evictions: u64,
     /// Bytes cached or reserved for downloads.
     pub used_bytes: u64,
-    /// The configured size.
+    /// The configured capacity of the cache, in bytes.
     pub capacity_bytes: u64,
     /// Files cached or reserved.
     pub entries: usize,

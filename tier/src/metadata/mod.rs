@@ -60,7 +60,7 @@ impl SegmentState {
         all.into_iter().find(|state| *state as i8 == id)
     }
 
-    /// Whether Kafka allows the transition.
+    /// Whether Kafka allows this change of a remote segment's state.
     pub fn may_become(self, next: Self) -> bool {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
         self == next
@@ -81,7 +81,7 @@ pub struct Annotation {
     pub broker_id: i32,
     /// When the copy started or finished.
     pub event_ms: i64,
-    /// What the plug-in returned for the copy.
+    /// The custom metadata that the storage plug-in returned when it copied the segment.
     pub custom_metadata: Option<Box<[u8]>>,
 }
 
@@ -98,7 +98,7 @@ impl Annotation {
 pub struct Described {
     /// The partition to which the segment belongs.
     pub partition: PartitionId,
-    /// The segment.
+    /// The remote segment that this metadata describes.
     pub segment: RemoteSegment,
     /// The segment's leader epochs, in order.
     pub epochs: Vec<EpochEntry>,

@@ -14,18 +14,18 @@ use super::{Annotation, Described, PartitionId, RemoteSegment, SegmentState};
 
 /// The fixed memory of a table: its owner, its name and its entries in maps and queues.
 const BASE_BYTES: usize = 1024;
-/// The memory per entry of the `epochs` map, whose nodes may be half empty.
+/// The memory per entry in the map of segments' leader epochs, whose B-tree nodes may be half empty.
 const EPOCHS_ENTRY_BYTES: usize = 96;
 /// The memory per entry of the `annotations` map, including the allocator's rounding of the custom metadata.
 const ANNOTATION_BYTES: usize = 128;
-/// The root node of the annotations' map.
+/// The memory of the root node of the B-tree that holds the segments' plug-in metadata.
 const ANNOTATIONS_BASE_BYTES: usize = 640;
 
 /// A segment and the offset below which it belongs to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Readable {
-    /// The segment.
+    /// The remote segment that a lookup found.
     pub segment: RemoteSegment,
     /// The offset after the segment's last one, unless the log's leader epochs diverge earlier.
     pub end: i64,
@@ -40,7 +40,7 @@ pub struct SegmentTable {
     epochs: BTreeMap<Uuid, Box<[EpochEntry]>>,
     /// Each segment's annotation, or `None` unless a plug-in stores the segments.
     annotations: Option<BTreeMap<Uuid, Annotation>>,
-    /// The memory used by `epochs` and `annotations`.
+    /// The memory used by the maps of the segments' leader epochs and plug-in metadata.
     map_bytes: usize,
     /// An upper bound on the distance between any segment's start and end offsets.
     longest: i64,
@@ -63,7 +63,7 @@ fn epoch_at(epochs: &[EpochEntry], offset: i64) -> Option<i32> {
 impl SegmentTable {
     /// An empty table that grows `lease`.
     pub fn new(mut lease: Lease) -> Self {
-        // If this fails, so does the first `add`.
+        // Ignore a refused memory lease here, because adding the first segment then fails too.
         let _ = lease.try_cover(BASE_BYTES as u64);
         Self {
             segments: VecDeque::new(),
@@ -99,7 +99,8 @@ impl SegmentTable {
                 Ok(true)
             }
             Change::Moved(id, state) => {
-                // Kafka, too, deletes a segment with the metadata of its finished copy.
+                // Keep the annotation of the finished copy, because Kafka also passes that metadata when it deletes the
+                // segment.
                 if state == SegmentState::CopyFinished {
                     self.annotate(id, record.annotation)?;
                 }
@@ -123,7 +124,7 @@ impl SegmentTable {
         Ok(())
     }
 
-    /// A segment's annotation.
+    /// The extra metadata of a segment that only a storage plug-in needs.
     pub fn annotation(&self, id: Uuid) -> Option<&Annotation> {
         self.annotations.as_ref()?.get(&id)
     }
@@ -170,7 +171,7 @@ impl SegmentTable {
         }
         let capacity = self.segments.capacity();
         let more = if self.segments.len() == capacity { capacity / 8 + 4 } else { 0 };
-        // While the list grows, it may be in memory twice.
+        // Lease memory for the old and the new list of segments, because both may exist while it grows.
         let peak = if more > 0 { 2 * capacity + more } else { capacity };
         self.lease.try_cover(self.bytes_for(peak) + epochs_bytes(epochs) as u64)?;
         self.segments.reserve_exact(more);
@@ -371,7 +372,8 @@ impl SegmentTable {
         let mut start = log_start;
         for found in all() {
             let is_expired = expired_ms.is_some_and(|ms| found.segment.max_timestamp_ms <= ms);
-            // Offsets before a segment that no segment serves are still local, and have their own age.
+            // Stop retention at a gap between remote segments, because the offsets in the gap are still local and have their
+            // own age.
             if found.segment.start_offset > start || !(is_expired || (excess > 0 && excess >= size(&found))) {
                 break;
             }

@@ -8,7 +8,7 @@ use weir_protocol::records::{
     ReadAt,
 };
 
-/// Bytes that are read at once.
+/// The number of bytes read at a time while a remote segment's batches are checked.
 pub(crate) const WINDOW_BYTES: usize = 64 * 1024;
 /// A `read_committed` read ends after this many transactional batches, which bounds its aborted transactions.
 pub(crate) const MAX_TRANSACTIONAL_BATCHES: usize = 1000;
@@ -68,7 +68,7 @@ pub(crate) fn size_of_batch(header: &BatchHeader) -> u64 {
     LOG_OVERHEAD_BYTES as u64 + header.batch_length as u64
 }
 
-/// Whole, intact batches.
+/// A run of consecutive batches that were verified to be complete and intact.
 #[derive(Debug, Default)]
 pub(crate) struct Verified {
     pub(crate) bytes: u64,

@@ -79,7 +79,7 @@ impl AbortedSearch {
         Self { offsets, is_complete: producers.is_empty(), producers, most: batches, found: Vec::new() }
     }
 
-    /// The offsets of the batches.
+    /// The offset range of the batches whose aborted transactions are searched for.
     pub fn offsets(&self) -> Range<i64> {
         self.offsets.clone()
     }

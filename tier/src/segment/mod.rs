@@ -301,7 +301,8 @@ impl SegmentReader<'_> {
     pub async fn find_aborted(&self, search: &mut AbortedSearch, from: i64) -> Result<bool, StoreError> {
         let key = self.key(Part::TransactionIndex);
         let index = match until_ready(|| self.segments.cache.whole(&key)).await {
-            // A store that has lost everything, such as an unmounted directory, gives the same error.
+            // Before concluding that the segment has no transaction index, check that its log object exists. A store that
+            // has lost everything, such as an unmounted directory, also reports the index as missing.
             Err(error) if error.kind() == ErrorKind::NotFound && !self.found.segment.has_txn_index => {
                 return self.batch_at(0).await.map(|_| false);
             }

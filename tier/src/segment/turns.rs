@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-/// All readers of remote records together weigh as much as this many other connections.
+/// All readers of remote records together get the same share of the broker's workers as this many other connections.
 const AT_ONCE: usize = 16;
 
 /// The queue that senders of remote records share.

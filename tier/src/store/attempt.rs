@@ -13,7 +13,7 @@ use super::error::Failure;
 /// A request that moves fewer bytes than this in one timeout has stalled.
 pub(super) const STEP_BYTES: u64 = 4096;
 
-/// Requests that share a number of slots.
+/// A class of requests to the remote store that share a concurrency limit.
 pub(super) struct Class {
     slots: Arc<Semaphore>,
     memory: Memory,
@@ -24,7 +24,7 @@ pub(super) struct Class {
 enum Memory {
     /// Each attempt leases this much of the store's budget.
     Reserved(&'static str, u64),
-    /// A borrowed lease that covers the class's only slot.
+    /// The borrowed memory lease of a request class that has a single slot outside the store's own budget.
     Borrowed(Arc<Lease>),
 }
 
@@ -48,7 +48,7 @@ impl Class {
         Class { slots: Arc::new(Semaphore::new(slots)), memory, progress: Arc::default() }
     }
 
-    /// A class with one slot, which `lease` covers.
+    /// Creates a request class that runs one request at a time, with its memory covered by `lease`.
     pub(super) fn borrowed(lease: Lease) -> Self {
         let memory = Memory::Borrowed(Arc::new(lease));
         Class { slots: Arc::new(Semaphore::new(1)), memory, progress: Arc::default() }

@@ -82,7 +82,8 @@ impl Source {
         }
     }
 
-    /// The next bytes after `skip`, which is below the length: at least one, at most a window.
+    /// Reads the upload's next bytes after the first `skip`, which must be below its length. Returns at least one byte and
+    /// at most one read buffer.
     pub(super) fn window(&self, skip: u64) -> Result<Bytes, Failure> {
         let length = (self.length - skip).min(WINDOW_BYTES) as usize;
         let (file, position) = match &self.content {
@@ -124,7 +125,7 @@ impl<'a> CacheFile<'a> {
     pub(super) fn new(dir: &'a Path, range: &Range<u64>) -> Result<Self, Failure> {
         let file = Self::create_in(dir).map_err(|error| Self::failure(dir, &error))?;
         let missing_bytes = range.end - range.start;
-        // Optional: writes into allocated blocks take less CPU time.
+        // Preallocate the download's file, because writes into allocated blocks take less CPU time. A failure is harmless.
         let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, missing_bytes);
         Ok(CacheFile { file, dir, missing_bytes })
     }

@@ -48,7 +48,8 @@ impl StoreConfig {
                 .set(name, value.trim_ascii())
                 .map_err(|why| ConfigError(format!("rsm.config.{name} {why}")))?;
         }
-        // Half of one set of credentials must not be completed from another.
+        // If the options give any credential, take none from the environment, so that two sets of credentials are never
+        // mixed.
         let has_credentials = OPTIONS.iter().any(|it| it.is_credential() && config.get(it.name).is_some());
         for option in
             OPTIONS.iter().filter(|it| it.kinds.contains(&kind) && !(has_credentials && it.is_credential()))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::layout;
 
-/// Longer messages, such as a proxy's error page, are cut.
+/// The maximum length of a store's error message. Longer ones, such as a proxy's error page, are cut.
 const MAX_DETAIL_BYTES: usize = 400;
 
 /// A URL or an option that cannot be used. The message holds no secret.

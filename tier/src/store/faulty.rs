@@ -43,7 +43,7 @@ impl Faults {
         self.requests.load(Relaxed)
     }
 
-    /// Whether the body is to be cut.
+    /// Whether the injected fault cuts this download's body short.
     async fn apply(&self, key: &str) -> Result<bool, Failure> {
         self.requests.fetch_add(1, Relaxed);
         let fault = (self.rule.lock())(key);
@@ -59,7 +59,7 @@ impl Faults {
 
 struct Faulty(Directory, Arc<Faults>);
 
-/// A store in `root` whose budget has its reserve and no more.
+/// Creates a test store in `root` whose memory budget is exactly the store's minimum.
 pub(crate) fn open(root: &Path, timeout: Duration, retries: u32) -> (Store, Arc<Faults>, Budget) {
     let faults = Arc::new(Faults { rule: Mutex::new(Box::new(|_| None)), requests: AtomicU64::new(0) });
     let budget = Budget::root("remote", StoreKind::File.reserve_bytes());

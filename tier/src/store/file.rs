@@ -25,7 +25,7 @@ pub(super) struct Directory {
     volume: Arc<Volume>,
 }
 
-/// One call, on a thread that may block.
+/// One operation on the `file://` store, which runs on a thread that may block.
 struct Call {
     volume: Arc<Volume>,
     path: PathBuf,
@@ -126,7 +126,7 @@ impl Call {
             .and_then(|()| File::create_new(&partial))
             .map_err(|error| self.failure(error))?;
         let copied = self.copy(source, &file);
-        // After a timeout the temporary name may belong to the next attempt.
+        // Stop if this upload has timed out, because its temporary file name may belong to the next attempt by now.
         self.attempt.check()?;
         if copied.is_err() {
             let _ = fs::remove_file(&partial);

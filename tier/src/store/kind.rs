@@ -118,7 +118,7 @@ impl StoreKind {
 
     pub(super) fn limits(self) -> Limits {
         match self {
-            // A thread per request, and one that closes files. Bytes move in the kernel.
+            // A `file://` store needs a thread per request, and one that closes files. The kernel copies the bytes.
             StoreKind::File => Limits {
                 workers: 1,
                 blocking_threads: 8,
@@ -140,7 +140,7 @@ impl StoreKind {
                 delete_bytes: 512 * KIB,
                 client_bytes: 1280 * KIB,
             },
-            // Records move in the child. This process holds only requests and responses.
+            // A plug-in's child process transfers the records, so this process holds only requests and responses.
             StoreKind::Plugin => Limits {
                 workers: 2,
                 blocking_threads: 1,
@@ -151,7 +151,7 @@ impl StoreKind {
                 delete_bytes: 48 * KIB,
                 client_bytes: 64 * KIB + weir_jvm::Supervisor::MEMORY_BYTES,
             },
-            // See `hdfs/mod.rs` for the queues that these cover.
+            // These sizes cover the HDFS library's packet queues, which `hdfs/mod.rs` describes.
             StoreKind::Hdfs => Limits {
                 workers: 2,
                 blocking_threads: 2,

@@ -72,9 +72,9 @@ struct Shared {
 }
 
 enum Access {
-    /// A native store, which works on keys.
+    /// A store that weir implements itself, which reads and writes objects by key.
     Keys(Box<dyn Backend>),
-    /// A plug-in, which works on segments.
+    /// A store behind a Java plug-in, which works on whole segments.
     Plugin(Arc<Plugin>),
 }
 
@@ -193,7 +193,8 @@ impl Store {
     /// plug-in, whose uploads take the child's memory.
     pub fn borrow_upload_slot(&self, pool: &Budget) -> Option<UploadSlot> {
         let bytes = self.kind().upload_slot_bytes();
-        // A refused lease would count as a shortage, which makes others give memory up.
+        // Check for free memory before asking for a lease, because a refused lease counts as a shortage and makes others
+        // give memory up.
         if self.plugin().is_some() || pool.available() < bytes || pool.is_contended() {
             return None;
         }
@@ -255,7 +256,7 @@ impl Store {
         let (shared, owned_key) = (Arc::clone(&self.0), key.to_string());
         let mut task =
             AbortOnDrop(self.threads().spawn(async move { shared.retry(&owned_key, &request).await }));
-        // A library that panics on a peer's bytes fails one request.
+        // If a storage library panics on a server's bytes, only this request fails.
         let result = (&mut task.0).await.unwrap_or_else(|error| Err(Failure::unavailable(error)));
         result.map_err(|failure| self.error(failure.kind, key, self.0.config.redact(&failure.detail)))
     }

@@ -124,7 +124,7 @@ fn azure(config: &StoreConfig) -> Result<Box<dyn Backend>, String> {
     };
     let endpoint = config.get("azure.endpoint.url").or_else(|| field("BlobEndpoint"));
     let key = config.get("azure.account.key").or_else(|| field("AccountKey"));
-    // The name is needed only for the default endpoint, and to sign with a key.
+    // The Azure account name is needed only for the default endpoint, and to sign with an account key.
     let unused = (endpoint.is_some() && key.is_none()).then_some("unnamed");
     let account = (config.get("azure.account.name").or_else(|| field("AccountName")).or(unused))
         .ok_or("no storage account: set rsm.config.azure.account.name (AZURE_STORAGE_ACCOUNT_NAME)")?;

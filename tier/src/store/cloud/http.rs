@@ -102,7 +102,8 @@ impl HttpService for Http {
         if head.method == Method::POST {
             head.headers.entry(CONTENT_LENGTH).or_insert(body.content_length().into());
         }
-        // A token request may carry the extensions of the request that it is made for.
+        // Attach the upload's body only to a PUT, because a token request may carry the extensions of the request that it is
+        // made for.
         let body = match head.extensions.remove::<Arc<Upload>>().filter(|_| head.method == Method::PUT) {
             Some(upload) => Either::Right(UploadBody { upload, sent_bytes: 0 }),
             None => Either::Left(body),

@@ -126,7 +126,7 @@ fn failure(error: object_store::Error) -> Failure {
     // Drop the request's long URL and keep the cause that follows it.
     let cause = detail.split_once("Error performing ").and_then(|(_, rest)| rest.split_once(" - "));
     let detail = cause.map_or(detail.as_str(), |(_, cause)| cause);
-    // A missing bucket says nothing about the object.
+    // A 404 for a missing bucket is not reported as a missing object, because it says nothing about the object.
     let has_bucket = !detail.contains("NoSuchBucket") && !detail.contains("ContainerNotFound");
     match error {
         object_store::Error::NotFound { .. } if has_bucket => {

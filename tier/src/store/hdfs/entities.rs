@@ -6,7 +6,7 @@ const MAX_DECLARATIONS: usize = 256;
 /// The XML parser's limit on nested entities.
 const MAX_DEPTH: usize = 10;
 
-/// The texts of each name. A declaration in a comment counts too, so there can be several.
+/// The replacement texts of each XML entity name. A declaration in a comment counts too, so there can be several.
 type Declared<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
 /// What is left of `limit_bytes` after every reference in `text` is expanded; `None` if it is too little. `external` has

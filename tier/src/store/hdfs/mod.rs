@@ -63,7 +63,8 @@ impl Backend for Hdfs {
         let path = self.path(key);
         let partial = format!("{path}{PARTIAL_SUFFIX}");
         let write = async {
-            // A deletion also ends the lease of an earlier attempt, which would refuse the new file.
+            // Delete any file from an earlier attempt first. That also ends its HDFS lease, which would block creating the
+            // new file.
             self.remove(&partial, false, attempt).await?;
             let options = WriteOptions::default().permission(self.file_mode);
             let writer =
@@ -88,7 +89,7 @@ impl Backend for Hdfs {
     ) -> Result<Fetched, Failure> {
         let path = self.path(key);
         let reader = self.name_nodes.call(attempt, |client| client.read(&path)).await?;
-        // The library panics on a range beyond the end.
+        // Check the file's size first, because the HDFS library panics on a range beyond the end of the file.
         Failure::check_size(reader.file_length() as u64, size_bytes)?;
         let mut file = CacheFile::new(cache_dir, &range)?;
         for start in range.clone().step_by(READ_RANGE_BYTES as usize) {
@@ -165,12 +166,12 @@ fn failure(error: HdfsError) -> Failure {
         HdfsError::RPCError(class, _) if class.ends_with("FileNotFoundException") => {
             Failure::new(ErrorKind::NotFound, "no such file")
         }
-        // A stack trace follows the first line.
+        // Keep only the first line of an RPC error's message, because a Java stack trace follows it.
         HdfsError::RPCError(class, message) | HdfsError::FatalRPCError(class, message) => {
             Failure::unavailable(format!("{class}: {}", message.lines().next().unwrap_or_default()))
         }
         HdfsError::IOError(error) => Failure::unavailable(error),
-        // The list of replicas that follows is long.
+        // Replace the library's message, which ends with a long list of replicas.
         HdfsError::DataTransferError(why) if why.starts_with("All DataNodes failed") => {
             Failure::unavailable("no DataNode delivered the block")
         }

@@ -70,7 +70,8 @@ impl NameNodes {
                 }
             };
             reasons.push(format!("{address}: {reason}"));
-            // Advance now, so that the failover persists even if this call is cancelled before it succeeds.
+            // Switch to the next NameNode now, so that the failover persists even if this call is cancelled before it
+            // succeeds.
             let _ = self.first.compare_exchange(index, (index + 1) % count, Relaxed, Relaxed);
             attempt.progress(STEP_BYTES);
         }

@@ -131,7 +131,7 @@ pub(super) fn file_mode(umask: &str) -> Option<u32> {
         let classes = [('u', 0o700), ('g', 0o070), ('o', 0o007), ('a', 0o777)];
         let classes = if who.is_empty() { 0o777 } else { bits(who, &classes)? };
         let rights = bits(rights, &[('r', 0o444), ('w', 0o222), ('x', 0o111)])?;
-        // Each clause starts from no rights.
+        // Each clause of a symbolic umask starts from no permissions.
         let granted = if clause.contains('-') { 0 } else { classes & rights };
         allowed = Some((allowed.unwrap_or(0) & !classes) | granted);
     }

@@ -29,9 +29,10 @@ use super::{ErrorKind, Fetched, Request};
 use crate::layout::{self, Named, Part};
 use crate::metadata::Described;
 
-/// A copy shows no progress, so it gets the time that this rate would take, in addition to the timeout.
+/// The slowest expected copy rate. A plug-in's copy reports no progress, so it gets the time that this rate would take, in
+/// addition to the timeout.
 const MIN_COPY_BYTES_PER_SECOND: u64 = 256 * 1024;
-/// Fewer failures in a row do not restart the child, however far apart they are.
+/// The number of consecutive failed calls below which the plug-in's process is not restarted, however far apart they are.
 const MIN_FAILURES: u32 = 3;
 
 /// A plug-in, and how to host it.
@@ -283,7 +284,7 @@ impl Plugin {
         let Some(Failure { detail, .. }) = failure else { return *run = None };
         let (since, count) = run.get_or_insert((Instant::now(), 0));
         *count = count.saturating_add(1);
-        // One unreadable segment must not keep a long copy from ever finishing.
+        // Do not restart the plug-in during a copy, or one unreadable segment could keep a long copy from ever finishing.
         let is_copying = self.running_copies.load(Ordering::Relaxed) > 0;
         if *count >= MIN_FAILURES && since.elapsed() >= self.timeout && !is_copying {
             session.restart(format!("failed {count} calls in a row, the last because {detail}"));

@@ -8,14 +8,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::store::StoreKind;
 
-/// One halving is undone after this long without a failure.
+/// After this long without an out-of-memory failure, the plug-in's reduced limit on concurrent calls is doubled again.
 const RECOVER_AFTER: Duration = Duration::from_secs(3600);
 
 /// Tracks how often the number of concurrent calls is halved. Time is an argument.
 #[derive(Default)]
 struct Halvings {
     seen_failures: u64,
-    /// The number of halvings at the last failure, and the time of that failure.
+    /// How often the limit on concurrent calls had been halved at the last out-of-memory failure, and the time of that
+    /// failure.
     latest: Option<(u32, Instant)>,
 }
 
@@ -34,7 +35,7 @@ impl Halvings {
     }
 }
 
-/// The slots of one kind of call. Each halving doubles the number that a call takes.
+/// The concurrency slots for one kind of plug-in call. To halve the concurrency, each call takes twice as many slots.
 pub(super) struct Turns {
     what: &'static str,
     count: u32,
@@ -54,7 +55,7 @@ impl Turns {
         })
     }
 
-    /// Waits for a turn in a child that has run out of memory `failures` times.
+    /// Waits until a call may run in the plug-in's process, which has run out of memory `failures` times.
     pub(super) async fn take(&self, failures: u64) -> Option<SemaphorePermit<'_>> {
         let (is_new, halved) = {
             let mut halvings = self.halvings.lock();
@@ -68,7 +69,7 @@ impl Turns {
                 self.count >> halved
             );
         }
-        // The semaphore is never closed.
+        // Acquiring slots cannot fail, because the semaphore is never closed.
         self.slots.acquire_many(1 << halved).await.ok()
     }
 }
