@@ -20,7 +20,7 @@ pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: i64, 
 /// What to do with a fetched batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Append it. Its base offset may lie above the log end, where the leader has compacted.
+    /// Append the fetched batch. Its base offset may lie above the log end, where the leader has compacted.
     Append,
     /// The batch is from a later leader epoch than the request's, so it was not checked for divergence (KAFKA-18723). Drop
     /// it, the rest of the partition's records, and the response's high watermark.
@@ -47,7 +47,7 @@ pub fn high_watermark(current: i64, leader_high_watermark: i64, log_end: i64) ->
     current.max(leader_high_watermark).min(log_end)
 }
 
-/// The follower's log start offset after such a response. It never passes the follower's high watermark.
+/// The follower's log start offset after a successful fetch response. It never passes the follower's high watermark.
 pub fn log_start_offset(current: i64, leader_log_start: i64, high_watermark: i64) -> i64 {
     current.max(leader_log_start.min(high_watermark))
 }
@@ -59,7 +59,7 @@ pub enum Reset {
     Truncate(i64),
     /// The leader has deleted the follower's next record: empty the log and start at this offset.
     Restart(i64),
-    /// The offset is in range by now.
+    /// The follower's fetch offset is within the leader's log by now, so it can fetch again.
     Retry,
 }
 

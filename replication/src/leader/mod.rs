@@ -19,7 +19,7 @@ pub use self::proposal::{Change, Committed, Proposal};
 use crate::EpochEnd;
 
 const UNKNOWN: i64 = -1;
-/// A time before all others.
+/// A timestamp that is earlier than any real one.
 const NEVER: i64 = i64::MIN;
 
 /// A partition as the controller has committed it.
@@ -257,7 +257,8 @@ impl Leader {
         }
         let eligible_epoch = follower.eligible_epoch(active_epoch());
         follower.is_joining = eligible_epoch.is_some() && follower.keeps_up(at);
-        // An earlier leader may have committed records up to the start of this epoch.
+        // To join the ISR, a follower must also have reached the start of this leader epoch, because an earlier leader may
+        // have committed records up to there.
         let has_all_committed = fetch_offset >= self.high_watermark.max(self.epoch_start_offset);
         let Some(epoch) = eligible_epoch.filter(|_| has_all_committed && self.pending.is_none()) else {
             return Ok(false);

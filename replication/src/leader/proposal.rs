@@ -46,7 +46,7 @@ pub(super) struct Pending {
     proposal: Proposal,
     /// The response did not show whether the proposal was committed; the metadata log will.
     awaits_metadata: bool,
-    /// The latest error, and the time of the first.
+    /// The controller's latest error for this ISR change, and the time of its first error.
     refusal: Option<(ErrorCode, i64)>,
 }
 
@@ -104,7 +104,8 @@ impl Leader {
             {
                 self.commit(new.partition_epoch, new.isr, now_ms);
             }
-            // The controller checks the partition epoch first, so no earlier attempt was committed either.
+            // Drop the rejected proposal. The controller checks the partition epoch first, so these errors prove that no
+            // earlier attempt was committed either.
             Err(ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED) => {
                 self.pending = None;
                 self.followers.iter_mut().for_each(|follower| follower.is_joining = false);

@@ -133,7 +133,7 @@ impl Simulation {
                 self.network.cut(id, other, until_ms);
                 self.network.cut(other, id, until_ms);
             }),
-            // The broker stays unfenced, with stale metadata.
+            // Cut the controller's messages to the broker, which stays unfenced with stale metadata.
             1 => self.network.cut(CONTROLLER, id, until_ms),
             2..=4 => self.network.cut(id, other, until_ms),
             5 if broker.broker_epoch.is_some() => broker.stop(true),
