@@ -74,7 +74,7 @@ macro_rules! apis {
 }
 
 apis! {
-    // Cluster.
+    // Cluster APIs.
     ApiVersionsRequest ApiVersionsResponse client(0..=3) broker(3..=4);
     SaslHandshakeRequest SaslHandshakeResponse client(1..=1);
     SaslAuthenticateRequest SaslAuthenticateResponse client(0..=2);
@@ -82,11 +82,11 @@ apis! {
     FindCoordinatorRequest FindCoordinatorResponse client(1..=3);
     ListOffsetsRequest ListOffsetsResponse client(2..=7) broker(4..=9);
 
-    // Fetching.
+    // APIs for fetching records.
     FetchRequest FetchResponse client(4..=12) broker(12..=18);
     OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse client(3..=4) broker(3..=4);
 
-    // Groups.
+    // Consumer group APIs.
     OffsetCommitRequest OffsetCommitResponse client(3..=9);
     OffsetFetchRequest OffsetFetchResponse client(3..=7);
     JoinGroupRequest JoinGroupResponse client(2..=9);
@@ -103,7 +103,7 @@ apis! {
     TxnOffsetCommitRequest TxnOffsetCommitResponse client(0..=3);
     EndTxnRequest EndTxnResponse client(0..=3);
 
-    // Admin.
+    // Admin APIs.
     CreateTopicsRequest CreateTopicsResponse client(2..=7) broker(7..=7)
         |it| it.topics.first().map_or(ErrorCode::NONE, |it| it.error_code);
     DeleteTopicsRequest DeleteTopicsResponse client(1..=5);
@@ -129,7 +129,7 @@ apis! {
     OffsetDeleteRequest OffsetDeleteResponse client(0..=0);
     DescribeLogDirsRequest DescribeLogDirsResponse client(1..=4);
 
-    // Brokers and controllers.
+    // APIs between brokers and controllers.
     FetchSnapshotRequest FetchSnapshotResponse broker(0..=1);
     DescribeClusterRequest DescribeClusterResponse broker(1..=2);
     DescribeQuorumRequest DescribeQuorumResponse client(1..=1) broker(0..=0);

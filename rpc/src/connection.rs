@@ -127,7 +127,8 @@ async fn connect(address: &str, options: &Options) -> io::Result<(TcpStream, Soc
 
 async fn handshake(tls: &ClientTls, address: &Address, receiver: &Receiver) -> Result<()> {
     tls.connect(host_of(address), receiver).await.map_err(|error| match error {
-        // A broker that is shutting down or full does the same, so this is retried.
+        // A close during the TLS handshake is retriable, because a broker that is shutting down or full also closes like
+        // this.
         TlsError::Silent => {
             let hint = "it was closed during the TLS handshake; the listener may not use TLS";
             Error::connection(address, io::Error::new(io::ErrorKind::UnexpectedEof, hint))

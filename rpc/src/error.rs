@@ -6,7 +6,7 @@ use weir_protocol::messages::ErrorCode;
 
 use crate::Address;
 
-/// The result of a step on a connection.
+/// The result of an operation on a connection.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a step on a connection failed. After any of these errors, drop the connection.
@@ -37,7 +37,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// An [`Error::Connection`].
+    /// Creates an [`Error::Connection`] for a failure of the connection to a peer.
     pub fn connection(address: &Address, cause: io::Error) -> Self {
         Self::Connection { address: address.clone(), cause }
     }

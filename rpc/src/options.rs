@@ -6,7 +6,7 @@ use weir_budget::{Budget, ChunkPool};
 use weir_net::tls::ClientTls;
 use weir_net::{SocketBuffers, WINDOW_BYTES};
 
-/// Read windows that connections share. A connection that gets none reads through 1 KiB of its own.
+/// The number of read buffers that connections share. A connection that gets none reads through 1 KiB of its own.
 const WINDOWS: usize = 8;
 
 /// The settings of a connection. Connections that are opened with the same options share their memory.
@@ -21,7 +21,7 @@ pub struct Options {
     pub receive_buffer_bytes: Option<usize>,
     /// The kernel's send buffer; by default the kernel sizes it.
     pub send_buffer_bytes: Option<usize>,
-    /// A total that the kernel's buffers share with those of other sockets.
+    /// A memory limit that this connection's kernel socket buffers share with those of other sockets.
     pub sockets: Option<Arc<SocketBuffers>>,
     pub(crate) client_id: String,
     pub(crate) windows: Budget,

@@ -18,9 +18,9 @@ pub struct ResponseStream {
     pub error: ErrorCode,
     /// The fetch session's id; 0 if the broker keeps no session.
     pub session_id: i32,
-    /// The current partition's topic, up to version 12.
+    /// The name of the current partition's topic, in Fetch versions up to 12.
     pub topic: Option<Arc<str>>,
-    /// The current partition's topic, from version 13.
+    /// The id of the current partition's topic, in Fetch versions from 13 on.
     pub topic_id: Uuid,
     /// Set this to a node id before the end of the response, to get [`ResponseStream::endpoint`].
     pub wanted_endpoint: Option<i32>,
