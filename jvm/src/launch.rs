@@ -142,16 +142,16 @@ pub struct Launch {
     pub inherits_agents: bool,
     /// Is called for each operation that a controller denies.
     pub on_denial: fn(&Denial<'_>),
-    /// The program's arguments. They go over the socket.
+    /// The arguments of the child's program. They are sent over its socket, not on the command line.
     pub arguments: Vec<String>,
-    /// The program's properties. They go over the socket.
+    /// The properties of the child's program. They are sent over its socket, not on the command line.
     pub properties: BTreeMap<String, String>,
     /// Secret values to redact from the child's messages.
     pub secrets: Vec<String>,
     /// How long the child may take to send each heartbeat and, unless it is a controller, to start.
     pub timeout: Duration,
     installation: Installation,
-    /// Some of `options` came from a file, where they may have been put to keep them off command lines.
+    /// Whether some JVM options came from a file, where they may have been put to keep them off command lines.
     has_option_files: bool,
 }
 

@@ -41,13 +41,13 @@ pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
-/// One of [`words`] as the JVM reads it.
+/// Converts one option from [`words`] to the text that the JVM sees, without its quotes.
 pub(crate) fn unquote(word: &str) -> String {
     let mut quote = None;
     word.chars().filter(|char| !toggles(&mut quote, *char)).collect()
 }
 
-/// An option as one of [`words`]. That syntax has no escapes.
+/// Quotes an option in the syntax that [`words`] parses, which has no escapes.
 pub(crate) fn quote(option: &str) -> String {
     format!("'{}'", option.replace('\'', "'\"'\"'"))
 }

@@ -53,7 +53,7 @@ pub struct Denial<'a> {
 }
 
 impl<'a> Denial<'a> {
-    /// Reads six strings. Input is untrusted.
+    /// Parses a denied operation from the six strings that the controller sends. Input is untrusted.
     pub(crate) fn parse(mut payload: &'a [u8]) -> Option<Self> {
         let mut next = || {
             let (length, rest) = payload.split_first_chunk()?;

@@ -63,7 +63,7 @@ impl Session {
 
     /// Shuts down the socket for reading, which wakes the supervisor.
     pub(crate) fn close(&self) {
-        // It fails only if the socket is closed already.
+        // Ignore an error from the shutdown, which fails only if the socket is closed already.
         let _ = self.socket.shutdown(Shutdown::Read);
     }
 
@@ -78,7 +78,7 @@ impl Session {
 
     pub(crate) fn deliver(&self, id: u64, response: Response) {
         if let Some(caller) = self.calls.lock().pending.remove(&id) {
-            // A caller that has gone needs no response.
+            // Drop the response if its caller has stopped waiting.
             let _ = caller.send(response);
         }
     }

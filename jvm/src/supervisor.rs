@@ -138,7 +138,7 @@ impl Supervisor {
         });
         if let Some(thread) = self.thread.lock().take() {
             thread.thread().unpark();
-            // The panic hook has logged a panic, and the child has died with the thread.
+            // Ignore a panic of the supervisor thread: the panic hook has logged it, and the child has died with the thread.
             let _ = thread.join();
         }
     }
