@@ -10,18 +10,18 @@ pub fn accounted_bytes() -> u64 {
     ACCOUNTED.load(Ordering::Relaxed)
 }
 
-/// A claim on the process-wide counter. Dropping it subtracts its bytes.
+/// A claim on bytes of the process-wide counter of leased memory. Dropping the claim subtracts its bytes.
 #[derive(Debug)]
 pub struct Accounted(u64);
 
 impl Accounted {
-    /// Adds `bytes` to the counter until the value is dropped.
+    /// Adds `bytes` to the process-wide counter of leased memory until the returned claim is dropped.
     pub fn new(bytes: u64) -> Self {
         ACCOUNTED.fetch_add(bytes, Ordering::Relaxed);
         Accounted(bytes)
     }
 
-    /// Moves `bytes` to another claim. The counter stays as it is.
+    /// Moves `bytes` from this claim to another one, without changing the process-wide counter of leased memory.
     pub(crate) fn split(&mut self, bytes: u64) -> Self {
         self.0 -= bytes;
         Accounted(bytes)

@@ -79,7 +79,8 @@ impl ChunkChain {
         taken
     }
 
-    /// Passes up to `window` bytes of free space to `read`, and extends the chain by the count that `read` returns.
+    /// Passes up to `window` bytes of the chain's free space to the callback `read`, and extends the chain by the number of
+    /// bytes that the callback reports as filled.
     pub fn fill_with<E>(
         &mut self,
         window: usize,

@@ -1,8 +1,8 @@
-//! Chunks of one size in each pool, recycled last-in first-out so that warm memory is used again first.
+//! Pools of equally sized memory chunks, recycled last-in first-out so that warm memory is used again first.
 //!
-//! Invariant: the pool allocates only when it has no idle chunk, so chunks in use plus idle never exceed the most
-//! that leases ever allowed at once. [`ChunkPool::trim`] gives idle memory back to the allocator. Where leases of the
-//! chunks' budget cover other memory too, [`ChunkPool::beside`] frees the idle chunks that it displaces.
+//! Invariant: a pool allocates only when it has no idle chunk, so chunks in use plus idle never exceed the most that leases
+//! ever allowed at once. [`ChunkPool::trim`] gives idle memory back to the allocator. If the chunks' budget also covers
+//! other memory, [`ChunkPool::beside`] frees idle chunks so that both fit in the budget.
 
 use std::sync::{Arc, Mutex};
 
@@ -30,7 +30,7 @@ struct Idle {
     chunks: Vec<Box<[u8]>>,
     fewest: usize,
     accounted: Accounted,
-    /// Covers the idle chunks of a pool that is a cache.
+    /// The lease that covers the pool's idle chunks, if the pool is a cache.
     lease: Option<Lease>,
     /// The number of chunks in use.
     lent: usize,
@@ -106,7 +106,7 @@ impl ChunkPool {
         self.free(|idle| idle.fewest);
     }
 
-    /// Frees `count` idle chunks. The lease shrinks only here, so recycling a chunk does not touch the budget.
+    /// Frees `count` idle chunks. A cache pool's lease shrinks only here, so recycling a chunk does not touch the budget.
     fn free(&self, count: fn(&Idle) -> usize) {
         let unneeded = {
             let mut idle = lock(&self.0.idle);
@@ -159,7 +159,7 @@ impl Idle {
     }
 }
 
-/// Memory of a pool's budget that is not in chunks, from [`ChunkPool::beside`].
+/// A guard, returned by [`ChunkPool::beside`], that records memory which shares a chunk pool's budget but is not in chunks.
 #[derive(Debug)]
 #[must_use = "the room is there for as long as this lives"]
 pub struct Beside {
@@ -234,7 +234,7 @@ mod tests {
                 0 | 1 => {
                     let chunks = 1 + next(10);
                     if let Ok(lease) = budget.try_lease(chunks * 1000, Holder::default()) {
-                        // A chain is filled as its bytes arrive, and usually not to its capacity.
+                        // Take a random number of chunks, because a real chain is usually not filled to its leased capacity.
                         let taken: Vec<Chunk> = (0..next(chunks + 1)).map(|_| pool.take()).collect();
                         chains.push((taken, lease));
                     }

@@ -13,33 +13,33 @@ pub enum BudgetError {
         /// The budget's limit in bytes.
         limit: u64,
     },
-    /// The bytes are not available now.
+    /// The budget does not have the requested bytes free now.
     #[error("budget {budget} cannot provide {bytes} bytes: {used} of {limit} in use")]
     Exhausted {
         /// The budget's name.
         budget: String,
         /// The bytes requested.
         bytes: u64,
-        /// Bytes in use.
+        /// The bytes of the budget that are already leased.
         used: u64,
         /// The budget's limit in bytes.
         limit: u64,
     },
-    /// The limits of the children would sum to more than the parent has.
+    /// The limits of the child budgets would sum to more than their parent budget has.
     #[error(
         "budget {child} of {bytes} bytes does not fit in {parent}: {given} of {limit} bytes are already \
          assigned"
     )]
     OverCommitted {
-        /// The child's name.
+        /// The name of the child budget that was refused.
         child: String,
-        /// The child's limit.
+        /// The limit in bytes of the child budget that was refused.
         bytes: u64,
-        /// The parent's name.
+        /// The name of the parent budget.
         parent: String,
         /// The bytes already assigned to the parent's other children.
         given: u64,
-        /// The parent's limit.
+        /// The parent budget's limit in bytes.
         limit: u64,
     },
 }

@@ -22,22 +22,23 @@ pub struct Budget(pub(crate) Arc<Node>);
 
 pub(crate) struct Node {
     name: String,
-    /// A copy of the limit in the budget's ledger account, readable without the lock.
+    /// A copy of the budget's limit that can be read without locking the accounting state (`Ledger`).
     limit: AtomicU64,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
-    /// The index of the budget's account in the ledger.
+    /// The index of this budget's entry in the accounting state that all budgets of a pool share.
     index: usize,
     children: Mutex<Vec<Budget>>,
 }
 
-/// Unlocks after a release and wakes the requests that it allows.
+/// After memory was released, grants the waiting requests that now fit, unlocks the accounting state and wakes their tasks.
 pub(crate) fn grant(mut ledger: MutexGuard<'_, Ledger>) {
     let wakers = ledger.grant();
     drop(ledger);
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// Purges the allocator and records what fragmentation keeps resident.
+/// Makes the allocator return its free pages to the kernel, and records how many bytes stay resident because of
+/// fragmentation.
 pub(crate) fn purge(ledger: &Mutex<Ledger>) {
     let overhead = purge_allocator();
     let mut ledger = lock(ledger);
@@ -71,7 +72,8 @@ impl Budget {
         self.add_child(name, Budget::root(&format!("{}/{name}", self.0.name), limit))
     }
 
-    /// Lists a budget of a pool as a child in this budget's reports, and returns it. Fails like [`Budget::child`].
+    /// Registers a budget that borrows from a pool as a child in this budget's reports, and returns the child. Fails like
+    /// [`Budget::child`].
     pub fn adopt(&self, child: &Budget) -> Result<Budget, BudgetError> {
         self.add_child(child.name(), child.clone())
     }
@@ -115,7 +117,8 @@ impl Budget {
         self.ledger().accounts[self.0.index].used
     }
 
-    /// Bytes that no other budget can take. Outside a pool, this is the limit.
+    /// This budget's reserve: the bytes that no other budget can take. For a budget outside a pool, the reserve equals the
+    /// limit.
     pub fn reserve(&self) -> u64 {
         self.ledger().accounts[self.0.index].reserve
     }
@@ -151,7 +154,7 @@ impl Budget {
         self.lease_of(0, slot)
     }
 
-    /// Leases `bytes` at once or not at all. A waiting request is overtaken at most `MAX_PASSES` times.
+    /// Leases `bytes` at once or not at all. It may overtake queued requests, but each of them at most `MAX_PASSES` times.
     pub fn try_lease(&self, bytes: u64, holder: Holder) -> Result<Lease, BudgetError> {
         let mut ledger = self.admit(0, bytes)?;
         let slot = ledger.hold(self.0.index, holder, bytes);
@@ -172,7 +175,8 @@ impl Budget {
         lock(&self.0.ledger)
     }
 
-    /// Locks the ledger, after a purge if `more` bytes could otherwise be resident twice.
+    /// Locks the accounting state. First makes the allocator return its free pages if lending `more` bytes could otherwise
+    /// add to freed memory that is still resident.
     fn purged_ledger(&self, more: u64) -> MutexGuard<'_, Ledger> {
         let mut ledger = self.ledger();
         if !ledger.take_purge_due(more) {
@@ -187,7 +191,8 @@ impl Budget {
         Lease { budget: self.clone(), bytes, slot, accounted: Accounted::new(bytes) }
     }
 
-    /// Locks the ledger if a lease of `held` bytes may take `more`, after dropping the caches if that helps.
+    /// Checks that a lease of `held` bytes may grow by `more` bytes, dropping caches if that helps, and returns the locked
+    /// accounting state.
     fn admit(&self, held: u64, more: u64) -> Result<MutexGuard<'_, Ledger>, BudgetError> {
         let Node { ref name, index, .. } = *self.0;
         let limit = self.limit();
@@ -249,7 +254,7 @@ impl Budget {
         let below: Vec<BudgetReport> = children.iter().flat_map(|child| child.report(oldest)).collect();
         own.used +=
             below.iter().filter(|r| r.name.matches('/').count() == depth).map(|r| r.used).sum::<u64>();
-        // The children's combined peak is not counted; it is at least the largest of their peaks.
+        // The combined peak of the child budgets is not tracked, so report the largest of their peaks as a lower bound.
         own.peak = below.iter().map(|r| r.peak).fold(own.peak.max(own.used), u64::max);
         let mut all = vec![own];
         all.extend(below);
@@ -388,7 +393,7 @@ impl Future for LeaseFuture {
                     drop(self.budget.purged_ledger(0));
                     Ok(self.budget.lease_of(self.bytes, slot))
                 }
-                // Dropping the caches may still help.
+                // The queued request was denied, but one more attempt may succeed, because it can drop caches.
                 Outcome::Denied => self.budget.try_lease(self.bytes, self.holder),
             });
         }
@@ -405,7 +410,8 @@ impl Future for LeaseFuture {
         self.waiter = Some(Arc::clone(&waiter));
         let mut ledger = self.budget.ledger();
         ledger.enqueue(self.budget.0.index, waiter);
-        // Another holder may have released since the refusal: the queue must not wait while bytes are free.
+        // Grant queued requests now: another holder may have released memory since this request was refused, and the queue
+        // must not wait while bytes are free.
         grant(ledger);
         Poll::Pending
     }
@@ -420,7 +426,7 @@ impl Drop for LeaseFuture {
         {
             ledger.dequeue(index, position);
         }
-        // A large request that leaves may have held back the ones behind it.
+        // A large request that leaves the queue may have blocked later requests, which can be granted now.
         grant(ledger);
         let outcome = lock(&waiter.cell).outcome.take();
         if let Some(Outcome::Granted(slot)) = outcome {

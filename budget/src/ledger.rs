@@ -1,9 +1,10 @@
-//! The arithmetic behind budgets: who holds what, who may borrow how much, and who is granted next.
+//! The accounting of memory budgets: who holds what, who may borrow how much, and which request is granted next.
 //!
-//! All budgets of a pool share one ledger and one lock. Each has a FIFO queue, in which a smaller request may pass a larger
-//! one [`MAX_PASSES`] times. Whoever releases makes the grants, so a newcomer never sees freed bytes before the queue does.
+//! All budgets of a pool share one `Ledger` and one lock. Each budget has a FIFO queue, in which smaller requests may
+//! overtake a larger one [`MAX_PASSES`] times. The thread that releases memory also grants it to the queue, so a new request
+//! never sees freed bytes first.
 //!
-//! Invariants: the borrowed bytes never exceed the pool, and a request waits only while its own budget holds something.
+//! Invariants: the borrowed bytes never exceed the pool, and a request waits only while its own budget has bytes leased.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,22 +13,22 @@ use std::time::{Duration, Instant};
 
 use crate::report::Holder;
 
-/// How often smaller requests may pass one waiting larger request.
+/// How many times smaller memory requests may overtake one larger request in a budget's queue.
 pub const MAX_PASSES: u32 = 32;
-/// A budget without leases keeps its table of holders allocated up to this size.
+/// When a budget has no leases left, its table of lease holders stays allocated if it is no larger than this.
 const KEPT_HOLDERS: usize = 256;
 
 /// How long a budget's leases live, which decides how much of a pool it may borrow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lifetime {
-    /// Released when a request ends. Borrows only while as much stays free as it has borrowed already: a flood of
-    /// requests takes half of what is free, and a single request can take all of it.
+    /// Memory that is released when a request ends. Such a budget borrows from the pool only while as much stays free as it
+    /// has borrowed already: a flood of requests takes half of what is free, and a single request can take all of it.
     #[default]
     Transient,
-    /// Held indefinitely. All state together stays within the pool's state limit.
+    /// Memory that is held indefinitely. All such budgets together stay within the pool's limit for state.
     State,
-    /// Dropped whenever another budget needs the memory.
+    /// Cached data, which is dropped whenever another budget needs the memory.
     Cache,
 }
 
@@ -43,9 +44,10 @@ pub(crate) struct Ledger {
     pub(crate) peak_borrowed: u64,
     /// Bytes returned to the pool that the allocator may still hold.
     unpurged: u64,
-    /// Unallocated resident memory that the owner has budgeted outside the pool.
+    /// The bytes of allocator overhead (resident but not allocated) that the application has budgeted outside the pool.
     pub(crate) allowed_overhead: u64,
-    /// Unallocated resident memory beyond `allowed_overhead`, as of the last purge. It counts like state.
+    /// The bytes of allocator overhead (resident but not allocated) beyond `allowed_overhead`, measured when free pages were
+    /// last returned to the kernel. They reduce the pool like long-lived state does.
     pub(crate) fragmented: u64,
     /// The number of waiting requests in all queues.
     pub(crate) waiters: usize,
@@ -62,7 +64,7 @@ pub(crate) struct Account {
     pub(crate) used: u64,
     pub(crate) peak: u64,
     pub(crate) queue: VecDeque<Arc<Waiter>>,
-    /// No queued request is smaller, so nothing can be granted while less than this is free.
+    /// A lower bound on the size of the queued requests: none can be granted while fewer bytes are free.
     pub(crate) least_wanted: u64,
     pub(crate) holders: Vec<Option<Held>>,
     pub(crate) free_slots: Vec<u32>,
@@ -93,14 +95,15 @@ pub(crate) struct Cell {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic between two assignments cannot tear the counters: each critical section below is a few plain moves.
+    // A poisoned lock is ignored: each critical section is a few plain assignments, so a panic cannot leave the counters
+    // inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) enum Outcome {
-    /// The request was granted; the value is the lease's slot.
+    /// The memory request was granted. The value is the new lease's index in the table of lease holders.
     Granted(u32),
-    /// The budget holds nothing and the request still does not fit.
+    /// The memory request was denied: it does not fit although its budget has nothing leased.
     Denied,
 }
 
@@ -134,12 +137,12 @@ impl Account {
         }
     }
 
-    /// Sets a holder's bytes without changing the total, and returns what it held.
+    /// Sets the recorded size of one lease without changing the budget's total, and returns the previous size.
     pub(crate) fn set_held(&mut self, slot: u32, bytes: u64) -> u64 {
         self.holders[slot as usize].as_mut().map_or(0, |held| std::mem::replace(&mut held.bytes, bytes))
     }
 
-    /// Whether a newcomer or a waiter of `bytes` at queue position `position` may have its bytes now.
+    /// Whether a new or waiting request for `bytes`, at `position` in the budget's queue, may be granted now.
     pub(crate) fn admits(&self, available: u64, bytes: u64, position: usize) -> bool {
         if bytes > available {
             return false;
@@ -192,7 +195,7 @@ impl Ledger {
         self.borrowed_for(Lifetime::State) + self.fragmented
     }
 
-    /// What a lease that holds `held` bytes can add now, or after the caches are dropped.
+    /// The bytes by which a lease of `held` bytes can grow now or, with `without_caches`, once the caches are dropped.
     pub(crate) fn available(&self, index: usize, held: u64, without_caches: bool) -> u64 {
         let account = &self.accounts[index];
         let free = self.free();
@@ -217,7 +220,7 @@ impl Ledger {
         (account.reserve + ceiling.saturating_sub(self.pinned())).min(account.limit)
     }
 
-    /// Records a new lease and returns its slot.
+    /// Records a new lease and returns its index in the table of lease holders.
     pub(crate) fn hold(&mut self, index: usize, holder: Holder, bytes: u64) -> u32 {
         let slot = self.accounts[index].add_holder(Held { holder, bytes: 0, since: Instant::now() });
         self.resize(index, slot, bytes);
@@ -252,7 +255,8 @@ impl Ledger {
             if self.waiters == 0 {
                 break;
             }
-            // Waiting for other budgets alone could deadlock, because their holders may wait for this one.
+            // A request must not wait for memory that only other budgets hold: their holders may be waiting for this budget,
+            // which would deadlock.
             while self.accounts[index].used == 0 {
                 let available = self.available(index, 0, false);
                 if self.accounts[index].queue.front().is_none_or(|first| first.bytes <= available) {
@@ -269,7 +273,7 @@ impl Ledger {
     /// requests are not scanned for each grant.
     fn grant_queue(&mut self, index: usize, wakers: &mut Vec<Waker>) {
         let mut position = 0;
-        // The smallest skipped request, and whether the skipped ones may still be passed.
+        // Track the size of the smallest request skipped so far, and whether the skipped requests may still be overtaken.
         let (mut least_ahead, mut may_pass) = (u64::MAX, true);
         loop {
             let available = self.available(index, 0, false);

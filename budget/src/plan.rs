@@ -1,30 +1,31 @@
-//! The plan: every term of the memory bound with its reason, and their sum against the limit.
+//! The memory plan: lists every part (term) of the process's memory bound with its calculation, and checks the sum against
+//! the limit.
 
 use std::fmt;
 
-/// One summand of the bound.
+/// One term in the sum that bounds the process's memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
-    /// Name of the budget or of the fixed part.
+    /// The name of the budget or fixed allocation that this term of the memory plan stands for.
     pub name: &'static str,
-    /// The most bytes that this term may use.
+    /// The most bytes that this term of the memory plan may use.
     pub bytes: u64,
-    /// How the figure is calculated, such as `"10000 connections × 2560 B"`.
+    /// How the size of this term of the memory plan is calculated, such as `"10000 connections × 2560 B"`.
     pub reason: String,
-    /// The configuration property that changes this term.
+    /// The configuration property that changes this term of the memory plan.
     pub property: &'static str,
 }
 
 /// All terms of a process's memory bound. The plan is printed at startup and checked before anything is allocated.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// The terms, in the order in which they are printed.
+    /// The terms that add up to the memory bound, in the order in which they are printed.
     pub terms: Vec<Term>,
-    /// The limit for the sum of the terms, in bytes.
+    /// The memory limit in bytes, which the sum of the plan's terms must not exceed.
     pub limit: u64,
 }
 
-/// The sum of the terms exceeds the limit.
+/// The error for a memory plan whose terms add up to more than the memory limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the plan needs {needed} bytes and memory.budget.bytes is {limit}: raise it to {enough}{} \
@@ -32,24 +33,24 @@ pub struct Plan {
     alternative(.property)
 )]
 pub struct PlanError {
-    /// Sum of all terms.
+    /// The sum of all terms of the memory plan, in bytes.
     pub needed: u64,
-    /// The limit in bytes.
+    /// The memory limit in bytes that the plan exceeds.
     pub limit: u64,
     /// A limit that the plan fits in. [`Plan::check`] knows only the sum; a caller whose terms grow with the limit
     /// must raise this value.
     pub enough: u64,
-    /// The name of the largest term that a property can lower.
+    /// The name of the memory plan's largest term that a configuration property can lower.
     pub name: &'static str,
-    /// The size of that term.
+    /// The size in bytes of the memory plan's largest configurable term.
     pub bytes: u64,
-    /// How that term is calculated.
+    /// How the memory plan's largest configurable term is calculated.
     pub reason: String,
-    /// The property that lowers that term.
+    /// The configuration property that lowers the memory plan's largest configurable term.
     pub property: &'static str,
 }
 
-/// A term that only the budget itself sizes offers no second remedy.
+/// The error message's advice to lower `property`. It is empty for `memory.budget.bytes`, which is the limit itself.
 fn alternative(property: &str) -> String {
     if property == "memory.budget.bytes" { String::new() } else { format!(", or lower {property}") }
 }
@@ -60,7 +61,7 @@ impl Plan {
         Plan { terms: Vec::new(), limit }
     }
 
-    /// Adds a term.
+    /// Adds a term to the memory plan.
     pub fn add(&mut self, name: &'static str, bytes: u64, reason: String, property: &'static str) {
         self.terms.push(Term { name, bytes, reason, property });
     }
@@ -70,7 +71,7 @@ impl Plan {
         self.terms.iter().map(|term| term.bytes).sum()
     }
 
-    /// Fails when the sum exceeds the limit, naming the property of the largest term.
+    /// Fails when the plan's total exceeds the memory limit. The error names the configuration property of the largest term.
     pub fn check(&self) -> Result<(), PlanError> {
         let needed = self.sum();
         if needed <= self.limit {

@@ -1,4 +1,4 @@
-//! Memory that several budgets borrow from once their reserves are in use.
+//! A memory pool that several budgets borrow from once they have used up their own reserved bytes.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -20,11 +20,11 @@ pub struct PoolReport {
     pub used: u64,
     /// The most bytes borrowed at once.
     pub peak: u64,
-    /// The bytes borrowed for [`Lifetime::State`].
+    /// The bytes borrowed from the pool for long-lived state ([`Lifetime::State`]).
     pub state_used: u64,
-    /// The most bytes that may be borrowed for state.
+    /// The most bytes that may be borrowed from the pool for long-lived state.
     pub state_limit: u64,
-    /// The bytes withheld because the allocator cannot return them to the kernel.
+    /// The bytes that the pool does not lend, because the allocator cannot return them to the kernel.
     pub fragmented: u64,
 }
 
@@ -53,12 +53,14 @@ impl Pool {
         lock(&self.0).reclaimers.push(Arc::new(reclaim));
     }
 
-    /// Declares how much resident but unallocated memory is budgeted elsewhere. The pool withholds the rest.
+    /// Declares how much allocator overhead (resident but unallocated memory) is budgeted outside the pool. Any overhead
+    /// beyond that reduces what the pool lends.
     pub fn allow_overhead(&self, bytes: u64) {
         lock(&self.0).allowed_overhead = bytes;
     }
 
-    /// Purges the allocator and measures fragmentation again. Call it periodically while memory is withheld.
+    /// Makes the allocator return its free pages, and measures fragmentation again. Call it periodically while fragmentation
+    /// reduces what the pool lends.
     pub fn purge(&self) {
         purge(&self.0);
     }

@@ -12,7 +12,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// A holder `what` with the number `id`.
+    /// Describes a lease's holder by its purpose (`what`) and its connection or partition number (`id`).
     pub const fn new(what: &'static str, id: u64) -> Self {
         Holder { what, id }
     }
@@ -21,7 +21,7 @@ impl Holder {
 /// One budget in [`Budget::report`](crate::Budget::report); children follow their parent.
 #[derive(Clone, Debug)]
 pub struct BudgetReport {
-    /// Path of names from the root, joined by `/`.
+    /// The budget's name, preceded by those of its ancestors and joined by `/`.
     pub name: String,
     /// Hard limit in bytes.
     pub limit: u64,

@@ -149,7 +149,7 @@ fn a_small_request_behind_many_that_do_not_fit_is_found_and_they_are_looked_at_n
     assert!(granted(&mut small).is_none());
     holder.shrink_to(85);
     let small = granted(&mut small).expect("it fits, and may pass");
-    // The bytes freed next are too few for any remaining waiter.
+    // Free an amount of memory that is too small for any request that is still waiting.
     holder.shrink_to(50);
     assert_eq!(lock(&budget.0.ledger).accounts[0].least_wanted, 60);
     drop((holder, small));
