@@ -21,7 +21,7 @@ fn main() {
     }
 }
 
-/// Shortest of many runs within about 200 ms.
+/// Runs a benchmark repeatedly for about 200 ms and returns the shortest time.
 fn best(mut work: impl FnMut()) -> Duration {
     let start = Instant::now();
     let mut best = Duration::MAX;
@@ -87,7 +87,8 @@ fn runs() {
     }
 }
 
-/// JSON-like records in batches of Java's and librdkafka's default sizes, with and without a reused scratch.
+/// Benchmarks JSON-like records in batches of Java's and librdkafka's default sizes, with and without reusing the
+/// decompression buffers.
 fn json() {
     for (codec, batch_bytes) in
         [Codec::Lz4, Codec::Zstd].into_iter().flat_map(|c| [(c, 16_000), (c, 1_000_000)])
@@ -120,7 +121,7 @@ fn as_held(batch: &[u8]) -> (BatchHeader, Vec<IoSlice<'_>>) {
 }
 
 fn batch(codec: Codec, record_bytes: usize) {
-    // Text-like: each value is cut from a fixed pool at a place of its own.
+    // To resemble text, each record value is a different slice of one fixed buffer of random letters.
     let pool: Vec<u8> = {
         let mut state = 1_u64;
         (0..4096)

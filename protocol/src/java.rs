@@ -58,7 +58,8 @@ pub fn rewrite_properties(bytes: &[u8]) -> String {
     rewritten
 }
 
-/// The character of a leading `uD83D\uDE00`, and the text after it.
+/// Decodes an escaped surrogate pair such as `uD83D\uDE00` at the start of the text. Returns the character and the remaining
+/// text.
 fn surrogate_pair(text: &str) -> Option<(char, &str)> {
     let unit = |digits: &str| u16::from_str_radix(digits, 16).ok();
     let (high, rest) = text.strip_prefix('u')?.split_at_checked(4)?;

@@ -5,7 +5,8 @@ use std::panic::AssertUnwindSafe;
 
 use super::BatchError;
 
-/// Size of the window that an operation on a [`Body::from_reader`] allocates, in addition to its `Scratch`.
+/// The size of the read buffer that an operation on a [`Body::from_reader`] allocates, in addition to its decompression
+/// buffers.
 pub const READ_WINDOW_BYTES: usize = 64 << 10;
 
 /// Fills the buffer with the bytes at a position, counted from the start of the body.
@@ -26,7 +27,7 @@ impl<'a> Body<'a> {
         Self { slices, reader: None, size_bytes: slices.iter().map(|slice| slice.len()).sum() }
     }
 
-    /// A body that is read in windows of [`READ_WINDOW_BYTES`]. A failed read ends the operation with
+    /// A batch body that is read [`READ_WINDOW_BYTES`] at a time. A failed read ends the operation with
     /// [`BatchError::Read`].
     #[must_use]
     pub fn from_reader(reader: &'a ReadAt<'a>, size_bytes: usize) -> Self {
@@ -53,7 +54,7 @@ impl std::fmt::Debug for Body<'_> {
     }
 }
 
-/// A position that an [`Input`] can return to.
+/// A saved position in a batch body, to which an [`Input`] can return.
 #[derive(Clone, Copy)]
 struct Mark<'a> {
     slice: &'a [u8],
@@ -134,7 +135,8 @@ impl<'a> Input<'a> {
         self.size_bytes - self.at.position
     }
 
-    /// Moves forward within [`current`](Self::current), or to its end.
+    /// Advances the read position within the contiguous bytes that [`current`](Self::current) returned, at most to their
+    /// end.
     #[inline]
     pub(super) fn advance(&mut self, count: usize) {
         let count = count.min(self.current().len());
@@ -143,7 +145,7 @@ impl<'a> Input<'a> {
         self.refill();
     }
 
-    /// Moves forward any distance; false if the body is shorter.
+    /// Advances the read position by any distance. Returns false if the batch body ends first.
     pub(super) fn skip(&mut self, count: usize) -> bool {
         if count > self.remaining() {
             return false;
@@ -158,7 +160,7 @@ impl<'a> Input<'a> {
         true
     }
 
-    /// Runs `look` and returns to the current position.
+    /// Runs the closure `look`, which may read ahead in the batch body, and then restores the read position.
     pub(super) fn look_ahead<T>(&mut self, look: impl FnOnce(&mut Self) -> T) -> T {
         let mark = self.at;
         let found = look(self);

@@ -209,7 +209,8 @@ pub struct NewRecord<'a> {
 }
 
 impl<'a> NewRecord<'a> {
-    /// Measures the record. The caller checks its size before writing it: a batch holds less than 2 GiB.
+    /// Computes the record's encoded size. The caller checks that size before writing the record, because a batch holds less
+    /// than 2 GiB.
     #[inline]
     #[must_use]
     pub fn new(
@@ -227,7 +228,7 @@ impl<'a> NewRecord<'a> {
         Self { key, value, headers, fields_bytes }
     }
 
-    /// An upper bound of [`Self::size_bytes`] for any deltas.
+    /// An upper bound of the record's encoded size ([`Self::size_bytes`]), whatever its timestamp and offset deltas are.
     #[inline]
     #[must_use]
     pub fn max_size_bytes(&self) -> usize {

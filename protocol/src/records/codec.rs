@@ -87,10 +87,10 @@ pub struct UnknownCodecName(pub String);
 /// A codec with its level, for writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Compression {
-    /// The codec.
+    /// The compression codec to write with.
     pub codec: Codec,
-    /// gzip: 0-9; zstd: -131072..=22 (the search is cut to bounded memory); ignored by the others. `None`: the codec's
-    /// default (gzip 6, zstd 3).
+    /// The compression level: 0-9 for gzip, -131072..=22 for zstd (whose match search is limited to bound memory); other
+    /// codecs ignore it. `None` selects the codec's default (gzip 6, zstd 3).
     pub level: Option<i32>,
 }
 
@@ -115,7 +115,7 @@ pub struct InflateLimits {
 }
 
 impl Default for InflateLimits {
-    /// 256 MiB decompressed, 8 MiB of zstd window, 4 MiB of snappy history.
+    /// The default limits: 256 MiB of decompressed data per batch, an 8 MiB zstd window and 4 MiB of snappy history.
     fn default() -> Self {
         Self { max_inflated_bytes: 256 << 20, max_zstd_window_log: 23, max_snappy_history_bytes: 4 << 20 }
     }

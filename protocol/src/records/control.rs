@@ -27,7 +27,7 @@ pub enum ControlRecordType {
 pub const CONTROL_KEY_SIZE_BYTES: usize = 4;
 
 impl ControlRecordType {
-    /// The type's id.
+    /// The number that identifies this control record type in a record's key.
     #[must_use]
     pub fn id(self) -> i16 {
         match self {
@@ -42,7 +42,7 @@ impl ControlRecordType {
         }
     }
 
-    /// The type of an id.
+    /// The control record type that a numeric id stands for.
     #[must_use]
     pub fn from_id(id: i16) -> Self {
         match id {

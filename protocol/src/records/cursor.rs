@@ -1,7 +1,7 @@
-//! Records of a batch one by one, as views, from a body in slices and in any codec.
+//! Iterates over the records of a batch as borrowed views. The batch body may be split into slices and use any codec.
 //!
-//! A record that is whole in a slice (or in the decompressed window) is borrowed from there; one that spans two of them is
-//! assembled in the scratch, up to the limit that the caller sets.
+//! A record that lies within one slice (or within the decompression buffer) is borrowed from there. A record that spans two
+//! is copied into a reusable buffer, up to a size limit that the caller sets.
 
 use std::io::IoSlice;
 
@@ -14,13 +14,13 @@ use super::varint::{self, VarintError, read_i32};
 use super::walk::{ParsedRecord, parse_record};
 use super::{BatchError, Body, Field, InflateLimits, RecordFault};
 
-/// First allocation for a record that has to be assembled; it then doubles as bytes arrive.
+/// The initial size of the buffer into which a record that spans slices is copied. The buffer doubles as bytes arrive.
 const FIRST_RECORD_BUFFER_BYTES: usize = 16 << 10;
 
 /// One record, borrowed from the batch or from the cursor's scratch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Absolute offset.
+    /// The record's absolute offset.
     pub offset: i64,
     /// Milliseconds since the epoch; the append time if the batch has one.
     pub timestamp: i64,
@@ -43,12 +43,12 @@ pub struct Headers<'a> {
     bytes: &'a [u8],
 }
 
-/// One header.
+/// One header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Key: UTF-8 by Kafka's protocol, which is not checked.
+    /// The header's key. Kafka's protocol requires UTF-8, but that is not checked.
     pub key: &'a [u8],
-    /// Value, `None` for null.
+    /// The header's value, or `None` for null.
     pub value: Option<&'a [u8]>,
 }
 

@@ -12,12 +12,12 @@ use zstd::zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer, get_error_name, zst
 
 use super::{BatchError, Codec, Compression};
 
-/// Zstd levels up to this have small tables by default.
+/// The highest zstd level whose default search tables are small enough to use unchanged.
 const SMALL_ZSTD_LEVEL: i32 = 3;
-/// The size of the search tables above that level, as a power of two of 4-byte entries. The library's defaults would take up to 640 MiB at
-/// level 22.
+/// The size of zstd's search tables at levels above 3, as log2 of the number of 4-byte entries. The library's defaults would
+/// take up to 640 MiB at level 22.
 const ZSTD_TABLE_LOG: u32 = 18;
-/// Window of the zstd frames that we write, as an exponent: batches are rarely larger.
+/// The window size of the zstd frames that weir writes, as log2 of the bytes. Batches are rarely larger than this window.
 const ZSTD_WINDOW_LOG: u32 = 20;
 const DEFAULT_ZSTD_LEVEL: i32 = 3;
 const DEFAULT_GZIP_LEVEL: u32 = 6;
@@ -52,9 +52,9 @@ pub(super) enum Compressor {
 }
 
 pub(super) enum Lz4Encoder {
-    /// Safe Rust, for data that a peer sent.
+    /// The LZ4 compressor written in safe Rust, used for data that a peer sent.
     Safe(Box<CompressTable>),
-    /// The C library, which is faster and has levels.
+    /// The LZ4 compressor of the C library, which is faster than the Rust one and supports compression levels.
     Native { high_level: Option<i32> },
 }
 
@@ -202,7 +202,8 @@ impl Compressor {
     }
 }
 
-/// Cuts the input into blocks of a fixed size wherever its pieces end, so that the output does not depend on them.
+/// Regroups input that arrives in arbitrary pieces into blocks of a fixed size, so that the compressed output does not
+/// depend on how the input was split.
 fn in_blocks<E>(
     block: &mut Vec<u8>,
     block_bytes: usize,

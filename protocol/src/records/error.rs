@@ -16,11 +16,11 @@ pub enum BatchError {
     /// The length field is too small for a header or declares more than an `i32` of total size can hold.
     #[error("batch length {found} is not between {min} and {max}")]
     BatchLength {
-        /// The length field: bytes that follow it.
+        /// The value of the batch's length field, which counts the bytes after that field.
         found: i32,
-        /// Smallest legal value.
+        /// The smallest legal batch length.
         min: i32,
-        /// Largest legal value.
+        /// The largest legal batch length.
         max: i32,
     },
     /// The body given is not as long as the header declares.
@@ -48,9 +48,9 @@ pub enum BatchError {
     /// A header field has a value that a client may not send.
     #[error("{what}: {value}")]
     HeaderField {
-        /// What is wrong, in words.
+        /// A description of what is wrong with the header field.
         what: &'static str,
-        /// The offending value.
+        /// The invalid value of the header field.
         value: i64,
     },
     /// The offset range of the header and its record count do not agree.
@@ -66,13 +66,13 @@ pub enum BatchError {
     Record {
         /// Position of the record in the batch, from 0.
         index: u32,
-        /// What is wrong.
+        /// What is wrong with the record.
         fault: RecordFault,
     },
     /// The body holds fewer records than the header declares.
     #[error("batch ends after {found} records, the header declares {expected}")]
     RecordCount {
-        /// Whole records found.
+        /// The number of complete records found in the batch body.
         found: u32,
         /// The header's record count.
         expected: i32,
@@ -88,9 +88,10 @@ pub enum BatchError {
     OffsetDelta {
         /// Position of the record in the batch, from 0.
         index: u32,
-        /// The delta found.
+        /// The offset delta that the record has.
         found: i32,
-        /// The delta that should be there (for a log's own batches: the smallest legal one).
+        /// The offset delta that the record should have. For a batch read from a log, which may have gaps, this is the
+        /// smallest legal delta.
         expected: i32,
     },
     /// Records break the topic's rules (key, timestamp); the batch as a whole is refused.
@@ -116,15 +117,15 @@ pub enum BatchError {
         codec: super::Codec,
         /// The buffer that is too small, such as the window or the block.
         what: &'static str,
-        /// Bytes that the stream asks for.
+        /// The bytes of memory that the compressed stream needs.
         needed: u64,
-        /// Bytes that the limits allow.
+        /// The bytes of memory that the decompression limits allow.
         limit: u64,
     },
     /// The batch decompresses to more than `max_inflated_bytes`.
     #[error("batch decompresses to more than {limit} bytes")]
     InflatedTooLarge {
-        /// The limit in bytes that was exceeded.
+        /// The limit on a batch's decompressed size, in bytes.
         limit: u64,
     },
     /// One record is larger than a reader is willing to hold.
@@ -134,13 +135,13 @@ pub enum BatchError {
         index: u32,
         /// The record's declared size.
         size_bytes: u64,
-        /// The limit in bytes that was exceeded.
+        /// The reader's limit on the size of one record, in bytes.
         limit: u64,
     },
     /// A batch that is being built or recompressed outgrew what the format can express or the caller allows.
     #[error("batch would be larger than {limit} bytes")]
     BatchTooLarge {
-        /// The limit in bytes that was exceeded.
+        /// The limit on the batch's size, in bytes.
         limit: u64,
     },
     /// A compressor failed, which only lack of memory can cause.
@@ -148,21 +149,21 @@ pub enum BatchError {
     Compress {
         /// The codec's name.
         codec: super::Codec,
-        /// The library's message.
+        /// The compression library's error message.
         detail: &'static str,
     },
     /// The reader of a [`Body`](super::Body) failed. This says nothing about the batch.
     #[error("cannot read the batch: {detail}")]
     Read {
-        /// The reader's error.
+        /// The I/O error from reading the batch body.
         detail: String,
     },
     /// A control record's key or value is too short or of a wrong version.
     #[error("control record: {what}, found {found}")]
     ControlRecord {
-        /// What is wrong.
+        /// What is wrong with the control record.
         what: &'static str,
-        /// Offending value.
+        /// The control record's invalid length or version.
         found: i64,
     },
 }
@@ -193,7 +194,8 @@ impl BatchError {
         match self {
             Self::BatchLength { .. } | Self::BodyLength { .. } | Self::Crc { .. } => BatchErrorKind::Corrupt,
             Self::Magic { .. } => BatchErrorKind::UnsupportedMagic,
-            // A window does not shrink with the batch, so splitting the batch would not help.
+            // Not a size error: the decompression window does not shrink with the batch, so it would not help the producer
+            // to split the batch.
             Self::UnknownCompression { .. } | Self::DecompressMemory { .. } => {
                 BatchErrorKind::UnsupportedCompression
             }
@@ -242,7 +244,7 @@ pub enum RecordFault {
     NegativeLength {
         /// The field whose length is invalid.
         field: Field,
-        /// The value found.
+        /// The invalid length that the field declares.
         length: i32,
     },
     /// A field ends after the record that holds it.
@@ -264,7 +266,7 @@ pub enum RecordFault {
     /// Bytes are left between the last header and the record's declared end.
     #[error("{left} bytes of the declared length are not used")]
     Leftover {
-        /// The number of unused bytes.
+        /// The number of unused bytes at the end of the record.
         left: u64,
     },
     /// A record of a compressed batch is larger than the topic allows.
@@ -272,7 +274,7 @@ pub enum RecordFault {
     TooLarge {
         /// The record's declared length.
         size_bytes: u64,
-        /// The limit in bytes that was exceeded.
+        /// The topic's limit on a record's decompressed size, in bytes.
         limit: u64,
     },
     /// Base timestamp or base offset plus delta leaves the range of an `i64`.
@@ -351,7 +353,7 @@ pub enum RefusedBecause {
 }
 
 impl RefusedBecause {
-    /// Whether it is the timestamp that is at fault.
+    /// Whether the record was rejected because of its timestamp.
     #[must_use]
     pub fn is_timestamp(&self) -> bool {
         matches!(self, Self::TimestampOutOfRange { .. })

@@ -16,7 +16,8 @@ pub const FUZZ_LIMITS: InflateLimits = InflateLimits {
 };
 
 /// Fuzzes a batch as a client might send it: `data` is header and body. Length, CRC, count and offsets of the header are
-/// corrected, so that the walk and the decompressors see the body. Nothing may panic, and all readers must agree.
+/// corrected, so that the body reaches the record parser and the decompressors. Nothing may panic, and all readers must
+/// agree.
 pub fn fuzz_record_batch(data: &[u8]) {
     let Some((front, body)) = data.split_first_chunk::<HEADER_SIZE_BYTES>() else { return };
     // First parse the header unmodified, to exercise its errors.
@@ -26,7 +27,7 @@ pub fn fuzz_record_batch(data: &[u8]) {
     bytes[8..12].copy_from_slice(&((body.len() + 49) as i32).to_be_bytes());
     let Ok(mut header) = BatchHeader::parse(&bytes) else { return };
     header.record_count &= 0xffff;
-    // The split of the body into slices comes from bytes that are not used otherwise.
+    // Input bytes that have no other purpose decide where the batch body is split into slices.
     let step = usize::from(bytes[20]) * 7 + 1;
     let slices: Vec<IoSlice<'_>> = body.chunks(step).map(IoSlice::new).collect();
     header.crc = crc_of(&header, &slices);
@@ -48,8 +49,8 @@ pub fn fuzz_record_batch(data: &[u8]) {
         let verdict = validate(&header, &slices, &options, &mut scratch);
         let whole = validate(&header, &[IoSlice::new(body)], &options, &mut scratch);
         match (&verdict, &whole) {
-            // How many bytes follow the last record depends on where the pieces end, and how much is decompressed before
-            // corruption is met depends on it too.
+            // Some errors may differ with how the body is split into slices: the split affects how many trailing bytes are
+            // counted, and how much is decompressed before corruption is found.
             (Err(BatchError::TrailingBytes { .. }), Err(BatchError::TrailingBytes { .. })) => {}
             (Err(_), Err(_)) if header.compression() != Ok(Codec::None) => {}
             _ => assert_eq!(verdict, whole),
@@ -97,7 +98,8 @@ pub fn fuzz_record_batch(data: &[u8]) {
     }
 }
 
-/// A cursor that reads through a window and truncates every record finds the same records as one over memory.
+/// A cursor that reads the body through a buffer and truncates every record must find the same records as a cursor over a
+/// body in memory.
 fn compare_reader_with_slices(header: &BatchHeader, body: &[u8]) {
     let read = |out: &mut [u8], at: u64| std::io::Read::read_exact(&mut &body[at as usize..], out);
     let records = |body, max_record_bytes| {

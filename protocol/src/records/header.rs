@@ -8,7 +8,7 @@ use super::{BatchError, Codec};
 
 /// Size of the header of a v2 batch, in bytes.
 pub const HEADER_SIZE_BYTES: usize = 61;
-/// Base offset and length: what precedes the bytes that `batch_length` counts.
+/// The size of a batch's base offset and length fields, which `batch_length` does not count.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
 /// The only magic that is supported.
 pub const MAGIC_V2: i8 = 2;
@@ -55,15 +55,15 @@ pub enum TimestampType {
 pub struct BatchHeader {
     /// Offset of the first record (0 when a client sends it).
     pub base_offset: i64,
-    /// Bytes that follow this field: 49 of header and the body.
+    /// The number of bytes of the batch after this length field: the remaining 49 header bytes plus the body.
     pub batch_length: i32,
     /// Epoch of the leader that appended the batch, -1 when a client sends it. Not covered by the CRC.
     pub partition_leader_epoch: i32,
     /// The format version, which is always 2.
     pub magic: i8,
-    /// CRC-32C of what follows.
+    /// The CRC-32C of the batch from its attributes to its end.
     pub crc: u32,
-    /// Codec (bits 0-2), timestamp type (3), transactional (4), control (5), delete horizon (6).
+    /// The batch's attribute bits: codec (0-2), timestamp type (3), transactional (4), control (5), delete horizon (6).
     pub attributes: i16,
     /// Offset of the last record minus `base_offset`; kept by compaction even if that record is gone.
     pub last_offset_delta: i32,
@@ -153,7 +153,7 @@ impl BatchHeader {
         bytes.first_chunk().map(Self::parse)
     }
 
-    /// Writes all 61 bytes.
+    /// Writes the 61 bytes of the batch header.
     pub fn write(&self, out: &mut [u8; HEADER_SIZE_BYTES]) {
         out[0..8].copy_from_slice(&self.base_offset.to_be_bytes());
         out[8..12].copy_from_slice(&self.batch_length.to_be_bytes());

@@ -9,11 +9,11 @@ use super::deflate::{Compressor, Lz4Encoder, failed};
 use super::inflate::{Rules, Source};
 use super::{BatchError, Body, Codec, Compression, InflateLimits, Scratch, compressor_memory_bytes};
 
-/// How much input is compressed between two moves of output over consumed input.
+/// The input bytes compressed in one step. After each step, the output is copied over input that has been consumed.
 const STEP_BYTES: usize = 64 << 10;
 /// Java's default level, which selects LZ4's fast compressor. The others select LZ4HC.
 const FAST_LZ4_LEVEL: i32 = 9;
-/// The state of LZ4HC, and its table for optimal parsing.
+/// The memory in bytes for the LZ4HC compressor's state and its table for optimal parsing.
 const HIGH_LZ4_BYTES: usize = 384 << 10;
 
 /// Compresses bodies of any size in a fixed amount of memory, which it allocates on first use.
@@ -25,8 +25,8 @@ pub struct InPlaceCompressor {
 }
 
 impl InPlaceCompressor {
-    /// A compressor for bodies of usually at most `body_bytes`. A larger body takes two passes, unless it shrinks to
-    /// that size. For LZ4, the level has the meaning of Kafka's `compression.lz4.level`.
+    /// Creates a compressor for batch bodies that are usually at most `body_bytes` long. A body whose compressed form is
+    /// larger than that is compressed twice. For LZ4, the level has the meaning of Kafka's `compression.lz4.level`.
     #[must_use]
     pub fn new(compression: Compression, body_bytes: usize) -> Self {
         Self { compression, compressor: None, out: Vec::new(), out_bytes: compress_bound(body_bytes) }
@@ -54,7 +54,7 @@ impl InPlaceCompressor {
         if self.compression.codec == Codec::None {
             return Ok(None);
         }
-        // After an error, the context is in the middle of a stream and is not put back.
+        // The compressor is stored for reuse only on success, because an error leaves it in the middle of a stream.
         let mut compressor = self.compressor.take().map_or_else(|| self.new_compressor(), Ok)?;
         self.out.clear();
         self.out.reserve_exact(self.out_bytes);
@@ -72,7 +72,7 @@ impl InPlaceCompressor {
     /// If `length` exceeds the buffer.
     pub fn decompress(&mut self, buffer: &mut [u8], length: usize) -> Result<usize, BatchError> {
         let codec = self.compression.codec;
-        // The decompressor takes the place of the context.
+        // Free the compressor, so that the decompressor can use its share of the memory.
         self.compressor = None;
         self.out.clear();
         self.out.reserve_exact(self.out_bytes);
@@ -117,10 +117,11 @@ impl InPlaceCompressor {
         length: usize,
     ) -> Result<Option<usize>, BatchError> {
         let (out, out_bytes) = (&mut self.out, self.out_bytes);
-        // `lead` is the most output that would have to wait for its place in the buffer.
+        // `lead` is the most compressed output that must be buffered because the input that it will overwrite has not been
+        // consumed yet.
         let (mut total, mut lead) = (0, 0);
         match compressor {
-            // In one call, zstd sizes its tables for the input and does not copy it.
+            // When zstd gets the whole input in one call, it sizes its tables for that input and does not copy it.
             Compressor::Zstd { context, .. } if compress_bound(length) <= out_bytes => {
                 let result = context.compress2(out, &buffer[..length]);
                 total = result.map_err(|code| failed(Codec::Zstd, get_error_name(code)))?;
@@ -144,7 +145,7 @@ impl InPlaceCompressor {
         }
         let mut placed = 0;
         if total > out_bytes {
-            // The same steps give the same output, so it is known to fit.
+            // The second compression pass repeats the steps of the first, so its output is the same and is known to fit.
             out.clear();
             for step in steps(length) {
                 advance(compressor, &buffer[step.clone()], &mut |bytes| out.extend_from_slice(bytes))?;
@@ -163,7 +164,7 @@ impl InPlaceCompressor {
     }
 }
 
-/// The pieces of the input, then an empty one for the end of the stream.
+/// The input ranges to compress one after another, followed by an empty range that ends the stream.
 fn steps(length: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let pieces = (0..length).step_by(STEP_BYTES).map(move |start| start..length.min(start + STEP_BYTES));
     pieces.chain(std::iter::once(length..length))

@@ -16,7 +16,7 @@ use super::{BatchError, Body, Codec, Compression, InflateLimits};
 pub struct Rewrite {
     /// The compression of the rewritten batch.
     pub to: Compression,
-    /// Whether the records get the offset deltas 0, 1, 2…: needed for a batch with
+    /// Whether the rewrite renumbers the records with the offset deltas 0, 1, 2… A batch needs this if validation reported
     /// [`BatchSummary::offset_deltas_differ`](super::BatchSummary::offset_deltas_differ).
     pub renumbers: bool,
 }

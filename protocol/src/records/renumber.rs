@@ -6,7 +6,7 @@
 use super::varint::{VarintError, read_i32, read_i64, size_of_i32, write_i32};
 use super::{BatchError, Field, RecordFault};
 
-/// Length, attributes, timestamp delta and offset delta in their longest form.
+/// The largest encoded size of a record's first four fields: length, attributes, timestamp delta and offset delta.
 const HEAD_BYTES: usize = 5 + 1 + 10 + 5;
 
 /// The state of renumbering between two pieces of the stream.
@@ -18,7 +18,7 @@ pub(super) struct Renumber {
     rest: u64,
 }
 
-/// The fields of a collected record prefix.
+/// The parsed leading fields of a record, up to its offset delta.
 struct Head {
     length: i32,
     length_bytes: usize,
@@ -84,7 +84,7 @@ impl Renumber {
         Ok(())
     }
 
-    /// Whether the stream may end here.
+    /// Checks that the stream of record bytes does not end inside a record.
     pub(super) fn is_between_records(&self) -> bool {
         self.rest == 0 && self.head.is_empty()
     }

@@ -1,24 +1,25 @@
-//! A fast path for runs: records of one millisecond with consecutive offsets, all with a key or all without. A busy producer's
-//! batch has a few runs, whose records differ only in their lengths.
+//! A fast path for validating runs. A run is a series of records with the same timestamp and consecutive offsets, all with a
+//! key or all without. A busy producer's batch has a few runs, whose records differ only in their lengths.
 //!
 //! The attributes, timestamp and offset of the next record are known, so they are compared as one word and not decoded.
-//! Invariant: the walk finds every record that is accepted here well-formed; anything else ends the run and is left to the
-//! walk.
+//! Invariant: the general parser also accepts every record that is accepted here; any other record ends the run and is left
+//! to that parser.
 
 use super::walk::{RecordMeta, skip_headers};
 
-/// No record of a run is larger: its length has at most two bytes.
+/// The size limit for a record on this fast path, which reads only record lengths of at most two bytes.
 pub(super) const MAX_RUN_RECORD_BYTES: usize = (1 << 13) - 1;
 /// The varint -1, which is the length of a null key or value.
 const NULL: u8 = 1;
 
-/// What the records of a run begin with after their size, in the low bytes of a word.
+/// A run of records with one timestamp and consecutive offsets, described by the bytes that its next record must have after
+/// the length field, packed into the low bytes of a word.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run {
-    /// Attributes, timestamp delta and offset delta of the next record.
+    /// The encoded attributes, timestamp delta and offset delta that the next record is expected to have.
     front: u64,
     front_bytes: usize,
-    /// The amount to add to `front` to raise its offset delta by one.
+    /// The amount to add to the packed record prefix `front` to raise the offset delta in it by one.
     step: u64,
     /// The number of records until the offset delta needs one more byte.
     most: u32,
@@ -26,7 +27,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The run that may follow `last`; `None` where its deltas are too large for a word.
+    /// Predicts the run of records with the same timestamp and consecutive offsets that may follow the record `last`.
+    /// Returns `None` if the encoded deltas do not fit in a word.
     #[inline]
     pub(super) fn behind(last: RecordMeta) -> Option<Run> {
         let offset_delta = i64::from(last.offset_delta) + 1;
@@ -47,8 +49,8 @@ impl Run {
     #[inline(never)]
     pub(super) fn pass(mut self, bytes: &[u8], most: u32) -> (usize, u32) {
         let most = most.min(self.most);
-        // Adding `step` can carry through a varint's continuation bit and clear it, so these bits are set again after each
-        // addition.
+        // Incrementing the encoded offset delta can carry through a varint's continuation bit and clear it, so the
+        // continuation bits are set again after each increment.
         let continuations = self.front & 0x8080_8080_8080_8080;
         let (mut rest, mut count) = (bytes, 0);
         while count < most
@@ -60,7 +62,7 @@ impl Run {
         (bytes.len() - rest.len(), count)
     }
 
-    /// What follows the record at the beginning of `bytes`, if that is the run's next one.
+    /// Checks that `bytes` begins with the expected next record of the run, and returns the bytes after that record.
     #[inline(always)]
     fn record<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let (record, behind) = counted(bytes)?;

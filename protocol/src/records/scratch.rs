@@ -17,7 +17,7 @@ pub struct Scratch {
     /// Decompressed bytes: a window (gzip), a block (lz4) or the history (snappy, zstd). For lz4 and zstd, space to make
     /// one compressed block contiguous follows.
     pub(super) out: Vec<u8>,
-    /// A record that spans decompressed windows or slices.
+    /// The buffer for assembling a record that spans several input slices or pieces of decompressed output.
     pub(super) record: Vec<u8>,
     pub(super) zstd: Option<inflate::ZstdContext>,
     pub(super) gzip: Option<Decompress>,
@@ -44,13 +44,13 @@ impl Scratch {
         Self { limit_bytes: Some(limit_bytes), ..Self::new(limit_bytes) }
     }
 
-    /// The largest `out` that the limit allows beside the state of `codec`.
+    /// The largest output buffer that fits in the memory limit together with the decompressor state of `codec`.
     pub(super) fn max_out_bytes(&self, codec: Codec) -> usize {
         self.limit_bytes.unwrap_or(usize::MAX).saturating_sub(inflate::state_bytes(codec))
     }
 
-    /// Makes `out` at least `len` bytes long and leaves space for the state of `codec`. The content of `out` is lost if
-    /// it is reallocated: the old buffer is freed first, so the peak is not the sum of both.
+    /// Grows the output buffer to at least `len` bytes, leaving memory for the decompressor state of `codec`. Reallocation
+    /// loses the content: the old buffer is freed first, so the peak is not the sum of both.
     pub(super) fn reserve_out(&mut self, codec: Codec, len: usize) -> Result<(), BatchError> {
         let limit = self.max_out_bytes(codec);
         if len > limit {
@@ -72,7 +72,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// Bytes held now.
+    /// The bytes of memory that the decompression buffers and state hold now.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.out.capacity()

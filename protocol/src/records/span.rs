@@ -11,13 +11,13 @@ use super::{Field, RecordFault};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordSpan {
-    /// Absolute offset.
+    /// The record's absolute offset.
     pub offset: i64,
     /// Milliseconds since the epoch; the append time if the batch has one.
     pub timestamp: i64,
-    /// Key, `None` for null.
+    /// The byte range of the record's key, or `None` for a null key.
     pub key: Option<Range<usize>>,
-    /// Value, `None` for null.
+    /// The byte range of the record's value, or `None` for a null value.
     pub value: Option<Range<usize>>,
     /// The encoded headers, for [`Headers::new`](super::Headers::new). The record ends with them.
     pub headers: Range<usize>,

@@ -11,9 +11,10 @@ const MAX_HEADERS: i32 = 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Truncated {
-    /// Bytes of the key, the value, and the key and value of each header in the view; 0 for null.
+    /// The original sizes in bytes of a truncated record's key, its value, and the key and value of each header that was
+    /// kept; 0 for null.
     pub lengths: Vec<usize>,
-    /// The number of headers left out of the view.
+    /// The number of headers that were dropped from the truncated record.
     pub omitted_headers: u32,
 }
 

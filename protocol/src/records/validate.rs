@@ -54,7 +54,7 @@ pub struct ValidateOptions {
 }
 
 impl Default for ValidateOptions {
-    /// From a client, no key required, CreateTime, any timestamp.
+    /// The default options validate a client's batch, with keys optional, CreateTime and no limits on timestamps.
     fn default() -> Self {
         Self {
             origin: Origin::Client,
@@ -85,8 +85,8 @@ pub struct BatchSummary {
     /// Whether the header has another `max_timestamp`: it must then be corrected before the append
     /// ([`BatchHeader::correct_max_timestamp`]), as Kafka does.
     pub max_timestamp_differs: bool,
-    /// A compressed batch of a client whose offset deltas are not 0, 1, 2…: they must be set again before the append
-    /// ([`Rewrite::renumbers`](super::Rewrite::renumbers)).
+    /// Whether this is a client's compressed batch whose offset deltas are not 0, 1, 2… The records must then be renumbered
+    /// before the append ([`Rewrite::renumbers`](super::Rewrite::renumbers)).
     pub offset_deltas_differ: bool,
 }
 
@@ -109,7 +109,7 @@ pub fn validate(
     validator.finish(body, scratch)
 }
 
-/// Bytes of records that are decompressed and walked within a few milliseconds, however small the records are.
+/// The bytes of records that can be decompressed and validated within a few milliseconds, however small the records are.
 pub const SHORT_INFLATED_BYTES: u64 = 4 << 20;
 
 /// Validation of one batch while its body arrives.
@@ -122,13 +122,13 @@ pub struct BatchValidator {
     crc: Crc32c,
     walk: Walk,
     checks: Checks,
-    /// The first error of the walk, held back until the CRC is known to be right.
+    /// The first error found in the records. It is reported only once the CRC is known to be right.
     failed: Option<BatchError>,
     body_bytes: u64,
 }
 
 impl BatchValidator {
-    /// Checks the header; the body follows.
+    /// Starts validating a batch by checking its header. The caller supplies the body afterwards.
     ///
     /// # Errors
     /// What is wrong with the header. The CRC is not known yet, so the cause may also be corruption. Either way only this
@@ -248,7 +248,8 @@ impl BatchValidator {
         Ok(self.checks.summary(&self.header, self.codec, records_size_bytes))
     }
 
-    /// Decompresses and walks until about `until` bytes are decompressed. Returns whether the body has ended.
+    /// Decompresses and validates records until about `until` bytes are decompressed. Returns whether the batch body has
+    /// ended.
     fn walk_inflated(&mut self, source: &mut Source<'_, '_>, until: u64) -> Result<bool, BatchError> {
         while source.inflated_bytes() < until {
             let piece = source.fill()?;
@@ -344,14 +345,15 @@ struct Checks {
     tolerant: bool,
     offset_deltas_differ: bool,
     last_offset_delta: i32,
-    /// The next expected offset delta if `consecutive`, and otherwise the smallest legal one.
+    /// The offset delta expected of the next record if deltas must be consecutive, and otherwise the smallest legal one.
     next_offset_delta: i64,
     key_required: bool,
     base_timestamp: i64,
     /// The range of timestamp deltas that need no further check.
     delta_range: std::ops::RangeInclusive<i64>,
     now_ms: i64,
-    /// With `None`, timestamps are not limited, only their sums must not overflow.
+    /// The earliest and the latest accepted record timestamp. With `None`, the only rule is that base timestamp plus delta
+    /// must not overflow.
     timestamp_limits_ms: Option<(i64, i64)>,
     max_delta: i64,
     max_delta_at: i32,
@@ -436,7 +438,7 @@ impl Checks {
         let (max_timestamp, offset_delta_of_max_timestamp) = if append_time {
             (header.max_timestamp, 0)
         } else if self.max_delta_at < 0 {
-            // An empty batch keeps the maximum that it had with records.
+            // A batch without records keeps the maximum timestamp in its header, from the time when it had records.
             (header.max_timestamp, header.last_offset_delta)
         } else {
             // Timestamps below `NO_TIMESTAMP` count as none, as in Kafka.
@@ -472,7 +474,7 @@ impl Visitor for Checks {
         }
         self.next_offset_delta = if self.tolerant { self.next_offset_delta } else { delta } + 1;
         if self.key_required && !meta.has_key {
-            // As in Kafka, a record without key is not looked at further.
+            // As in Kafka, a record that is rejected for a missing key gets no further checks.
             self.refuse(meta, RefusedBecause::MissingKey);
         } else if !self.delta_range.contains(&meta.timestamp_delta) {
             self.odd_timestamp(meta)?;

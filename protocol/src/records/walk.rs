@@ -11,7 +11,7 @@ use super::run::{MAX_RUN_RECORD_BYTES, Run};
 use super::varint::{self, VarintError, read_i32, read_i64};
 use super::{BatchError, Field, RecordFault};
 
-/// The walk's result for one record.
+/// The metadata that parsing extracts from one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct RecordMeta {
     pub(super) index: u32,
@@ -20,17 +20,18 @@ pub(super) struct RecordMeta {
     pub(super) has_key: bool,
 }
 
-/// Sees the records of a walk.
+/// A visitor that is called for the records of a batch as they are parsed.
 pub(super) trait Visitor {
-    /// Called once a record was found well-formed. `Break` ends the walk without an error.
+    /// Called for each record that was found well-formed. Returning `Break` stops the parsing without an error.
     fn record(&mut self, meta: RecordMeta) -> Result<ControlFlow<()>, BatchError>;
 
-    /// How many records of the [`Run`] after `last` the visitor only needs to count, not to see.
+    /// How many records after the record `last` may skip the visitor and only be counted, if they form a [`Run`] (same
+    /// timestamp, consecutive offsets).
     fn may_pass(&self, _last: RecordMeta) -> u32 {
         0
     }
 
-    /// Reports that `count` records of a run were well-formed and were skipped.
+    /// Tells the visitor that the fast path found `count` records well-formed without passing them to it.
     fn passed(&mut self, _count: u32) {}
 }
 
@@ -188,7 +189,8 @@ fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, Recor
     let mut word = word_at(piece, at)?;
     let offset_delta = take_i32(&mut word, &mut at)?;
     let key_length = take_i32(&mut word, &mut at)?;
-    // A length that leaves the piece or the record is noticed at the next read or at the end.
+    // A field length that extends past the input or the record needs no check here: the next read or the final check detects
+    // it.
     at += key_length.max(0) as usize;
     let mut word = word_at(piece, at)?;
     let value_length = take_i32(&mut word, &mut at)?;
@@ -206,7 +208,7 @@ fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, Recor
         }
         at = skip_headers(piece.get(..end)?, at, header_count).ok()?;
     }
-    // `at` only increases, so if it equals `end` now, no field extended past the end.
+    // The read position only increases, so if it is at the record's end now, no field extended past that end.
     if at != end || key_length < -1 || value_length < -1 {
         return None;
     }
@@ -214,7 +216,7 @@ fn quick_record(piece: &[u8], mut at: usize, index: u32) -> Option<(usize, Recor
     Some((end, RecordMeta { index, offset_delta, timestamp_delta, has_key: key_length >= 0 }))
 }
 
-/// Parses any record, or returns `None` if it is not whole in the piece.
+/// The general record parser, for any encoding. Returns `None` if the record does not end within the current input slice.
 #[cold]
 fn exact_record(piece: &[u8], mut at: usize, index: u32) -> Result<Option<(usize, RecordMeta)>, RecordFault> {
     let size = match read_i32(piece, &mut at) {
@@ -248,7 +250,7 @@ enum Stage {
     HeaderValue,
 }
 
-/// The state of a walk between two pieces.
+/// The state of the record parser, kept from one piece of input to the next.
 #[derive(Debug, Clone)]
 pub(super) struct Walk {
     /// Largest record that is accepted, without its length field.
@@ -257,7 +259,7 @@ pub(super) struct Walk {
     seen: u32,
     stopped: bool,
     stage: Stage,
-    /// Bytes of a varint that were read, and how many.
+    /// The partial value of the varint that is being read, and the number of its bytes read so far.
     raw: u64,
     raw_bytes: u32,
     /// Declared size of the record, and how much of it is left.
@@ -270,7 +272,7 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// A walk that expects `record_count` records.
+    /// Creates a parser that expects `record_count` records.
     pub(super) fn new(record_count: u32) -> Self {
         Self {
             max_record_bytes: usize::MAX,
@@ -288,7 +290,8 @@ impl Walk {
         }
     }
 
-    /// Walks the next piece. Returns `false` once the visitor has stopped the walk; later pieces are then ignored.
+    /// Parses the next piece of the record bytes. Returns `false` once the visitor has stopped the parsing; later pieces are
+    /// then ignored.
     pub(super) fn feed<V: Visitor>(&mut self, piece: &[u8], visitor: &mut V) -> Result<bool, BatchError> {
         let mut at = 0;
         while at < piece.len() && !self.stopped {
@@ -303,7 +306,7 @@ impl Walk {
         Ok(!self.stopped)
     }
 
-    /// Ends the walk: all records must have been seen, unless the visitor stopped it.
+    /// Finishes parsing. Fails unless all expected records were seen or the visitor stopped early.
     pub(super) fn finish(&self) -> Result<(), BatchError> {
         if self.stopped {
             return Ok(());
@@ -346,7 +349,7 @@ impl Walk {
         mut at: usize,
         visitor: &mut V,
     ) -> Result<usize, BatchError> {
-        // A local, so that the loop keeps it in a register.
+        // Copy the count of parsed records to a local variable, so that the loop keeps it in a register.
         let mut seen = self.seen;
         let mut timestamp_delta = self.meta.timestamp_delta;
         while at < piece.len() {
@@ -370,7 +373,7 @@ impl Walk {
                 self.stopped = true;
                 break;
             }
-            // Look for a run only if this record has the same timestamp as the previous one.
+            // Try the fast path for runs of similar records only if this record has the same timestamp as the previous one.
             if std::mem::replace(&mut timestamp_delta, meta.timestamp_delta) == meta.timestamp_delta
                 && self.max_record_bytes >= MAX_RUN_RECORD_BYTES
                 && let most @ 1.. = visitor.may_pass(meta).min(self.expected - seen)
@@ -418,7 +421,8 @@ impl Walk {
                     self.varint_byte(byte)?
                 }
             };
-            // A part may be declared while nothing of the record is left: reported now, not at the next piece.
+            // If the record's declared length is used up while a field is still expected, report the error now and not with
+            // the next piece of input.
             if !complete && self.left == 0 && self.stage != Stage::Length {
                 let field = self.stage.field();
                 return Err(self.fault(RecordFault::PastEnd { field, needed: 1, left: 0 }));
@@ -519,7 +523,7 @@ impl Walk {
         Ok(needed == 0 && self.after_bytes())
     }
 
-    /// Picks the stage after a key, value or header part; returns whether the record is complete.
+    /// Chooses the parser's next state after a key, a value or a part of a header. Returns whether the record is complete.
     fn after_bytes(&mut self) -> bool {
         self.stage = match self.stage {
             Stage::Key => Stage::ValueLength,

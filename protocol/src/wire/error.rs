@@ -9,11 +9,11 @@ pub enum DecodeError {
     /// A value or a length reaches beyond the end of the frame.
     #[error("{needed} bytes are needed at byte {at}, {available} are left")]
     Truncated {
-        /// Where the value starts.
+        /// The position in the buffer at which the truncated value starts.
         at: usize,
         /// The bytes that the value needs.
         needed: u64,
-        /// Bytes that are left.
+        /// The number of bytes left in the frame.
         available: usize,
     },
     /// A varint has no end within its five (ten) bytes, or bits beyond 32 (64).
@@ -29,10 +29,10 @@ pub enum DecodeError {
     BadLength {
         /// The position of the length field.
         at: usize,
-        /// The length as read.
+        /// The invalid length or count that was read.
         length: i64,
     },
-    /// Null where the version has no null.
+    /// A field is null although this version of the message does not allow null there.
     #[error("null at byte {at} in a field that is not nullable")]
     UnexpectedNull {
         /// The position of the length field.
@@ -45,7 +45,7 @@ pub enum DecodeError {
         at: usize,
         /// The string's length in bytes (after replacement of malformed UTF-8).
         length: usize,
-        /// The limit in bytes.
+        /// The longest string that Kafka allows, in bytes.
         limit: usize,
     },
     /// Tags are not in ascending order, or one occurs twice.
@@ -53,35 +53,35 @@ pub enum DecodeError {
     TagOrder {
         /// The position of the tag.
         at: usize,
-        /// The tag.
+        /// The tag number that is out of order or repeated.
         tag: u32,
-        /// The preceding tag.
+        /// The number of the tag that precedes the misplaced one.
         previous: u32,
     },
     /// A tagged field's value is shorter or longer than its declared size, or that reaches beyond the frame.
     #[error("the value of tag {tag} at byte {at} does not have its declared size of {declared} bytes")]
     TagSize {
-        /// Where the value starts.
+        /// The position in the buffer at which the tagged field's value starts.
         at: usize,
-        /// The tag.
+        /// The number of the tagged field whose size is wrong.
         tag: u32,
-        /// The value's declared size.
+        /// The size in bytes that the tagged field declares.
         declared: usize,
     },
     /// A known tag in a version that does not have it.
     #[error("tag {tag} is not part of version {version}")]
     TagNotInVersion {
-        /// The tag.
+        /// The tag number that this version of the message does not have.
         tag: u32,
         /// The message's version.
         version: i16,
     },
-    /// The value ended before the frame did.
+    /// The frame has trailing bytes after the end of the message.
     #[error("{count} bytes are left after the message, at byte {at}")]
     TrailingBytes {
-        /// Where the message ended.
+        /// The position in the buffer at which the message ended.
         at: usize,
-        /// Bytes that are left.
+        /// The number of bytes left in the frame after the message.
         count: usize,
     },
     /// This version of the message is not supported.
@@ -89,7 +89,7 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The unsupported message version that was requested.
         version: i16,
         /// The lowest supported version.
         min: i16,
@@ -99,18 +99,18 @@ pub enum DecodeError {
     /// A type number is unknown.
     #[error("unknown {what} {value}")]
     UnknownType {
-        /// What kind of number it is.
+        /// What the unknown number should identify.
         what: &'static str,
-        /// The number.
+        /// The unknown type number.
         value: i64,
     },
     /// The decoded value would need more memory than the reader may spend. Not the peer's fault by itself:
     /// lease at least `needed` bytes (it is a lower bound; doubling the limit converges fast) and decode again.
     #[error("the decoded message needs {needed} bytes or more, the limit is {limit}")]
     OverBudget {
-        /// Bytes charged so far, with the allocation that did not fit.
+        /// The bytes charged to the decode budget so far, including the allocation that did not fit.
         needed: usize,
-        /// The reader's budget.
+        /// The decode budget: the most bytes that the reader may allocate.
         limit: usize,
     },
 }
@@ -141,7 +141,7 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The unsupported message version that was requested.
         version: i16,
         /// The lowest supported version.
         min: i16,
@@ -153,29 +153,29 @@ pub enum EncodeError {
     FieldNotInVersion {
         /// The field, as `Struct.field`.
         field: &'static str,
-        /// The version.
+        /// The message version being encoded, which lacks the field.
         version: i16,
     },
-    /// A field is null in a version without null.
+    /// A field is null although the message version being encoded does not allow null there.
     #[error("{field} is null, which version {version} does not allow")]
     NullNotAllowed {
         /// The field, as `Struct.field`.
         field: &'static str,
-        /// The version.
+        /// The message version being encoded, in which the field is not nullable.
         version: i16,
     },
     /// A string, byte field or list is longer than its length field allows.
     #[error("length {length} is above the limit {limit}")]
     TooLong {
-        /// The length.
+        /// The length of the string, byte field or list that is too long.
         length: usize,
-        /// The limit.
+        /// The largest length that the field can encode.
         limit: usize,
     },
-    /// An unknown tag that was kept has the number of a known one.
+    /// A preserved unknown tagged field has the same tag number as a known field.
     #[error("raw tag {tag} has the number of a known field")]
     TagConflict {
-        /// The tag.
+        /// The tag number that both a known and an unknown field use.
         tag: u32,
     },
 }
@@ -189,7 +189,7 @@ impl EncodeError {
         }
     }
 
-    /// Always false, because encoding the same value again never succeeds.
+    /// Whether a retry can succeed: always false, because encoding the same value again fails in the same way.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         false

@@ -19,7 +19,8 @@ pub fn read_record_frame(r: &mut Reader<'_>, frame_version: u32) -> Result<(i16,
     Ok((number("record type")?, number("record version")?))
 }
 
-/// Writes a frame's three numbers. `key` and `version` are not negative.
+/// Writes the prefix of a metadata record: frame version, record type (`key`) and record version. `key` and `version` must
+/// not be negative.
 pub fn put_record_frame(w: &mut dyn Sink, frame_version: u32, key: i16, version: i16) {
     put_uvarint(w, frame_version);
     put_uvarint(w, key.unsigned_abs().into());

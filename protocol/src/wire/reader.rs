@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         self.charged
     }
 
-    /// The most that was charged at any time: what a budget must have for the same bytes to decode.
+    /// The peak memory charged to the decode budget, which is the smallest budget with which the same bytes decode.
     #[must_use]
     pub fn peak_charged(&self) -> usize {
         self.peak
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
         Some(outer)
     }
 
-    /// Restores the end that `enter` narrowed.
+    /// Restores the reader's end position, which `enter` had narrowed to one tagged field.
     pub(super) fn leave(&mut self, outer: Outer) {
         self.end = outer.0;
     }
@@ -281,7 +281,7 @@ impl Reader<'_> {
         Ok(count)
     }
 
-    /// Reserves capacity for one more element, of which at most `left` come.
+    /// Reserves capacity in a list for one more element. At most `left` elements remain to be read, which limits the growth.
     pub(super) fn reserve_one<T>(&mut self, list: &mut Vec<T>, left: usize) -> Result<(), DecodeError> {
         if list.len() < list.capacity() {
             return Ok(());
@@ -295,7 +295,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Gives back what a list reserved and did not fill.
+    /// Frees a list's unused capacity and returns those bytes to the decode budget.
     pub(super) fn shrink<T>(&mut self, list: &mut Vec<T>) {
         let spare = list.capacity() - list.len();
         if spare > 0 {
@@ -342,7 +342,7 @@ impl Reader<'_> {
         Ok(self.nullable_array(flexible, false, version, min_element_bytes, decode)?.unwrap_or_default())
     }
 
-    /// Copies the next `count` bytes, charged.
+    /// Copies the next `count` bytes and charges them to the decode budget.
     pub(super) fn owned_bytes(&mut self, count: usize) -> Result<Vec<u8>, DecodeError> {
         let bytes = self.take(count)?;
         self.charge(count)?;

@@ -7,7 +7,7 @@ use super::{EncodeError, MAX_STRING_BYTES, Uuid};
 
 /// Where encoded bytes go: a `Vec<u8>`, a counter, or the caller's own chunks.
 pub trait Sink {
-    /// Takes the next bytes, all of them.
+    /// Appends all of the given bytes to the output.
     fn put(&mut self, bytes: &[u8]);
 
     /// Takes an error code of two bytes. A custom sink can use it to observe the errors of a response.
@@ -53,12 +53,12 @@ macro_rules! put_number {
 }
 put_number!(put_i8 i8, put_i16 i16, put_u16 u16, put_i32 i32, put_u32 u32, put_i64 i64, put_f64 f64);
 
-/// Writes one byte, 1 or 0.
+/// Writes a boolean as one byte, 1 or 0.
 pub fn put_bool(w: &mut dyn Sink, value: bool) {
     w.put(&[u8::from(value)]);
 }
 
-/// Writes 16 bytes.
+/// Writes a UUID as 16 bytes.
 pub fn put_uuid(w: &mut dyn Sink, value: Uuid) {
     w.put(&value.0);
 }

@@ -45,7 +45,7 @@ impl UnknownTags {
 }
 
 impl FromIterator<RawTag> for UnknownTags {
-    /// Sorts by tag; of equal tags the last stays.
+    /// Sorts the tagged fields by tag number. If a number occurs more than once, the last field is kept.
     fn from_iter<I: IntoIterator<Item = RawTag>>(tags: I) -> Self {
         let map: std::collections::BTreeMap<u32, Vec<u8>> =
             tags.into_iter().map(|t| (t.tag, t.data)).collect();
@@ -156,7 +156,7 @@ pub fn put_tags(w: &mut dyn Sink, unknown: &UnknownTags, known: &[KnownTag<'_>])
     Ok(())
 }
 
-/// Writes the first `count` of `raw` and returns the rest.
+/// Writes the first `count` of the unknown tagged fields in `raw`, and returns the remaining ones.
 fn put_raw<'r>(w: &mut dyn Sink, raw: &'r [RawTag], count: usize) -> &'r [RawTag] {
     let (now, later) = raw.split_at(count);
     for tag in now {

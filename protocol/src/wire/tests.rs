@@ -49,7 +49,8 @@ fn varints_that_are_too_long_or_too_wide_are_refused() {
 
 #[test]
 fn lengths_are_checked_before_anything_is_built() {
-    // Classic: -2 is not null; a length beyond the frame; one above Kafka's limit.
+    // In the classic (non-compact) encoding, these lengths are refused: -2, one beyond the frame, and one above Kafka's
+    // limit.
     assert_eq!(
         reader(&[0xff, 0xfe]).nullable_string(false, true),
         Err(DecodeError::BadLength { at: 0, length: -2 })
@@ -57,7 +58,7 @@ fn lengths_are_checked_before_anything_is_built() {
     assert!(matches!(reader(&[0, 3, b'a']).string(false), Err(DecodeError::Truncated { needed: 3, .. })));
     assert_eq!(reader(&[0xff, 0xff]).string(false), Err(DecodeError::UnexpectedNull { at: 0 }));
     assert_eq!(reader(&[0xff, 0xff]).nullable_string(false, true), Ok(None));
-    // Compact.
+    // Check null and invalid lengths in the compact encoding.
     assert_eq!(reader(&[0]).nullable_string(true, true), Ok(None));
     assert_eq!(reader(&[0]).nullable_string(true, false), Err(DecodeError::UnexpectedNull { at: 0 }));
     assert!(matches!(reader(&[0x81, 0x80, 0x02]).string(true), Err(DecodeError::StringTooLong { .. })));
@@ -99,7 +100,7 @@ fn text_that_is_not_utf8_is_replaced_and_charged_as_replaced() {
     let mut r = Reader::new(&compact, 64);
     assert_eq!(r.string(true).as_deref(), Ok("a\u{fffd}\u{fffd}b"));
     assert_eq!(r.charged(), 8);
-    // 20,000 bad bytes would become 60,000 good ones, more than a string may have.
+    // Replacing 20,000 malformed UTF-8 bytes with U+FFFD gives 60,000 bytes, more than a string may have.
     let mut long = Vec::new();
     put_i16(&mut long, 20_000);
     long.resize(20_002, 0xff);

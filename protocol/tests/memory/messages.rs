@@ -6,10 +6,10 @@ use weir_protocol::messages::{MESSAGES, MessageInfo};
 use weir_protocol::wire::{Counter, DecodeError, Reader};
 use xtask::random::message;
 
-/// What the test harness may allocate meanwhile.
+/// The bytes that the test harness itself may allocate during a measurement.
 const HARNESS_BYTES: u64 = 2048;
 
-/// Decodes and returns what the reader charged at its peak.
+/// Decodes a message and returns the peak memory that the reader charged to its decode budget.
 fn decode(
     info: &MessageInfo,
     version: i16,
@@ -19,7 +19,7 @@ fn decode(
     let before = allocated_bytes();
     reset_peaks();
     let mut r = Reader::new(frame, budget_bytes);
-    // Counting what would be written allocates nothing, so the peak is the decoder's.
+    // The message is re-encoded only into a counter, which allocates nothing, so the measured peak is the decoder's.
     let error = (info.recode)(&mut r, version, &mut Counter::default(), version).err();
     let peak = peak_allocated_bytes() - before;
     let charged = r.peak_charged();
@@ -58,13 +58,13 @@ fn live_bytes_never_exceed_the_charge_nor_the_charge_the_budget() {
                 for budget_bytes in [0, 1 << 10, 64 << 10, 1 << 20, usize::MAX] {
                     largest = largest.max(decode(info, version, &frame, budget_bytes).1);
                 }
-                // The same behind a large count where one is likely to stand.
+                // Decode the frame of repeated bytes again with a large element count at positions where a count is likely.
                 for at in [0, 2, 4, 8, 12] {
                     frame[at..at + 4].copy_from_slice(&[0, 0, 0x1f, 0xff]);
                     largest = largest.max(decode(info, version, &frame, 1 << 20).1);
                 }
             }
-            // Real messages, corrupt.
+            // Decode valid messages with a few random bytes corrupted.
             for _ in 0..40 {
                 let mut frame = message(schema, version, &mut rng);
                 for _ in 0..rng.u64(..4) {

@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use weir_budget::{allocated_bytes, peak_allocated_bytes, reset_peaks};
 use weir_protocol::records::*;
 
-/// Bytes above the level at the start that `work` held at its peak.
+/// Runs `work` and returns its peak memory use in bytes, above what was allocated before it started.
 fn peak_of<T>(work: impl FnOnce() -> T) -> (u64, T) {
     let before = allocated_bytes();
     reset_peaks();
@@ -64,7 +64,8 @@ fn larger_than_memory() {
     assert!(peak <= (LIMIT_BYTES + READ_WINDOW_BYTES) as u64, "held {peak}");
 }
 
-/// The same for corrupt batches of every framing: what they say of themselves buys them nothing.
+/// Checks that corrupt batches of every compression format stay within their predicted memory bound, whatever sizes they
+/// declare.
 fn mutated() {
     let options = ValidateOptions { origin: Origin::Log, ..ValidateOptions::default() };
     let (corpus, mut rng) = (weir_testkit::corpus("fuzz_record_batch"), weir_testkit::rng());
@@ -73,7 +74,8 @@ fn mutated() {
     for _ in 0..4000 {
         let mut bytes = corpus[random(corpus.len())].clone();
         for _ in 0..1 + random(3) {
-            // Mostly where framings have their descriptors and first block headers.
+            // Aim half of the mutations at the start of the body, where the compression formats have their frame and first
+            // block headers.
             let within = if random(2) == 0 { 24 } else { bytes.len() };
             let at = 61 + random(within);
             if let Some(byte) = bytes.get_mut(at) {
@@ -95,13 +97,14 @@ fn mutated() {
     assert!(planned > 2000 && valid > 100, "{planned} planned, {valid} valid");
 }
 
-/// What a receiver may know when it leases: the header, and the beginning of the body.
+/// The memory bound computed from only the batch header and the first 64 bytes of the body, which may be all that a receiver
+/// has when it leases memory.
 fn announced_of_prefix(header: &BatchHeader, body: &[u8]) -> usize {
     let prefix = [IoSlice::new(&body[..body.len().min(64)])];
     working_memory_bytes(header, &prefix, &InflateLimits::default()).unwrap()
 }
 
-/// Blocks of every size that the format knows, in one piece and across slices.
+/// Checks the memory bound for every LZ4 block size, with the body in one slice and in several.
 fn large_lz4_blocks() {
     use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
     let plain = |noise| batch(Codec::None.into(), 3_000_000, 2, noise);
@@ -154,7 +157,8 @@ fn well_formed() {
                     assert_eq!(of_prefix, if cut { at_most } else { announced }, "{name}");
                 }
                 println!("{name}: held {peak}, announced {announced}, at most {at_most}");
-                // What stays is what the scratch says that it holds, give or take its rounding of gzip's state.
+                // The memory that stays allocated must equal what the `Scratch` reports, apart from its rounding of gzip's
+                // state.
                 assert!(
                     allocated_bytes()
                         >= scratch.held_bytes() as u64 - if codec == Codec::Gzip { 96 << 10 } else { 0 }
@@ -168,13 +172,14 @@ fn well_formed() {
                 let (peak, _) = peak_of(|| validate(&header, &body, &options, &mut scratch).unwrap());
                 assert_eq!(peak, 0, "{name}, again");
 
-                // Nothing is kept where nothing may be.
+                // A `Scratch` that may retain 0 bytes leaves nothing allocated after validation.
                 let mut scratch = Scratch::new(0);
                 let before = allocated_bytes();
                 validate(&header, &body, &options, &mut scratch).unwrap();
                 assert_eq!(allocated_bytes(), before, "{name}");
 
-                // A reader adds one record that lies across a border, at most twice while it grows.
+                // Reading records also needs a buffer for one record that spans two slices, up to twice the record's size
+                // while the buffer grows.
                 let (peak, ()) = peak_of(|| {
                     let mut cursor =
                         RecordCursor::new(&header, &body, 2_000_000, &limits, &mut scratch).unwrap();

@@ -14,7 +14,7 @@ use weir_testkit::{Rng, rounds};
 use xtask::random::message;
 use xtask::schema::{Base, Field, Message};
 
-/// Kafka's classes in a process of their own.
+/// A Java process that runs Kafka's own message classes, as the reference for the tests.
 struct Oracle {
     process: Child,
     input: ChildStdin,
@@ -70,7 +70,7 @@ impl Oracle {
         self.ask(&format!("recode {name} {from} {to} {}", hex(bytes)))
     }
 
-    /// The versions that Kafka and we both have of a message.
+    /// The versions of a message that both Kafka and weir support.
     fn common_versions(&mut self, info: &MessageInfo) -> Option<(i16, i16)> {
         // The preview of share groups in 3.9 has other messages and records under the same names and versions.
         if info.name.contains("Share")
@@ -86,7 +86,7 @@ impl Oracle {
 
 impl Drop for Oracle {
     fn drop(&mut self) {
-        // Already gone is as good.
+        // Ignore errors from stopping the Java process: it may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -110,7 +110,7 @@ fn schema() -> Vec<Message> {
     schemas.into_iter().flat_map(|r| r.messages).collect()
 }
 
-/// What we make of the same bytes.
+/// The result of decoding and re-encoding a message with weir's codec, for comparison with Kafka's.
 enum Ours {
     Bytes(Vec<u8>),
     EncodeRefused(String),
@@ -130,7 +130,7 @@ fn ours(info: &MessageInfo, from: i16, to: i16, bytes: &[u8]) -> Ours {
 #[test]
 #[ignore = "needs a JVM"]
 fn kafka_has_every_version_that_we_have_and_we_have_kafkas() {
-    // Only the newest release in the list has everything.
+    // Ask only the newest Kafka release, because only it has all messages.
     for mut oracle in oracles().into_iter().take(1) {
         for info in MESSAGES {
             let Response::Ok(range) = oracle.ask(&format!("range {}", info.name)) else {
@@ -138,13 +138,14 @@ fn kafka_has_every_version_that_we_have_and_we_have_kafkas() {
             };
             let (kafka_min, kafka_max) = range.split_once(' ').unwrap();
             assert_eq!(kafka_max, info.max_version.to_string(), "last version of {}", info.name);
-            // Ours may begin earlier: with what 3.9 serves.
+            // weir's lowest version of a message may be below the newest Kafka's, because weir also supports the versions of
+            // Kafka 3.9.
             assert!(info.min_version <= kafka_min.parse().unwrap(), "first version of {}", info.name);
         }
     }
 }
 
-/// The same text that `Oracle.java` makes of Kafka's classes.
+/// Describes a message's fields as text, in the format that `Oracle.java` produces for Kafka's classes.
 fn shape(message: &Message, index: usize, version: i16, out: &mut String) {
     let fields = || message.structs[index].fields.iter().filter(|f| f.versions.contains(version));
     let one = |field: &Field, out: &mut String| {
@@ -197,7 +198,8 @@ fn fields_and_tags_are_kafkas_at_every_version() {
     for (at, mut oracle) in oracles().into_iter().enumerate() {
         for (index, (info, schema)) in MESSAGES.iter().zip(&schema).enumerate() {
             let range = oracle.common_versions(info);
-            // Releases add tags to versions that exist, so an older one is asked only for what the newest has dropped.
+            // Kafka releases add tagged fields to existing message versions, so an older release is compared only for the
+            // versions that the newest has dropped.
             let last = newest_first.get(index).copied().flatten().map_or(i16::MAX, |first| first - 1);
             if at == 0 {
                 newest_first.push(range.map(|(first, _)| first));
@@ -207,7 +209,7 @@ fn fields_and_tags_are_kafkas_at_every_version() {
                 let mut ours = String::new();
                 shape(schema, 0, version, &mut ours);
                 let kafkas = oracle.ask(&format!("shape {} {version}", info.name));
-                // Kafka's type for records does not tell whether they may be null.
+                // Kafka's schema type for a `records` field does not say whether the field is nullable.
                 let plain = |shape: &str| shape.replace("?BYTES", "BYTES");
                 if !matches!(&kafkas, Response::Ok(kafkas) if plain(kafkas) == plain(&ours)) {
                     differences.push(format!("{} v{version}: ours {ours}\n  Kafka {kafkas:?}", info.name));
@@ -228,7 +230,7 @@ fn header_versions_and_errors_are_kafkas() {
             for version in range.min..=range.max {
                 let headers = (key.request_header_version(version), key.response_header_version(version));
                 let response = oracle.ask(&format!("api {} {version}", key.code()));
-                // ListConfigResources had another name when it listed one kind of them.
+                // ListConfigResources had another name in older Kafka releases, where it listed only one kind of resource.
                 if let (Response::Ok(kafkas), false) =
                     (&response, at > 0 && key == ApiKey::ListConfigResources)
                 {
@@ -339,7 +341,7 @@ fn moved_to_another_version_a_message_keeps_loses_or_refuses_the_same_as_in_kafk
     assert!(differences.is_empty(), "refused by one alone: {differences:#?}");
 }
 
-/// The places where we refuse what Kafka reads: the list in the documentation of `wire`.
+/// The cases in which weir's decoder refuses input that Kafka accepts, as listed in the documentation of the `wire` module.
 fn is_stricter_on_purpose(error: &DecodeError) -> bool {
     matches!(
         error,
@@ -356,7 +358,7 @@ fn corrupt_messages_are_refused_where_kafka_refuses_them() {
     let mut rng = weir_testkit::rng();
     let schema = schema();
     let (mut both_read, mut both_refuse, mut stricter) = (0, 0, 0);
-    // The newest release only: an older one keeps as raw bytes the tags that it does not know.
+    // Compare with the newest Kafka release only, because an older one keeps the tags that it does not know as raw bytes.
     for mut oracle in oracles().into_iter().take(1) {
         for (info, schema) in MESSAGES.iter().zip(&schema) {
             let Some((min, max)) = oracle.common_versions(info) else { continue };
@@ -371,7 +373,7 @@ fn corrupt_messages_are_refused_where_kafka_refuses_them() {
                     ) {
                         (Ours::Bytes(ours), Response::Ok(kafkas)) => {
                             both_read += 1;
-                            // Replacements of malformed UTF-8 are cut differently for encoded surrogates.
+                            // Java and Rust replace UTF-8-encoded surrogates with different numbers of U+FFFD characters.
                             if hex(&ours) != kafkas && !kafkas.contains("efbfbd") {
                                 panic!("{context}: read differently: {} {kafkas}", hex(&ours));
                             }
@@ -400,7 +402,7 @@ fn corrupt_messages_are_refused_where_kafka_refuses_them() {
     }
 }
 
-/// One to three bytes changed, or the end cut off or extended.
+/// Mutates a message: changes one to three bytes, or truncates or extends it.
 fn corrupt(bytes: &mut Vec<u8>, rng: &mut Rng) {
     match rng.u64(..10) {
         0 => bytes.truncate(rng.usize(..bytes.len().max(1))),

@@ -87,8 +87,8 @@ fn every_advertised_version_has_its_messages() {
         assert!(info.name.starts_with(key.name()), "{} {key}", info.name);
         let range = key.kafka_4_4().unwrap();
         assert!(info.min_version <= range.min && range.max <= info.max_version, "{}", info.name);
-        // AlterPartition 0 and 1 are spoken between brokers and controllers of before 3.2 only; the preview of share
-        // groups in 3.9 has nothing to do with what became of it.
+        // Some old versions are exempt: AlterPartition 0 and 1 are used only between brokers and controllers older than
+        // Kafka 3.2, and the share group preview of Kafka 3.9 is unrelated to the released messages.
         let is_apart = [56, 76, 77, 78, 79].contains(&key.code());
         if let Some(old) = key.kafka_3_9().filter(|_| !is_apart) {
             assert!(info.min_version <= old.min, "{} lacks version {} of 3.9", info.name, old.min);

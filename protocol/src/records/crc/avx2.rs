@@ -1,9 +1,10 @@
-//! CRC-32C for processors that multiply carry-less in 256 bits (AMD from Zen 3, Intel from Alder Lake). `crc-fast` uses
-//! that instruction only together with AVX-512, and has less than half of this speed where there is none.
+//! CRC-32C for processors with 256-bit carry-less multiplication (AMD from Zen 3, Intel from Alder Lake). `crc-fast` uses
+//! that instruction only together with AVX-512, and without AVX-512 it is less than half as fast as this code.
 //!
-//! Method: the `crc32` instruction and the multiplier work side by side, each on one half of every 64 bytes. The CRC of the
-//! first half, added to the beginning of the second, stands for it. The second halves are folded: multiplied by a power
-//! of x that moves them one row on, and added to what is there. What is left is one row with the CRC of all of them.
+//! Method: the input is read in rows of several 64-byte blocks. The `crc32` instruction handles the first half of each block
+//! while the multiplier handles the second. The CRC of the first half is added to the beginning of the second, and so
+//! replaces the first half. The second halves are folded: multiplied by a power of x that moves them one row forward, and
+//! added to that row. The one row that remains has the same CRC as the whole input.
 
 use std::arch::x86_64::{
     __m256i, _mm_crc32_u8, _mm_crc32_u64, _mm256_clmulepi64_epi128, _mm256_extract_epi64, _mm256_setr_epi64x,
@@ -14,15 +15,16 @@ use super::x_to_the;
 
 /// Half of a 64-byte block, as four words.
 type Half = [[u8; 8]; 4];
-/// The pairs of halves in one row, which is the number of multiplications in flight.
+/// The number of 64-byte blocks that one folding step processes (a row), which is also the number of multiplications in
+/// flight.
 const PAIRS: usize = 4;
 const ROW_BYTES: usize = PAIRS * 2 * size_of::<Half>();
-/// The multipliers that move the first and the second word of 16 bytes forward by one row. With reversed bits, the product
-/// of 64 and 32 bits lands 33 bits ahead, so 33 is subtracted.
+/// The CRC folding constants, which move the first and the second word of 16 bytes forward by one row of blocks. With
+/// reversed bits, the product of 64 and 32 bits lands 33 bits ahead, so 33 is subtracted from the exponent.
 const FOLD: [i64; 2] =
     [x_to_the(8 * ROW_BYTES as u64 + 64 - 33) as i64, x_to_the(8 * ROW_BYTES as u64 - 33) as i64];
 
-/// The state of a CRC after `bytes` more; `None` where the processor lacks the instructions.
+/// Updates a CRC state with `bytes`. Returns `None` if the processor lacks the required instructions.
 #[expect(unsafe_code, reason = "calls instructions that not every processor has")]
 #[inline]
 pub(super) fn update(state: u32, bytes: &[u8]) -> Option<u32> {

@@ -20,7 +20,7 @@ impl Crc32c {
         Self(u32::MAX)
     }
 
-    /// Adds bytes.
+    /// Adds bytes to the checksum.
     #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
         #[cfg(target_arch = "x86_64")]
@@ -54,7 +54,7 @@ impl Default for Crc32c {
     }
 }
 
-/// The state of a CRC after `bytes` more, on any processor.
+/// Updates a CRC state with `bytes`. Works on any processor.
 fn update(state: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(state));
     digest.update(bytes);
@@ -81,8 +81,8 @@ pub(super) fn exchange_header(
     new: &[u8; CRC_COVERED_HEADER_BYTES],
     body_length_bytes: u64,
 ) -> u32 {
-    // Start value and final inversion cancel out, so the difference of the two headers, as a polynomial, moved up by
-    // the length of the body is the difference of the two CRCs.
+    // The CRC's initial value and final inversion cancel out. So the difference of the old and the new CRC is the difference
+    // of the two headers, as a polynomial, shifted by the length of the body.
     let difference = Crc32c::of(old) ^ Crc32c::of(new);
     old_crc ^ multiply(difference, x_to_the(8 * body_length_bytes))
 }
@@ -90,7 +90,7 @@ pub(super) fn exchange_header(
 /// The Castagnoli polynomial, bits reversed as everywhere here: bit 31 is x⁰.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// a · b modulo the polynomial.
+/// Multiplies the polynomials a and b modulo the CRC-32C polynomial.
 const fn multiply(mut a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     while a != 0 {
@@ -103,10 +103,10 @@ const fn multiply(mut a: u32, mut b: u32) -> u32 {
     product
 }
 
-/// x^(2^k) for each k.
+/// A table of the powers x^(2^k) modulo the CRC-32C polynomial, indexed by k.
 const POWERS: [u32; 64] = {
     let mut powers = [0; 64];
-    // x¹.
+    // Start with the polynomial x¹, in reversed bit order.
     let mut power = 1 << 30;
     let mut k = 0;
     while k < powers.len() {

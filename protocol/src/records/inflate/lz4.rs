@@ -144,7 +144,7 @@ impl Lz4 {
             if length > frame.block_bytes {
                 return Err(corrupt("block is larger than its frame allows"));
             }
-            // Nothing is allocated for a block that is not there.
+            // Check that the input holds the whole block before allocating memory for it.
             if input.remaining() < length {
                 return Err(corrupt(SHORT));
             }
@@ -177,7 +177,8 @@ impl Lz4 {
     }
 }
 
-/// Uses liblz4, as Java and librdkafka consumers do. A stored block may break its end-of-block rules.
+/// Decompresses a block with liblz4, as Java and librdkafka consumers do. A batch that is already in a log may violate
+/// liblz4's end-of-block rules, so it falls back to `lz4_flex`.
 fn decompress(block: &[u8], out: &mut [u8], rules: Rules) -> Option<usize> {
     match (lz4::block::decompress_to_buffer(block, Some(out.len() as i32), out), rules) {
         (Ok(produced), _) => Some(produced),

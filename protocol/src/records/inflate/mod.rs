@@ -16,10 +16,10 @@ use super::body::{Body, Input};
 use super::scratch::Scratch;
 use super::{BatchError, BatchHeader, Codec, InflateLimits};
 
-/// Size of the window that gzip is decompressed through, in bytes.
+/// The size in bytes of the output buffer for gzip decompression.
 const WINDOW_BYTES: usize = 64 << 10;
 
-/// Upper bound of a gzip decompressor's state besides the window (zlib-rs: 32 KiB of history and its tables).
+/// An upper bound of a gzip decompressor's memory without its output buffer (zlib-rs: 32 KiB of history and its tables).
 const GZIP_STATE_BYTES: usize = 96 << 10;
 
 /// Memory of a decompressor without its output buffer.
@@ -79,8 +79,8 @@ impl Body<'_> {
     }
 }
 
-/// The same bound for any batch of a codec whose compressed body has this length: what must be reserved when only the
-/// header has been read.
+/// An upper bound of the memory needed to decompress any batch with this codec and compressed body length. Reserve this much
+/// when only the batch header has been read.
 #[must_use]
 pub fn max_working_memory_bytes(codec: Codec, body_size_bytes: usize, limits: &InflateLimits) -> usize {
     match codec {
@@ -115,7 +115,8 @@ impl State {
         })
     }
 
-    /// The part of `scratch.out` that holds the next piece; `None` at the end.
+    /// Decompresses the next piece and returns its range in the output buffer `scratch.out`, or `None` at the end of the
+    /// body.
     fn step(
         &mut self,
         input: &mut Input<'_>,
@@ -136,7 +137,7 @@ pub(super) struct Source<'a, 's> {
     scratch: &'s mut Scratch,
     /// The decompressor's state, or `None` if the body is not compressed.
     state: Option<State>,
-    /// The part of `scratch.out` that is decompressed and not yet consumed.
+    /// The range of the output buffer `scratch.out` that is decompressed and not yet consumed.
     ready: Range<usize>,
     total: u64,
     limit: u64,
@@ -180,7 +181,7 @@ impl<'a, 's> Source<'a, 's> {
         Ok(())
     }
 
-    /// Marks bytes of the last `fill` as read.
+    /// Marks bytes that the last call of `fill` returned as consumed.
     #[inline]
     pub(super) fn consume(&mut self, count: usize) {
         if self.state.is_none() {
@@ -191,7 +192,7 @@ impl<'a, 's> Source<'a, 's> {
         }
     }
 
-    /// Record bytes handed out so far.
+    /// The number of uncompressed record bytes that have been read from the batch body so far.
     pub(super) fn inflated_bytes(&self) -> u64 {
         self.total
     }

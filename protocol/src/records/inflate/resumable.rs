@@ -30,8 +30,8 @@ impl Decompressor {
         Ok(())
     }
 
-    /// Replaces [`piece`](Self::piece) with the next one, which is empty at the end. `unread` is the rest of the body;
-    /// the result is how many of its bytes were read. Input is untrusted.
+    /// Decompresses the next piece of the batch body and makes it the current [`piece`](Self::piece), which is empty at the
+    /// end. `unread` is the rest of the compressed body; the result is how many of its bytes were read. Input is untrusted.
     ///
     /// # Errors
     /// A corrupt stream, or [`BatchError::DecompressMemory`].
@@ -51,7 +51,7 @@ impl Decompressor {
         self.scratch.out.get(self.ready.clone()).unwrap_or_default()
     }
 
-    /// Drops the first `count` bytes of the piece.
+    /// Marks the first `count` of the decompressed bytes as consumed.
     pub fn consume(&mut self, count: usize) {
         self.ready.start += count.min(self.ready.len());
     }

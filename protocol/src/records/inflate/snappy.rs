@@ -13,13 +13,14 @@ use crate::records::{BatchError, Codec, InflateLimits};
 /// First bytes of the xerial framing; two big-endian i32 versions follow.
 const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
-/// Copies of 16 bytes may write this far past the end of a block.
+/// Spare bytes after the output buffer: the decoder copies 16 bytes at a time, and may write this far past the end of a
+/// block.
 const SLACK_BYTES: usize = 32;
-/// A copy of 64 bytes takes 3 compressed ones; no element does better.
+/// Snappy's highest compression ratio: at best, 3 compressed bytes encode a copy of 64 bytes.
 const MAX_RATIO: usize = 22;
-/// Buffers are taken in multiples of this, so that blocks of similar size share one.
+/// Buffer sizes are rounded up to a multiple of this, so that blocks of similar size can reuse one buffer.
 const GRAIN_BYTES: usize = 16 << 10;
-/// The reference encoder never reaches back further.
+/// The smallest history that the decoder keeps. Snappy's reference encoder never refers to data further back than this.
 const MIN_HISTORY_BYTES: usize = 64 << 10;
 
 fn corrupt(detail: &'static str) -> BatchError {
@@ -35,7 +36,8 @@ fn buffer_bytes(length: u64, history: usize) -> usize {
     (held + SLACK_BYTES).next_multiple_of(GRAIN_BYTES)
 }
 
-/// The history, not smaller than what the 16-byte copies and the sliding need.
+/// The bytes of earlier output that the decoder keeps for back-references: the configured limit, raised to the minimum that
+/// the decoder needs.
 fn history_limit(limits: &InflateLimits) -> usize {
     limits.max_snappy_history_bytes.clamp(MIN_HISTORY_BYTES, 1 << 30)
 }
@@ -73,7 +75,7 @@ enum Framing {
 
 pub(super) struct Snappy {
     max_history: usize,
-    /// History kept of this block, and how much of the block was discarded.
+    /// How many bytes of the current block's output are kept for back-references, and how many have been discarded.
     history: usize,
     discarded: usize,
     framing: Framing,
@@ -81,12 +83,12 @@ pub(super) struct Snappy {
     block_left: u64,
     /// Compressed bytes of the block that are left.
     compressed_left: usize,
-    /// Where the block's buffer ends for writing.
+    /// The position in the output buffer up to which the current block may write.
     capacity: usize,
-    /// Write position, and the start of what was not yet handed out.
+    /// The write position in the output buffer, and the start of the output that the caller has not received yet.
     at: usize,
     start: usize,
-    /// An element that did not fit or whose bytes have not all come.
+    /// The remainder of a literal or copy that was interrupted because the output buffer was full or the input slice ended.
     literal_left: usize,
     copy_left: usize,
     copy_offset: usize,
@@ -127,7 +129,8 @@ impl Snappy {
                         (available.saturating_sub(GRAIN_BYTES + SLACK_BYTES) / 3 * 2).max(MIN_HISTORY_BYTES);
                 }
                 let bytes = buffer_bytes(self.block_left, self.history);
-                // A block that is held as a whole ends where it ends; a larger one slides at the buffer's end.
+                // A block that fits in the buffer is written up to its own length. For a larger block, the history is moved
+                // to the front whenever the buffer is full.
                 self.capacity =
                     usize::try_from(self.block_left).unwrap_or(usize::MAX).min(bytes - SLACK_BYTES);
                 scratch.reserve_out(Codec::Snappy, bytes)?;
@@ -181,7 +184,8 @@ impl Snappy {
                         return Ok(false);
                     }
                     let word: [u8; 4] = input.array().ok_or(corrupt(SHORT))?;
-                    // Streams may be joined: the next one's header stands where a length is expected.
+                    // Xerial streams may be concatenated, so the next stream's header may appear where a block length is
+                    // expected.
                     if word[..] == XERIAL_MAGIC[..4] {
                         if !input.skip(XERIAL_HEADER_BYTES - 4) {
                             return Err(corrupt(SHORT));
@@ -209,7 +213,7 @@ impl Snappy {
         }
     }
 
-    /// The varint in front of a block's elements.
+    /// Reads the varint at the start of a snappy block, which is the block's decompressed length.
     fn read_length(&mut self, input: &mut Input<'_>) -> Result<u64, BatchError> {
         let mut length = 0_u64;
         for shift in [0, 7, 14, 21, 28] {
@@ -283,7 +287,7 @@ impl Snappy {
             let Some(bytes) = piece.get(i + 1..i + 1 + extra) else { return Ok(i) };
             i += 1 + extra;
             self.element(tag, bytes)?;
-            // The usual short literal, without the general path's compares.
+            // A fast path for short literals, the usual case: copy 16 bytes and skip the checks of the general path.
             if self.literal_left > 0
                 && self.literal_left <= 16
                 && self.at + 16 <= self.capacity
@@ -345,7 +349,8 @@ impl Snappy {
         Ok(())
     }
 
-    /// The error for a copy from outside the history: more memory helps only if the scratch's limit cut the history.
+    /// The error for a back-reference beyond the kept history. More memory helps only if the memory limit had shortened that
+    /// history.
     #[cold]
     fn unreachable_copy(&self) -> BatchError {
         if !(1..=self.max_history.min(self.at + self.discarded)).contains(&self.copy_offset) {
@@ -388,7 +393,7 @@ impl Snappy {
     }
 }
 
-/// Bytes that follow a tag, before a literal's content.
+/// The number of length or offset bytes that follow a snappy element's tag byte, not counting a literal's content.
 #[inline(always)]
 fn extra_bytes(tag: u8) -> usize {
     match tag & 3 {

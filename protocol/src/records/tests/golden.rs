@@ -57,7 +57,7 @@ fn kafkas_batches_of_every_codec_read_as_written() {
         let summary = validate(&header, &body, &log_options(), &mut Scratch::new(0)).unwrap();
         assert!(!summary.max_timestamp_differs);
         assert_eq!(read_all(&header, &body).unwrap(), golden_records(), "{codec}");
-        // As a client would send it.
+        // Also validate the batch as a client would send it, with base offset 0.
         let produced = BatchHeader { base_offset: 0, ..header };
         validate(&produced, &body, &ValidateOptions::default(), &mut Scratch::new(0)).unwrap();
     }

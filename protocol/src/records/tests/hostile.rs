@@ -75,7 +75,7 @@ fn whole_and_bytewise_walks_say_the_same_of_any_bytes() {
     assert!(errors > 500 && valid > 500, "{errors} errors, {valid} valid");
 }
 
-/// One record around these bytes: length, then attributes and what follows.
+/// Encodes one record by prefixing its length to `bytes`, which start with the attributes.
 fn record(bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![(bytes.len() * 2) as u8];
     out.extend_from_slice(bytes);
@@ -314,7 +314,7 @@ fn timestamps_are_checked_against_the_topics_range() {
     for good in [i64::MAX, i64::MIN, 0, -2] {
         assert!(verdict(good, &defaults).is_ok(), "{good}");
     }
-    // Base plus delta beyond an i64 is no timestamp at all.
+    // A record is invalid if the base timestamp plus its delta overflows an i64.
     let mut batch = around(Codec::None, 1, &record(&[0, 4, 0, 1, 1, 0]));
     batch[27..35].copy_from_slice(&i64::MAX.to_be_bytes());
     seal(&mut batch);

@@ -24,7 +24,8 @@ fn bodies_of_any_size_survive_or_stay_unchanged() {
         let compression = Compression { codec, level: Some(level) };
         let mut compressor = InPlaceCompressor::new(compression, BODY_BYTES);
         let mut reader = InPlaceCompressor::new(compression, 1 << 20);
-        // One pass; one pass although it is larger than the output buffer; two passes; incompressible, small and large.
+        // The cases: a small body; one that is larger than the output buffer but needs one compression pass; one that needs
+        // two passes; and a small and a large incompressible body.
         for (length, noise) in
             [(1000, 0), (400_000, 0), (900_000, 400_000), (500, 500), (300_000, 300_000), (1000, 0)]
         {

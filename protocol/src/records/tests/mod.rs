@@ -162,7 +162,7 @@ pub(super) fn seal(batch: &mut [u8]) {
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// A sealed batch that declares `record_count` records and has an arbitrary body.
+/// Builds a batch with a correct length and CRC that declares `record_count` records and has an arbitrary body.
 pub(super) fn around(codec: Codec, record_count: i32, body: &[u8]) -> Vec<u8> {
     let mut header =
         BatchHeader { record_count, last_offset_delta: record_count - 1, ..BatchHeader::default() };

@@ -111,7 +111,8 @@ fn recompression_keeps_the_records_and_makes_a_valid_header() {
             let body = [IoSlice::new(&out)];
             validate(&again, &body, &log_options(), &mut scratch).unwrap();
             assert_eq!(read_all(&again, &body).unwrap(), records, "{from} to {to}");
-            // These codecs give the same output however their input is split.
+            // Uncompressed, snappy and LZ4 output does not depend on how the input is split, so it can be compared byte for
+            // byte.
             if matches!(to, Codec::None | Codec::Snappy | Codec::Lz4) {
                 assert!(out == build(to, &records)[HEADER_SIZE_BYTES..], "{from} to {to}");
             }

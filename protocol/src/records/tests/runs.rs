@@ -1,4 +1,5 @@
-//! The fast path for runs gives the same verdict as the byte-by-byte walk, which never uses it.
+//! Tests that the fast path for records with one timestamp and consecutive offsets gives the same result as parsing byte by
+//! byte.
 
 use super::super::run::Run;
 use super::super::walk::RecordMeta;
@@ -6,8 +7,8 @@ use super::*;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// A record, and `count` more that are `later_ms` later, with offset deltas from `first` on and sizes around that whose
-/// length takes two bytes.
+/// Builds a batch of one record followed by `count` records that are `later_ms` newer and have offset deltas from `first`
+/// on. Their sizes are on both sides of the point where the length field needs two bytes.
 fn run(first: i32, count: i32, later_ms: i64, key: Option<&[u8]>) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.append_at(0, NOW_MS, Some(b"first"), None, &[]).unwrap();
@@ -26,7 +27,7 @@ fn assert_judged_as_bytewise(batch: &[u8], what: std::fmt::Arguments<'_>) {
     let bytes: Vec<_> = body.chunks(1).map(IoSlice::new).collect();
     for options in [client, strict, log_options()] {
         match (check(batch, &options), validate(&header, &bytes, &options, &mut Scratch::new(0))) {
-            // The count of trailing bytes depends on the size of the piece.
+            // Do not compare the number of trailing bytes in the two errors, because it depends on how the input is split.
             (Err(BatchError::TrailingBytes { .. }), Err(BatchError::TrailingBytes { .. })) => {}
             (whole, bytewise) => assert_eq!(whole, bytewise, "{what}, {options:?}"),
         }

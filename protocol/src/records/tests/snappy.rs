@@ -29,7 +29,8 @@ fn raw_blocks_inflate_to_what_was_compressed() {
         let raw = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
         let body = split(&mut rng, &raw);
         assert_eq!(inflate(&body, &InflateLimits::default()).unwrap(), plain);
-        // A history smaller than the block: it slides, and copies within 64 KiB still reach.
+        // With a history smaller than the block, the decoder discards old output, but back-references of up to 64 KiB still
+        // work.
         let narrow = InflateLimits { max_snappy_history_bytes: 64 << 10, ..InflateLimits::default() };
         assert_eq!(inflate(&body, &narrow).unwrap(), plain);
     }
@@ -48,7 +49,7 @@ fn joined_xerial_streams_are_read() {
     assert_eq!(inflate(&[IoSlice::new(&body)], &InflateLimits::default()).unwrap(), b"one two three");
 }
 
-/// Literal of any length up to 2²⁴.
+/// Encodes a snappy literal of any length up to 2²⁴.
 fn literal(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(62 << 2);
     out.extend_from_slice(&((bytes.len() - 1) as u32).to_le_bytes()[..3]);

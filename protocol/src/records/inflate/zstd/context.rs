@@ -13,21 +13,23 @@ use zstd::zstd_safe::{get_error_name, zstd_sys as sys};
 /// Memory of a context (libzstd 1.5 needs 94 KiB).
 pub(in crate::records) const CONTEXT_BYTES: usize = 112 << 10;
 
-/// Its second byte is an address at which no other buffer starts or ends.
+/// A dummy buffer whose second byte has an address at which no other buffer starts or ends, so libzstd never takes it for
+/// adjacent to real data.
 static ISOLATED: [u8; 3] = [0; 3];
 
 /// Where the output of one block and its history are in a buffer.
 pub(super) struct Layout {
-    /// The older part of the history; empty, or after `output`.
+    /// The buffer range of the older part of the decompression history. It is empty, or lies after the range `output`.
     pub(super) older: Range<usize>,
-    /// Length of the newer part, which ends where `output` starts.
+    /// The length of the newer part of the decompression history, which ends where the range `output` starts.
     pub(super) recent_bytes: usize,
     pub(super) output: Range<usize>,
 }
 
-/// Entropy tables and frame state.
+/// A libzstd decompression context, which holds the entropy tables and the state of the current frame.
 pub(in crate::records) struct Context {
-    /// The `ZSTD_DCtx` is in the spare capacity, which never moves. It allocates nothing itself.
+    /// The memory for libzstd's `ZSTD_DCtx`, which lives in this vector's spare capacity and never moves. The `ZSTD_DCtx`
+    /// allocates nothing itself.
     workspace: Vec<u64>,
     /// Whether a frame has begun and no call has failed since.
     usable: bool,

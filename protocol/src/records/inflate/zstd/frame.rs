@@ -12,13 +12,13 @@ const FLAG_CHECKSUM: u64 = 0x04;
 
 /// The sizes of one frame.
 pub(super) struct Frame {
-    /// The declared window.
+    /// The window size in bytes that the frame header declares.
     pub(super) window_bytes: u64,
     /// The declared content size.
     pub(super) content_bytes: Option<u64>,
     /// Upper bound of the decompressed size.
     pub(super) max_output_bytes: u64,
-    /// Largest block, as stored.
+    /// The compressed size of the frame's largest block.
     pub(super) max_input_bytes: usize,
 }
 
@@ -57,7 +57,7 @@ impl Frame {
         loop {
             let header = number(input, 3)? as usize;
             let (is_last, kind, size) = (header & 1 != 0, header >> 1 & 3, header >> 3);
-            // Raw, run-length and compressed blocks.
+            // Block types 0, 1 and 2 are raw, run-length and compressed blocks.
             let (stored, produced) = match (kind, size) {
                 (0, ..=MAX_BLOCK_BYTES) => (size, size),
                 (1, ..=MAX_BLOCK_BYTES) => (1, size),

@@ -18,12 +18,12 @@ use crate::records::{BatchError, Codec, InflateLimits};
 
 /// Largest block of any frame, compressed or not.
 const MAX_BLOCK_BYTES: usize = 128 << 10;
-/// The part of a ring that is not history: the block being written, and an unused end shorter than a block.
+/// The bytes of the ring buffer that hold no history: the block being written, and an unused end shorter than a block.
 const RING_OVERHEAD_BYTES: usize = 2 * MAX_BLOCK_BYTES;
 /// Buffer sizes are rounded up to this, so that frames of similar size share one buffer.
 const GRAIN_BYTES: usize = 16 << 10;
 const MIN_WINDOW_LOG: u32 = 10;
-/// Java consumers cannot read a frame that declares a larger window.
+/// The largest zstd window that a produced batch may declare, because Java consumers cannot read a frame with a larger one.
 const MAX_WINDOW_LOG: u32 = 27;
 
 fn corrupt(detail: &'static str) -> BatchError {
@@ -45,7 +45,7 @@ fn max_window_bytes(limits: &InflateLimits) -> usize {
 /// Sizes of the ring and of the staging area for a block that is not contiguous in the input.
 fn buffer_bytes(frame: &Frame, max_window_bytes: usize) -> (usize, usize) {
     let wrapping = frame.window_bytes.min(max_window_bytes as u64) + RING_OVERHEAD_BYTES as u64;
-    // The decoder needs a non-empty output even after the last block.
+    // Add one byte to the ring buffer, because the decoder needs a non-empty output buffer even after the last block.
     let ring = wrapping.min(frame.max_output_bytes + 1) as usize;
     (ring.next_multiple_of(GRAIN_BYTES), frame.max_input_bytes.max(1).next_multiple_of(GRAIN_BYTES))
 }
@@ -67,9 +67,9 @@ pub(super) fn max_memory_bytes(limits: &InflateLimits) -> usize {
 struct Ring {
     frame: Frame,
     capacity: usize,
-    /// Write position.
+    /// The write position in the ring buffer.
     at: usize,
-    /// Where the previous lap ended.
+    /// The position in the ring buffer at which the output ended before it last wrapped around.
     lap_end: usize,
     produced_bytes: u64,
 }
@@ -79,7 +79,8 @@ impl Ring {
         self.capacity as u64 <= self.frame.max_output_bytes
     }
 
-    /// Places the next block. Its history is what it will not overwrite, up to the declared window.
+    /// Chooses where in the ring buffer the next block is written. The block's history is the earlier output that it will
+    /// not overwrite, up to the frame's declared window size.
     fn next_layout(&mut self) -> Layout {
         if self.wraps() && self.at + MAX_BLOCK_BYTES > self.capacity {
             self.lap_end = std::mem::take(&mut self.at);
