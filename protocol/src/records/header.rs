@@ -315,8 +315,8 @@ impl BatchHeader {
         });
     }
 
-    /// Corrects timestamp type CreateTime and `max_timestamp` where a client computed it wrongly; renews the CRC as
-    /// [`Self::stamp_log_append_time`] does, under the same condition.
+    /// Sets the timestamp type to CreateTime and corrects a `max_timestamp` that the client computed wrongly. Like
+    /// [`Self::stamp_log_append_time`], it derives the new CRC from the present one, which must have been verified.
     pub fn correct_max_timestamp(&mut self, max_timestamp: i64) {
         self.change_covered(|header| {
             header.set_timestamp_type(TimestampType::CreateTime);

@@ -84,7 +84,7 @@ impl Renumber {
         Ok(())
     }
 
-    /// Checks that the stream of record bytes does not end inside a record.
+    /// Whether the bytes received so far end between two records, so that the stream may end here.
     pub(super) fn is_between_records(&self) -> bool {
         self.rest == 0 && self.head.is_empty()
     }

@@ -49,8 +49,8 @@ fn varints_that_are_too_long_or_too_wide_are_refused() {
 
 #[test]
 fn lengths_are_checked_before_anything_is_built() {
-    // In the classic (non-compact) encoding, these lengths are refused: -2, one beyond the frame, and one above Kafka's
-    // limit.
+    // Check invalid string lengths in the classic (non-compact) encoding: -2, which is not null; one beyond the frame; one
+    // above Kafka's limit.
     assert_eq!(
         reader(&[0xff, 0xfe]).nullable_string(false, true),
         Err(DecodeError::BadLength { at: 0, length: -2 })
