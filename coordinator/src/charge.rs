@@ -15,7 +15,7 @@ pub(crate) const fn shared(size_bytes: usize) -> usize {
     block(16 + size_bytes)
 }
 
-/// An entry of a hash table, which after doubling is a bit less than half full.
+/// The memory cost of a hash table entry, allowing for a table that is a bit less than half full after it has doubled.
 pub(crate) const fn hash_entry(size_bytes: usize) -> usize {
     (size_bytes + 1) * 5 / 2
 }
@@ -30,7 +30,7 @@ pub(crate) const fn tree_node(size_bytes: usize) -> usize {
     block(11 * size_bytes + 16)
 }
 
-/// An entry of a vector that is kept at least three quarters full.
+/// The memory cost of an entry in a vector that is kept at least three quarters full.
 pub(crate) const fn vector_entry(size_bytes: usize) -> usize {
     size_bytes * 3 / 2
 }

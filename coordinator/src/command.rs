@@ -1,7 +1,7 @@
-//! The interface between the broker and a shard: commands, responses, appends and notices.
+//! The interface between the broker and a group coordinator shard: commands, responses, batches to append and events to log.
 //!
-//! The types mirror Kafka's requests, without versions where a version only changes the framing. Byte strings and
-//! names are shared (`Arc`), so that a response to the leader of a large group copies no metadata.
+//! The types mirror Kafka's requests, without versions where a version only changes the framing. Byte strings and names are
+//! shared (`Arc`), so that a response to the leader of a large group copies no metadata.
 
 use std::fmt;
 use std::sync::Arc;
@@ -52,9 +52,10 @@ pub struct JoinGroup {
     pub client_id: String,
     /// Peer address as Kafka prints it, e.g. `/127.0.0.1`.
     pub client_host: String,
-    /// Session timeout.
+    /// The member's session timeout, in milliseconds.
     pub session_timeout_ms: i32,
-    /// Rebalance timeout; below 0 (v0 has none) it is the session timeout.
+    /// The member's rebalance timeout, in milliseconds. If it is negative (JoinGroup v0 has none), the session timeout is
+    /// used.
     pub rebalance_timeout_ms: i32,
     /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
@@ -154,7 +155,7 @@ pub struct OffsetCommitTopic {
 pub struct OffsetCommitPartition {
     /// Partition index.
     pub partition: i32,
-    /// The offset.
+    /// The offset to commit for the partition.
     pub offset: i64,
     /// Leader epoch of the last consumed record, -1 if unknown.
     pub leader_epoch: i32,
@@ -206,17 +207,17 @@ pub struct JoinGroupReply {
     pub error: Option<GroupError>,
     /// The generation that the member joined; -1 on error.
     pub generation_id: i32,
-    /// Protocol type of the group; from v7 on.
+    /// The group's protocol type, which JoinGroup responses carry from v7 on.
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol; before v7 `None` is sent as an empty string.
     pub protocol_name: Option<Arc<str>>,
     /// Member id of the leader; empty with an error.
     pub leader: Arc<str>,
-    /// The leader must not compute an assignment (v9).
+    /// Whether the group leader must skip computing an assignment (JoinGroup v9).
     pub skip_assignment: bool,
     /// The member's id. With MEMBER_ID_REQUIRED it is the id to rejoin with.
     pub member_id: Arc<str>,
-    /// All members, for the leader only.
+    /// All members of the group. Only the leader's JoinGroup response lists them.
     pub members: Vec<JoinedMember>,
 }
 
@@ -235,21 +236,21 @@ impl JoinGroupReply {
     }
 }
 
-/// One member as the leader sees it.
+/// One member in the list that the group leader receives in its JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
     /// Member id.
     pub member_id: Arc<str>,
     /// `group.instance.id` of a static member.
     pub group_instance_id: Option<Arc<str>>,
-    /// Metadata of the chosen protocol.
+    /// The member's metadata for the protocol that the group chose.
     pub metadata: Arc<[u8]>,
 }
 
 /// Response to SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroupReply {
-    /// The error; `None` if the assignment is valid.
+    /// The SyncGroup error, or `None` if the assignment is valid.
     pub error: Option<GroupError>,
     /// The group's protocol type (v5); `None` on error.
     pub protocol_type: Option<Arc<str>>,
@@ -300,7 +301,7 @@ pub struct CoordinatorRecord {
 }
 
 impl CoordinatorRecord {
-    /// Bytes of key and value.
+    /// The combined size of the record's key and value, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Vec::len)
     }
@@ -343,28 +344,28 @@ pub enum Notice {
     PreparingRebalance {
         /// The group id.
         group_id: Arc<str>,
-        /// The generation that ends.
+        /// The group generation that this rebalance ends.
         generation_id: i32,
         /// Why the rebalance began, as text for the log. If a member caused it, the text names the member and the client's reason.
         reason: String,
     },
-    /// All members are in the new generation; the leader's assignment is awaited.
+    /// An event for the log: all members have joined the new generation, and the group waits for the leader's assignment.
     GenerationFormed {
         /// The group id.
         group_id: Arc<str>,
-        /// The new generation.
+        /// The group's new generation id.
         generation_id: i32,
         /// The number of members in the generation.
         members: usize,
     },
-    /// The assignment is in the log.
+    /// An event for the log: the group is stable, because its assignment has been written to `__consumer_offsets`.
     Stable {
         /// The group id.
         group_id: Arc<str>,
         /// The generation that became stable.
         generation_id: i32,
     },
-    /// The last member is gone.
+    /// An event for the log: the group's last member has left.
     Empty {
         /// The group id.
         group_id: Arc<str>,
@@ -391,14 +392,14 @@ pub enum Notice {
     LimitReached {
         /// The group id.
         group_id: Arc<str>,
-        /// The limit that was reached.
+        /// The coordinator limit that caused the request to be refused.
         limit: Unavailable,
     },
     /// An append failed; its requests got an error.
     AppendFailed {
         /// The id of the failed append.
         id: AppendId,
-        /// The cause of the failure.
+        /// Why the append to `__consumer_offsets` failed.
         error: AppendError,
     },
 }
@@ -439,7 +440,7 @@ impl fmt::Display for Sanitized<'_> {
     }
 }
 
-/// One line for the log, without a full stop.
+/// Formats the coordinator event as one log line, without a full stop.
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

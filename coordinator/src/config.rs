@@ -86,23 +86,24 @@ pub struct Usage {
     pub(crate) offsets: AtomicUsize,
     pub(crate) bytes: AtomicUsize,
     pub(crate) reserved_bytes: AtomicUsize,
-    /// The number of groups that have bytes reserved for absent members.
+    /// The number of groups for which memory is reserved so that members that left recently can rejoin.
     pub(crate) absences: AtomicUsize,
     wall_ahead_ms: AtomicI64,
     memory: Option<Arc<dyn GroupMemory>>,
 }
 
-/// Why group state grows.
+/// The reason why group state grows, which decides how much memory it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Growth {
-    /// A group is created.
+    /// State grows because a group is created.
     NewGroup,
     /// A group gains members, assignments or offsets.
     ExistingGroup,
-    /// Stored state is loaded.
+    /// State grows because stored records are replayed.
     Replay,
-    /// A group without members gains offsets. They stay for days, so they must leave memory for members.
+    /// State grows because a group without members gains offsets. Such offsets stay for days, so they must leave memory for
+    /// members.
     Offsets,
     /// Members come back to a group, into the memory that was reserved when they left.
     Return,
@@ -123,7 +124,7 @@ pub trait GroupMemory: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe
 }
 
 impl Usage {
-    /// Creates an empty account. State grows only within [`Limits::state_bytes`] and if `memory` grants the
+    /// Creates usage counters that start at zero. State grows only within [`Limits::state_bytes`] and if `memory` grants the
     /// reservation.
     pub fn with_memory(memory: Arc<dyn GroupMemory>) -> Self {
         Usage { memory: Some(memory), ..Usage::default() }
@@ -181,7 +182,7 @@ impl Usage {
         self.wall_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// The wall clock's time at `now_ms`.
+    /// Converts the monotonic time `now_ms` to wall clock time.
     pub(crate) fn wall_ms(&self, now_ms: i64) -> i64 {
         now_ms.saturating_add(self.wall_ahead_ms.load(Ordering::Relaxed))
     }

@@ -80,7 +80,7 @@ pub enum GroupError {
     /// One commit request is larger than one batch of the offsets topic may be.
     #[error("a commit of {size_bytes} bytes is larger than the batch limit of {limit_bytes} bytes")]
     InvalidCommitOffsetSize {
-        /// Encoded size of the records.
+        /// The encoded size in bytes of the records that the commit request would write.
         size_bytes: usize,
         /// Largest batch of the offsets topic.
         limit_bytes: usize,
@@ -91,7 +91,7 @@ pub enum GroupError {
     /// No such group.
     #[error("group {group_id} not found")]
     GroupIdNotFound {
-        /// The id that was asked for.
+        /// The group id that was not found.
         group_id: String,
     },
     /// Offsets of a topic that the live group consumes cannot be deleted.
@@ -160,10 +160,10 @@ pub enum Unavailable {
     },
 }
 
-/// Why the broker could not append a batch. None of its records may be in the log.
+/// Why the broker could not append a batch. The broker reports this only if none of the batch's records is in the log.
 ///
-/// A broker that does not know whether the records are in the log must [`crate::Shard::unload`] the shard and load it
-/// again from the log, because the state here would no longer equal a replay.
+/// A broker that does not know whether the records are in the log must [`crate::Shard::unload`] the shard and load it again
+/// from the log, because the state here would no longer equal a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum AppendError {
     /// A temporary failure, such as too few replicas, a timeout or a full disk. Clients retry.
@@ -175,7 +175,7 @@ pub enum AppendError {
     /// The batch is larger than the topic allows.
     #[error("the batch exceeds the topic's max.message.bytes")]
     TooLarge,
-    /// Any other failure.
+    /// The append failed for a reason that no other variant covers.
     #[error("the append failed")]
     Other,
 }
@@ -193,7 +193,7 @@ impl AppendError {
 /// Why a record of `__consumer_offsets` could not be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReplayError {
-    /// The shard is already serving requests, or has been unloaded.
+    /// Records cannot be replayed now, because the shard is already serving requests or has been unloaded.
     #[error("the shard is not loading")]
     NotLoading,
     /// The key or the value does not match its type.
@@ -209,9 +209,9 @@ pub enum ReplayError {
     UnknownValueVersion {
         /// The name of the value type.
         what: &'static str,
-        /// The version found.
+        /// The unsupported version that the record's value has.
         version: i16,
-        /// The newest version known.
+        /// The newest version of the record's value that this coordinator can read.
         newest: i16,
     },
     /// The partition holds more state than [`crate::Limits::state_bytes`] allows; the shard cannot be served.

@@ -1,7 +1,8 @@
-//! Estimates the memory that a coordinator's partition would take, from its records and in a fixed amount of memory.
+//! Estimates, from its records and in a fixed amount of memory, how much memory a coordinator would need to load a
+//! partition.
 //!
-//! Each live key has the charge that a shard would give it. When there are too many keys, a key is kept with a probability
-//! proportional to its charge and stands for those that are not, so a few large groups are never missed.
+//! Each live key counts with the bytes that a coordinator shard would account for it. When there are too many keys, they are
+//! sampled with a probability proportional to those bytes, so a few large groups are never missed.
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub struct StateEstimate {
     /// The sampled keys, ascending by hash.
     samples: Vec<Sample>,
     capacity: usize,
-    /// A key with at least this charge is always kept.
+    /// A key whose state takes at least this many bytes is always kept in the sample.
     threshold_bytes: u64,
 }
 
@@ -43,7 +44,7 @@ impl StateEstimate {
         StateEstimate { samples: Vec::with_capacity(capacity + 1), capacity, threshold_bytes: 1 }
     }
 
-    /// The memory of an estimate with this capacity.
+    /// The memory in bytes that the estimator itself needs to sample `capacity` keys.
     pub fn memory_bytes(capacity: usize) -> usize {
         size_of::<Self>() + crate::charge::block((capacity + 1) * size_of::<Sample>())
     }
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
     use crate::{CommittedOffset, Limits};
 
-    /// The ratio of the estimate to a shard's charge for the same records.
+    /// Returns the estimated memory divided by the memory that a real coordinator shard accounts for the same records.
     fn ratio(seed: u64, groups: usize, capacity: usize) -> f64 {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);

@@ -39,7 +39,7 @@ pub fn fuzz_replay(data: &[u8]) {
     assert!(shard.is_consistent());
 }
 
-/// As [`fuzz_replay`], for `__transaction_state`. Every prepared transaction must complete.
+/// Replays untrusted records like [`fuzz_replay`], but for `__transaction_state`. Every prepared transaction must complete.
 pub fn fuzz_transaction_replay(data: &[u8]) {
     let usage = Arc::new(Usage::default());
     let mut shard = TransactionShard::new(Arc::default(), Arc::clone(&usage));

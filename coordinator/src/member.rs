@@ -49,11 +49,11 @@ pub(crate) struct Member {
     pub(crate) awaiting_join: Option<Token>,
     /// The SyncGroup request that waits for the assignment.
     pub(crate) awaiting_sync: Option<Token>,
-    /// The member has not been in a generation yet, so it can expire while it waits for its first one.
+    /// Whether the member has not been in a generation yet. Such a member can expire while it waits for its first one.
     pub(crate) is_new: bool,
-    /// The client never received this id (JoinGroup before v4), so it cannot rejoin with it.
+    /// Whether the client has never received this member id (JoinGroup before v4), and so cannot rejoin with it.
     pub(crate) is_anonymous: bool,
-    /// The member has received the generation and has not sent SyncGroup.
+    /// Whether the member has received its JoinGroup response and has not sent SyncGroup yet.
     pub(crate) pending_sync: bool,
     /// When the session expires; `None` while a parked request keeps the member alive.
     pub(crate) session_deadline_ms: Option<i64>,
@@ -93,7 +93,8 @@ impl Member {
         }
     }
 
-    /// Whether a parked request counts as a heartbeat. It does once the member has been in a generation.
+    /// Whether the member's waiting JoinGroup or SyncGroup request keeps its session alive. It does once the member has been
+    /// in a generation.
     pub(crate) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

@@ -7,7 +7,7 @@ use crate::charge;
 /// One committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The offset.
+    /// The committed offset.
     pub offset: i64,
     /// Leader epoch of the last consumed record, -1 if unknown.
     pub leader_epoch: i32,
@@ -155,7 +155,7 @@ impl GroupOffsets {
         true
     }
 
-    /// Recomputes the bytes from scratch, to check the running count.
+    /// Recomputes the memory of the group's offsets from scratch, to check the incrementally maintained count.
     pub(crate) fn recount_bytes(&self) -> usize {
         let topics: usize = self.topics().map(|topic| topic_charge_bytes(topic)).sum();
         topics + self.iter().map(|(_, _, offset)| offset.charge_bytes()).sum::<usize>()

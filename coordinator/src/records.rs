@@ -42,14 +42,14 @@ pub enum Decoded {
         topic: Arc<str>,
         /// The partition index.
         partition: i32,
-        /// The offset; `None` for a tombstone.
+        /// The committed offset, or `None` for a tombstone.
         value: Option<CommittedOffset>,
     },
     /// The state of a classic group, or its tombstone.
     Group {
         /// The group id.
         group: Arc<str>,
-        /// The state; `None` for a tombstone.
+        /// The classic group's stored state, or `None` for a tombstone.
         value: Option<GroupMetadataValue>,
     },
     /// A record of another kind of group, by its key type.
@@ -119,7 +119,8 @@ fn decode_group(value: &[u8]) -> Result<GroupMetadataValue, ReplayError> {
 
 fn encode(write: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>) -> Result<Vec<u8>, GroupError> {
     let mut bytes = Vec::new();
-    // Only a string beyond 32767 bytes fails, and commands with one are refused before they get here.
+    // Encoding a record fails only for a string of more than 32767 bytes, and requests with such a string are refused
+    // earlier.
     write(&mut bytes).map_err(|_| GroupError::UnknownServerError)?;
     Ok(bytes)
 }
@@ -246,7 +247,8 @@ mod tests {
             let record = offset_commit("g", "orders", 3, &offset(expires)).unwrap();
             let value = record.value.unwrap();
             assert_eq!(value[..2], [0, version]);
-            // The generated encoder writes the same bytes.
+            // Check that the encoder generated from Kafka's schema writes the same bytes as the specialized one in this
+            // file.
             let mut generated = vec![0, version];
             OffsetCommitValue {
                 offset: 42,

@@ -1,4 +1,5 @@
-//! The members and epochs of a consumer, share or streams group. Every change is journaled as the record that replays it.
+//! The members and epochs of a consumer, share or streams group. Every change also adds a record to a journal, from which it
+//! is written to `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,14 +14,14 @@ use crate::consumer_group::outbox::record_charge_bytes;
 use crate::consumer_group::records::{record, tombstone};
 use crate::consumer_group::{ConsumerError, FIRST_EPOCH};
 
-/// The part of a member that one record type stores.
+/// One part of a member's state, such as its metadata or its target assignment, that is stored in a record type of its own.
 pub(crate) trait Part: Debug + Default + PartialEq {
     /// Decodes the record's value. Input is untrusted.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
     fn encode(&self, sink: &mut dyn Sink) -> Result<(), EncodeError>;
 
-    /// The heap memory of this part.
+    /// The heap memory in bytes of this part of a member's state.
     fn charge_bytes(&self) -> usize;
 
     fn record_bytes(&self) -> usize {
@@ -62,7 +63,7 @@ pub(crate) struct Member<P: GroupProtocol> {
 }
 
 impl<P: GroupProtocol> Member<P> {
-    /// The fixed charge of a member. It includes the member's tombstones, so that a member can always be
+    /// The fixed memory accounted for each member. It includes the member's tombstones, so that a member can always be
     /// removed.
     pub(crate) fn base_charge_bytes(group_id: &str, id: &str) -> usize {
         charge::block(size_of::<Self>())
@@ -93,10 +94,10 @@ pub(crate) struct Roster<P: GroupProtocol> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: i32,
     pub(crate) assignment_epoch: i32,
-    /// The version of the topics that the group was last compared with.
+    /// The version of the cluster's topic metadata against which the group's subscriptions were last checked.
     pub(crate) topics_version: Option<i64>,
     pub(crate) next_assignment_ms: i64,
-    /// The next wake-up, no later than the earliest deadline of any member.
+    /// When the group's timers must next be checked, no later than the earliest deadline of any member.
     pub(crate) wake_ms: i64,
     pub(crate) journal: Vec<CoordinatorRecord>,
     members: BTreeMap<Arc<str>, Box<Member<P>>>,
@@ -127,7 +128,8 @@ impl<P: GroupProtocol> Roster<P> {
         self.member_bytes
     }
 
-    /// Whether the running byte count equals a recount and the journal is empty.
+    /// Whether the incrementally maintained memory count equals a recount, and no records are left in the group's journal of
+    /// changes.
     pub(crate) fn is_consistent(&self) -> bool {
         let bytes: usize = self.members.values().map(|member| member.charge_bytes(&self.id)).sum();
         bytes == self.member_bytes && self.journal.is_empty()
@@ -163,12 +165,12 @@ impl<P: GroupProtocol> Roster<P> {
         self.epoch
     }
 
-    /// Removes a member without journaling a record.
+    /// Removes a member from memory only, without queueing a record for the log.
     pub(crate) fn take(&mut self, id: &str) -> Option<Box<Member<P>>> {
         let member = self.members.remove(id)?;
         self.member_bytes -= member.charge_bytes(&self.id);
         if self.members.is_empty() {
-            // A tree that was emptied keeps its root.
+            // Replace the emptied member map to free its memory, because an empty B-tree keeps its root node.
             self.members = BTreeMap::new();
         }
         Some(member)
@@ -179,7 +181,7 @@ impl<P: GroupProtocol> Roster<P> {
         self.members.insert(Arc::clone(&member.id), member);
     }
 
-    /// Changes or adds a member without journaling a record.
+    /// Changes or adds a member in memory only, without queueing a record for the log.
     pub(crate) fn edit(&mut self, id: &str, edit: impl FnOnce(&mut Member<P>)) {
         let mut member =
             self.take(id).unwrap_or_else(|| Box::new(Member { id: id.into(), ..Member::default() }));
@@ -187,7 +189,7 @@ impl<P: GroupProtocol> Roster<P> {
         self.put(member);
     }
 
-    /// Adds a member whose id no other member has, and journals all its parts.
+    /// Adds a member whose id no other member has, and queues all of its records for the log.
     pub(crate) fn add(&mut self, member: Member<P>) {
         let key = [&*self.id, &*member.id];
         self.journal.push(record(P::METADATA, &key, |sink| member.metadata.encode(sink)));
@@ -197,7 +199,8 @@ impl<P: GroupProtocol> Roster<P> {
         self.put(Box::new(member));
     }
 
-    /// Sets one part of a member, and returns whether it changed. A change is journaled.
+    /// Sets a member's metadata, target or current assignment, and returns whether it changed. A change is queued for the
+    /// log.
     fn set<T: Part>(
         &mut self,
         key_type: i16,
@@ -246,7 +249,7 @@ impl<P: GroupProtocol> Roster<P> {
 
     pub(crate) fn remove(&mut self, id: &str) -> Option<Box<Member<P>>> {
         let member = self.take(id)?;
-        // Kafka's replay requires this order.
+        // Kafka's replay requires a member's tombstones in this order: current assignment, target assignment, metadata.
         let key_types = [P::CURRENT, P::TARGET, P::METADATA];
         self.journal.extend(key_types.map(|key_type| tombstone(key_type, &[&self.id, id])));
         Some(member)
@@ -291,8 +294,8 @@ impl<P: GroupProtocol> Roster<P> {
         expired
     }
 
-    /// Replays one part of a member; `None` is a tombstone. After compaction a member's records come in any order, so any
-    /// part creates the member, and a member without parts is dropped.
+    /// Replays one record of a member; `None` is a tombstone. After compaction a member's records come in any order, so any
+    /// of them creates the member, and a member with no record left is dropped.
     pub(crate) fn replay_part<T: Part>(
         &mut self,
         id: &str,

@@ -47,10 +47,11 @@ impl Sink {
         }
     }
 
-    /// Real bytes and the bytes that the shard says.
+    /// The bytes that are really allocated, and the bytes that the shard accounts for.
     fn check(&self, what: &str) {
         let real = (allocated_bytes() - self.at_start) as usize;
-        // What the broker holds for members that wait is charged here and allocated there.
+        // The shard accounts for the memory of members' waiting requests, but the broker allocates it, so this test does not
+        // see it allocated.
         let waiting = self.shard.stats().members * WAITING_REQUEST_BYTES;
         let said = self.shard.memory_bytes() - waiting;
         eprintln!("{what}: {real} bytes allocated, {said} charged");
@@ -76,7 +77,7 @@ impl Sink {
         }));
     }
 
-    /// Bytes that are allocated during a call beyond those that it leaves behind or finds.
+    /// The temporary memory of a call: its peak allocation beyond what is allocated before or after it.
     fn passing_bytes(&mut self, call: impl FnOnce(&mut Sink)) -> u64 {
         let before = allocated_bytes();
         reset_peaks();
@@ -244,7 +245,7 @@ fn consumer_groups() {
         sink.shard =
             Shard::new(Arc::default(), Arc::default(), Arc::default()).with_consumer_groups(Arc::new(topics));
         drop(sink.shard.loaded(0));
-        // Twice, so that every member owns its target.
+        // Run two rounds, so that every member ends up owning its target assignment.
         for number in (0..groups * members).cycle().take(2 * groups * members) {
             let mut heartbeat = ConsumerHeartbeat::default();
             let request = &mut heartbeat.request;

@@ -21,7 +21,7 @@ const CLIENT_GENERATED_ID_VERSION: i16 = 1;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ConsumerHeartbeat {
-    /// The request.
+    /// The decoded ConsumerGroupHeartbeat request.
     pub request: ConsumerGroupHeartbeatRequest,
     /// The API version of the request.
     pub api_version: i16,
@@ -31,7 +31,8 @@ pub struct ConsumerHeartbeat {
     pub client_host: String,
     /// 128 random bits from which a member id is made, if one is needed.
     pub fresh_id: u128,
-    /// The expression that [`crate::Shard::regex_to_resolve`] named, and the topics that match it.
+    /// The member's subscribed regular expression and the topics that match it, if [`crate::Shard::regex_to_resolve`] asked
+    /// the broker to resolve it.
     pub resolved_regex: Option<(String, ResolvedRegex)>,
 }
 
@@ -69,7 +70,7 @@ pub enum ConsumerError {
 impl ConsumerError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
-        // The message repeats names chosen by the client, and must still fit in a response.
+        // Limit the length of the error message: it repeats names chosen by the client, and must still fit in a response.
         message.truncate(message.floor_char_boundary(1024));
         ConsumerError::Protocol { code, message }
     }
@@ -89,7 +90,7 @@ impl ConsumerError {
 }
 
 impl ConsumerHeartbeat {
-    /// Checks what can be checked without the group.
+    /// Validates the parts of a heartbeat request that do not depend on the group's state.
     ///
     /// # Errors
     /// INVALID_REQUEST or UNSUPPORTED_ASSIGNOR as in Kafka, or a string that no record can hold.

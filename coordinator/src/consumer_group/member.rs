@@ -1,4 +1,4 @@
-//! One member of a consumer group: what its three records hold, and what they are charged.
+//! One member of a consumer group: the contents of its three records in `__consumer_offsets`, and its accounted memory.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) struct Metadata {
     pub(crate) regex: Option<Arc<str>>,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<Arc<str>>,
-    /// Set for a member that speaks the classic protocol.
+    /// Extra metadata that is present only if the member uses the classic group protocol.
     pub(crate) classic: Option<Classic>,
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct Current {
 }
 
 impl Current {
-    /// Every partition that no other member may get.
+    /// The partitions that this member is assigned or has yet to revoke. No other member may be given them.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.assigned.partitions.iter().chain(self.revoking.partitions.iter())
     }
@@ -180,11 +180,13 @@ impl GroupProtocol for Consumer {
     const TARGET: i16 = records::TARGET;
     const CURRENT: i16 = records::CURRENT;
     const TARGET_EPOCH: i16 = records::TARGET_EPOCH;
-    /// A member is in the maps of members and of static members, and has six lists.
+    /// The fixed memory charged per member: its entries in the maps of members and of static members, and the headers of its
+    /// six lists.
     const ENTRY_BYTES: usize =
         2 * charge::tree_entry(size_of::<(Arc<str>, Arc<str>)>()) + 6 * charge::shared(0);
 
-    /// The target is charged as if it were owned, so that reconciliation never needs memory.
+    /// Charge memory for the member's target assignment as if the member already owned it, so that reconciliation never
+    /// needs more memory.
     fn assignments_charge_bytes(target: &Assignment, current: &Current) -> usize {
         current.charge_bytes().max(PARTITION_CHARGE_BYTES * target.len())
     }

@@ -52,9 +52,9 @@ pub(crate) struct ConsumerGroup {
     /// The hash of the topics from which the target assignment was computed.
     metadata_hash: i64,
     regexes: BTreeMap<Arc<str>, ResolvedRegex>,
-    /// The bytes charged for `regexes`.
+    /// The memory accounted for the group's resolved regular expressions, in bytes.
     regex_bytes: usize,
-    /// Instance id to member id.
+    /// Maps each static member's `group.instance.id` to its member id.
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     /// The partitions that a member has been assigned or has yet to revoke.
     owned: BTreeSet<TopicPartition>,
@@ -64,7 +64,7 @@ impl ConsumerGroup {
     /// The minimum bytes charged for a consumer group.
     pub(crate) const CHARGE_BYTES: usize = charge::block(size_of::<ConsumerGroup>());
 
-    /// Creates a group without journaling any record.
+    /// Creates a consumer group in memory only, without queueing any record for the log.
     pub(crate) fn new(id: Arc<str>, epoch: i32) -> Self {
         let mut roster = Roster::new(id);
         (roster.epoch, roster.assignment_epoch) = (epoch, epoch);
@@ -83,7 +83,8 @@ impl ConsumerGroup {
         Self::CHARGE_BYTES + self.roster.member_bytes() + self.regex_bytes + maps_bytes
     }
 
-    /// Whether the running byte counts equal a recount and the journal is empty.
+    /// Whether the incrementally maintained memory counts equal a recount, and no records are left in the group's journal of
+    /// changes.
     pub(crate) fn is_consistent(&self) -> bool {
         let regexes: usize =
             self.regexes.iter().map(|(regex, it)| it.charge_bytes(&self.roster.id, regex)).sum();
@@ -94,7 +95,6 @@ impl ConsumerGroup {
         std::mem::take(&mut self.roster.journal)
     }
 
-    // Epochs.
 
     pub(crate) fn metadata_hash(&self) -> i64 {
         self.metadata_hash
@@ -104,14 +104,14 @@ impl ConsumerGroup {
         self.roster.journal.push(records::epoch(&self.roster.id, self.roster.epoch, self.metadata_hash));
     }
 
-    /// Journals the epochs of a new group.
+    /// Queues the records with a new group's initial epochs for the log.
     pub(crate) fn create(&mut self) {
         self.journal_epoch();
         self.roster.set_targets(Vec::new(), 0);
     }
 
-    /// Bumps the group epoch, which outdates the target assignment. Call it before the change that requires
-    /// it, because a crash may keep only the first of the two records.
+    /// Bumps the group epoch, which outdates the target assignment. Call it before making the change that requires the new
+    /// epoch, because a crash may keep only the first of the two records.
     pub(crate) fn bump_epoch(&mut self) {
         self.roster.next_epoch();
         self.journal_epoch();
@@ -125,7 +125,7 @@ impl ConsumerGroup {
         self.roster.set_targets(targets, wall_ms);
     }
 
-    /// Journals the tombstones of the whole group.
+    /// Queues for the log the tombstones that delete the whole group.
     pub(crate) fn dissolve(&mut self) {
         let ids: Vec<Arc<str>> = self.members().map(|member| Arc::clone(&member.id)).collect();
         for id in ids {
@@ -135,7 +135,6 @@ impl ConsumerGroup {
         self.roster.journal.extend(records::group_tombstones(&self.roster.id));
     }
 
-    // Members.
 
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.roster.get(id)
@@ -174,7 +173,7 @@ impl ConsumerGroup {
                 self.static_members.insert(Arc::clone(instance_id), Arc::clone(&member.id));
             }
         } else if self.roster.is_empty() {
-            // A tree that was emptied keeps its root.
+            // Replace the emptied maps to free their memory, because an empty B-tree keeps its root node.
             (self.static_members, self.owned) = Default::default();
         }
         result
@@ -189,7 +188,7 @@ impl ConsumerGroup {
         self.change_member(id, |roster| roster.remove(id))
     }
 
-    /// Sets a member's metadata, and journals it if it changed.
+    /// Sets a member's metadata, and queues its record for the log if it changed.
     pub(crate) fn set_metadata(&mut self, id: &str, metadata: Metadata) {
         if self.member(id).is_some_and(|member| member.metadata != metadata) {
             self.change_member(id, |roster| roster.set_metadata(id, metadata));
@@ -234,7 +233,6 @@ impl ConsumerGroup {
             }
     }
 
-    // Timers.
 
     /// Restarts the member's session. A classic member has a timeout of its own.
     pub(crate) fn touch(&mut self, id: &str, now_ms: i64, session_timeout_ms: i32) {
@@ -251,7 +249,6 @@ impl ConsumerGroup {
         self.roster.set_rebalance_deadline(id, step.map(|step| (deadline_ms, step)));
     }
 
-    // Subscriptions.
 
     pub(crate) fn resolved(&self, regex: &str) -> Option<&ResolvedRegex> {
         self.regexes.get(regex)
@@ -262,13 +259,13 @@ impl ConsumerGroup {
         metadata.topics.contains(topic) || matched.is_some_and(|resolved| resolved.topics.contains(topic))
     }
 
-    /// Every name that a member subscribes to or that an expression matched, some of them repeatedly.
+    /// Every topic name that a member subscribes to or that a subscribed regular expression matched. Names may repeat.
     pub(crate) fn subscribed_names(&self) -> impl Iterator<Item = &str> {
         let named = self.members().flat_map(|member| member.metadata.topics.iter());
         named.chain(self.regexes.values().flat_map(|resolved| resolved.topics.iter()))
     }
 
-    /// Stores the topics of an expression. The record is written only if they changed.
+    /// Stores the topics that a subscribed regular expression matched. Its record is written only if they changed.
     pub(crate) fn set_regex(&mut self, regex: Arc<str>, resolved: ResolvedRegex, wall_ms: i64) {
         if self.resolved(&regex).is_none_or(|known| known.topics != resolved.topics) {
             self.roster.journal.push(records::regex(&self.roster.id, &regex, &resolved, wall_ms));

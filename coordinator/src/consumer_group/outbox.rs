@@ -22,10 +22,10 @@ pub(crate) const fn record_charge_bytes(size_bytes: usize) -> usize {
 pub(crate) struct Outbox {
     records: VecDeque<CoordinatorRecord>,
     bytes: usize,
-    /// How many of the first records are being appended.
+    /// The number of records at the front of the queue whose append is in flight.
     in_flight: usize,
     written: u64,
-    /// The held responses, each with the value of `written` that releases it.
+    /// The responses that wait for the log, each with the count of written records at which it may be sent.
     waiting: VecDeque<(u64, Token, Reply)>,
     /// When to retry the last failed append.
     retry_ms: Option<i64>,
@@ -52,7 +52,8 @@ impl Outbox {
         self.retry_ms.is_some()
     }
 
-    /// Whether another append of the group could overtake one of these records.
+    /// Whether some queued records are not in flight or have failed, so that another append for the group could reach the
+    /// log before them.
     pub(crate) fn has_backlog(&self) -> bool {
         self.is_failing() || self.in_flight < self.records.len()
     }

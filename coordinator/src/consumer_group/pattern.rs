@@ -11,7 +11,7 @@ use super::member::TopicNames;
 use super::outbox::record_charge_bytes;
 use crate::charge;
 
-/// Limit of the matcher's cache.
+/// The size limit of the regular expression matcher's cache, in bytes.
 const CACHE_BYTES: usize = 32 * 1024;
 
 /// A compiled subscription that matches whole topic names.
@@ -48,7 +48,8 @@ impl TopicPattern {
         if enables_unicode(&text) {
             return Err(invalid("the flag `u` is not supported"));
         }
-        // Compile without anchors first: `a)(b` would be valid inside the anchored group.
+        // First compile the expression without anchors, because an invalid one such as `a)(b` would become valid inside the
+        // anchoring group.
         let compiled = build(&text).map(drop).and_then(|()| build(&format!("^(?:{text})$")));
         compiled.map(TopicPattern).map_err(|error| {
             let text = error.to_string();
@@ -58,7 +59,7 @@ impl TopicPattern {
         })
     }
 
-    /// Whether the whole name matches.
+    /// Whether the regular expression matches the whole topic name.
     pub fn matches(&self, topic: &str) -> bool {
         self.0.is_match(topic.as_bytes())
     }

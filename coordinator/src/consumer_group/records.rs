@@ -22,7 +22,8 @@ use crate::records::{decode_budget, malformed, value_version};
 use crate::roster::Part;
 
 const EPOCH: i16 = 3;
-/// Only Kafka 4.0 writes this record type. It is ignored, and deleted with its group.
+/// The type of a consumer group record that only Kafka 4.0 writes. weir ignores such a record, and deletes it with its
+/// group.
 const PARTITION_METADATA: i16 = 4;
 pub(super) const METADATA: i16 = 5;
 pub(super) const TARGET_EPOCH: i16 = 6;
@@ -123,7 +124,7 @@ pub(super) fn decode_metadata(reader: &mut Reader<'_>, version: i16) -> Result<M
 
 pub(super) fn decode_current(reader: &mut Reader<'_>, version: i16) -> Result<Current, DecodeError> {
     let value = CurrentValue::decode(reader, version)?;
-    // Records from before KIP-1251 have no epochs.
+    // Assignment records from before KIP-1251 have no per-partition assignment epochs.
     let fallback = value.member_epoch.max(0);
     let owned = |topics: &[CurrentTopic]| -> Owned {
         let partitions = topics.iter().flat_map(|topic| {
@@ -138,7 +139,7 @@ pub(super) fn decode_current(reader: &mut Reader<'_>, version: i16) -> Result<Cu
         state: match value.state {
             0 => MemberState::Stable,
             1 => MemberState::UnrevokedPartitions,
-            // An unknown state maps here too, so that the member is reconciled again.
+            // An unknown member state is also decoded as this state, so that the member is reconciled again.
             _ => MemberState::UnreleasedPartitions,
         },
         assigned: owned(&value.assigned_partitions),
@@ -216,7 +217,8 @@ pub(super) fn encode_current(current: &Current, sink: &mut dyn Sink) -> Result<(
     value.encode(sink, 0)
 }
 
-/// An upper bound of the size of a current assignment's value, whichever of these partitions it is revoking.
+/// An upper bound of the encoded size of a member's current-assignment record, whichever of the given partitions the member
+/// is revoking.
 pub(crate) fn assignment_bytes(assignment: &Assignment) -> usize {
     32 + 64 * assignment.by_topic().count() + 8 * assignment.len()
 }

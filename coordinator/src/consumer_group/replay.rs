@@ -11,7 +11,7 @@ use super::records::Change;
 use crate::command::Missed;
 
 impl ConsumerGroup {
-    /// Applies any record but the tombstone of the group.
+    /// Replays one record into the consumer group. It handles every record except the group's own tombstone.
     pub(crate) fn replay(&mut self, change: Change) {
         match change {
             Change::Epoch(Some((epoch, hash))) => (self.roster.epoch, self.metadata_hash) = (epoch, hash),

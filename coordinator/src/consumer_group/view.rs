@@ -21,10 +21,10 @@ pub enum ConsumerGroupState {
 }
 
 impl ConsumerGroupState {
-    /// Every state.
+    /// All states of a consumer group.
     pub const ALL: &[Self] = &[Self::Empty, Self::Assigning, Self::Reconciling, Self::Stable];
 
-    /// The name in ListGroups and ConsumerGroupDescribe.
+    /// The state's name in ListGroups and ConsumerGroupDescribe responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -117,7 +117,7 @@ impl<'a> ConsumerGroupView<'a> {
         self.group.roster.assignment_epoch
     }
 
-    /// The one of `assignors` that the group uses.
+    /// The server-side assignor that the group uses, chosen from the configured `assignors`.
     pub fn assignor(&self, assignors: &[Assignor]) -> Assignor {
         self.group.assignor(assignors)
     }

@@ -121,7 +121,8 @@ impl Group {
         if !self.uses_consumer_protocol() || self.members.is_empty() {
             return SubscribedTopics::none();
         }
-        // Before the first generation nobody knows which protocol's metadata will count.
+        // Before the group's first generation no protocol is chosen, so the subscriptions in the members' metadata are
+        // unknown.
         if self.protocol_name.is_none() {
             return SubscribedTopics::Unknown;
         }

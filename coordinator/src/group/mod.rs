@@ -30,7 +30,7 @@ pub(crate) struct Footprint {
     pub(crate) members: usize,
     pub(crate) pending_members: usize,
     pub(crate) offsets: usize,
-    /// The part of `bytes` that committed offsets take.
+    /// The part of the group's accounted memory that committed offsets take, in bytes.
     pub(crate) offset_bytes: usize,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Group {
     leader: Option<Arc<str>>,
     /// Members are boxed to keep the first node of the tree small.
     members: BTreeMap<Arc<str>, Box<Member>>,
-    /// Instance id to member id.
+    /// Maps each static member's `group.instance.id` to its member id.
     static_members: BTreeMap<Arc<str>, Arc<str>>,
     /// Member ids that were issued but not yet used to join, with their deadlines.
     pending_members: BTreeMap<Arc<str>, i64>,
@@ -84,11 +84,11 @@ pub(crate) struct Group {
     pub(crate) sync_deadline_ms: Option<i64>,
     /// The generation whose assignment is being appended.
     pub(crate) sync_in_flight: Option<i32>,
-    /// The new id of a static member is being appended.
+    /// Whether the record with a rejoined static member's new member id is being appended.
     pub(crate) replacement_in_flight: bool,
-    /// Set while this is a consumer group (KIP-848); the classic state above is then that of an empty group.
+    /// The consumer group state (KIP-848), if the group has that type. Its classic state is then that of an empty group.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
-    /// Set while this is a share or streams group; the classic state is then empty.
+    /// The share or streams group state, if the group has one of those types. Its classic state is then empty.
     pub(crate) typed: Option<Box<TypedGroup>>,
     /// Records of the consumer group, or of a conversion, that are not in the log yet.
     pub(crate) outbox: Option<Box<Outbox>>,
@@ -96,8 +96,8 @@ pub(crate) struct Group {
     /// A record of this group is, or is about to be, in the log, so deleting the group requires a tombstone.
     pub(crate) has_records: bool,
     pub(crate) appends_in_flight: u32,
-    /// The next wake-up, no later than the earliest timer. `registered_wake_ms` is the one that the shard has
-    /// scheduled.
+    /// When the group's timers must next be checked, no later than the earliest timer. `registered_wake_ms` is the time for
+    /// which the shard has scheduled that check.
     pub(crate) wake_ms: i64,
     pub(crate) registered_wake_ms: i64,
     member_bytes: usize,
@@ -171,7 +171,7 @@ impl Group {
         }
     }
 
-    /// Recomputes the footprint from scratch, to check the running count.
+    /// Recomputes the group's counts and memory use from scratch, to check the incrementally maintained values.
     pub(crate) fn recount(&self) -> Footprint {
         let members: usize = self.members().map(Member::charge_bytes).sum();
         let pending: usize = self.pending_members.keys().map(|id| pending_charge_bytes(id)).sum();
@@ -184,7 +184,7 @@ impl Group {
         }
     }
 
-    /// Whether the derived counts equal what they are derived from.
+    /// Whether the group's cached counts agree with a recount of its members.
     pub(crate) fn is_consistent(&self) -> bool {
         let awaiting = self.members.values().filter(|member| member.awaiting_join.is_some()).count();
         let pending = self.members.values().filter(|member| member.pending_sync).count();
@@ -207,7 +207,6 @@ impl Group {
             && self.recount() == self.footprint()
     }
 
-    // State.
 
     pub(crate) fn state(&self) -> GroupState {
         self.state
@@ -301,7 +300,6 @@ impl Group {
         self.leader.as_deref() == Some(member_id)
     }
 
-    // Members.
 
     pub(crate) fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id).map(|member| &**member)
@@ -451,7 +449,8 @@ impl Group {
         }
     }
 
-    /// Parks a JoinGroup; returns the one that this replaces.
+    /// Stores a member's JoinGroup request until the rebalance completes. Returns the member's earlier waiting request, if
+    /// any.
     pub(crate) fn park_join(&mut self, id: &str, token: Token) -> Option<Token> {
         let member = self.members.get_mut(id)?;
         let replaced = member.awaiting_join.replace(token);
@@ -466,7 +465,8 @@ impl Group {
         Some(token)
     }
 
-    /// Parks a SyncGroup; returns the one that this replaces.
+    /// Stores a member's SyncGroup request until the assignment is ready. Returns the member's earlier waiting request, if
+    /// any.
     pub(crate) fn park_sync(&mut self, id: &str, token: Token) -> Option<Token> {
         self.members.get_mut(id)?.awaiting_sync.replace(token)
     }
@@ -485,7 +485,7 @@ impl Group {
         }
     }
 
-    /// Records that the member has sent SyncGroup. The last such member ends the group's wait.
+    /// Records that the member has sent SyncGroup. Once all members have, the group's SyncGroup timer is cancelled.
     pub(crate) fn clear_pending_sync(&mut self, id: &str) {
         if let Some(member) = self.members.get_mut(id)
             && member.pending_sync

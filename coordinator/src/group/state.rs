@@ -18,7 +18,7 @@ pub enum GroupState {
 }
 
 impl GroupState {
-    /// Every state.
+    /// All states of a classic group.
     pub const ALL: [GroupState; 5] = [
         GroupState::Empty,
         GroupState::PreparingRebalance,
@@ -27,7 +27,7 @@ impl GroupState {
         GroupState::Dead,
     ];
 
-    /// The name in ListGroups and DescribeGroups.
+    /// The state's name in ListGroups and DescribeGroups responses.
     pub fn as_str(self) -> &'static str {
         match self {
             GroupState::Empty => "Empty",

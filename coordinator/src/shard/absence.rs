@@ -14,16 +14,16 @@ use crate::shard::shrink_if_sparse;
 
 /// How long memory stays reserved for members that have left.
 const ABSENCE_MS: i64 = 300_000;
-/// An upper bound of the memory of one table entry.
+/// An upper bound of the memory of one entry in the table of groups that have recently lost members.
 const ENTRY_BYTES: usize = 256;
 /// The bytes reserved for a group whose members left before the shard was loaded.
 pub(super) const UNKNOWN_MEMBERS_BYTES: usize = 4096;
 
 #[derive(Debug, Clone, Copy)]
 struct Absence {
-    /// When a member last left.
+    /// When a member last left the group.
     since_ms: i64,
-    /// The group's bytes without its offsets, before members left and now.
+    /// The group's memory in bytes, excluding its offsets: before members left, and now.
     former_bytes: usize,
     current_bytes: usize,
 }
@@ -68,7 +68,8 @@ impl Absences {
         self.0.insert(Arc::clone(group_id), absence);
     }
 
-    /// Adjusts the reservation to the group's new size, `current_bytes`, which excludes offsets.
+    /// Adjusts the memory reserved for a group's departed members to the group's new size, `current_bytes`, which excludes
+    /// offsets.
     pub(super) fn follow(&mut self, usage: &Usage, group_id: &str, current_bytes: usize) {
         if let Some(absence) = self.0.get_mut(group_id) {
             let before = absence.reserved_bytes();
@@ -77,8 +78,8 @@ impl Absences {
         }
     }
 
-    /// Whether the group's reservation covers `more_bytes`. Returning members briefly need a multiple of
-    /// their former size for their records and their assignment.
+    /// Whether the memory reserved for the group's departed members covers `more_bytes`. Returning members briefly need a
+    /// multiple of their former size for their records and their assignment.
     pub(super) fn covers(&self, group_id: &str, more_bytes: usize) -> bool {
         self.0.get(group_id).is_some_and(|it| {
             it.current_bytes <= it.former_bytes + it.former_bytes / 8 && more_bytes <= 4 * it.former_bytes
@@ -90,7 +91,7 @@ impl Absences {
         self.0.get(group_id).is_some_and(|it| it.since_ms > time_ms)
     }
 
-    /// Releases the reservation of a deleted group.
+    /// Releases the memory that was reserved for the departed members of a group that has been deleted.
     pub(super) fn forget(&mut self, usage: &Usage, group_id: &str) {
         if self.end(usage, group_id).is_some() {
             shrink_if_sparse(&mut self.0);

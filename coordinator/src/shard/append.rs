@@ -11,7 +11,7 @@ use crate::error::{AppendError, GroupError};
 use crate::member::Member;
 use crate::offsets::{CommittedOffset, topic_charge_bytes};
 
-/// What one record changes.
+/// The change that one record of `__consumer_offsets` makes to the coordinator's state.
 #[derive(Debug)]
 pub(crate) enum Op {
     /// Sets an offset, or removes it.
@@ -42,7 +42,7 @@ impl Op {
 #[derive(Debug)]
 pub(crate) enum FollowUp {
     Nothing,
-    /// Distributes this generation's assignment, which is now in the log.
+    /// After the append, send this generation's assignment to the group's members.
     Assign {
         group: Arc<str>,
         generation: i32,
@@ -51,21 +51,21 @@ pub(crate) enum FollowUp {
     /// Responds to the JoinGroup of a static member whose new id was written, or restores the old member on
     /// failure.
     Replaced(Box<Replaced>),
-    /// Continues deleting groups.
+    /// After the append, continue with the next tombstones of a DeleteGroups request.
     Delete(DeleteJob),
-    /// Continues removing the offsets of deleted topics.
+    /// After the append, continue removing the offsets of deleted topics.
     Sweep,
-    /// Keeps these offsets pending until the producer's transaction marker.
+    /// After the append, keep these transactional offsets pending until the producer's transaction marker.
     HoldOffsets {
         producer_id: i64,
         ops: Vec<Op>,
     },
-    /// The producer's marker is in the log.
+    /// After the append of a producer's transaction marker, apply or drop its pending offsets.
     EndTransaction {
         producer_id: i64,
         commit: bool,
     },
-    /// Continues writing the records in this group's outbox.
+    /// After the append, continue writing the group's queued records.
     Outbox(Arc<str>),
 }
 
@@ -75,7 +75,8 @@ pub(crate) struct Replaced {
     pub(crate) generation: i32,
     pub(crate) old: Member,
     pub(crate) new_id: Arc<str>,
-    /// The previous leader's id. Clients before v9 must not see themselves as the leader.
+    /// The group leader's member id before the static member was replaced. The JoinGroup response names it, because a client
+    /// before v9 must not see itself as the leader.
     pub(crate) old_leader: Arc<str>,
     pub(crate) can_skip_assignment: bool,
 }
@@ -86,7 +87,7 @@ pub(crate) struct DeleteJob {
     pub(crate) token: Option<Token>,
     /// The result for each group, including unfinished ones, in the order of the request.
     pub(crate) results: Vec<(String, Result<(), GroupError>)>,
-    /// Groups whose tombstones are not all issued.
+    /// The groups to delete for which some tombstones have not been submitted to the log yet.
     pub(crate) remaining: VecDeque<Arc<str>>,
     /// Groups whose last tombstone is in the append under way.
     pub(crate) finishing: Vec<Arc<str>>,
@@ -99,7 +100,7 @@ pub(crate) struct PendingAppend {
     pub(crate) then: FollowUp,
     /// The response to send when the append completes. A failed append turns it into an error.
     pub(crate) response: Option<(Token, Reply)>,
-    /// Groups that have this append in flight.
+    /// The groups that count this append among their appends in flight.
     pub(crate) groups: Vec<Arc<str>>,
     pub(crate) result: Option<Result<i64, AppendError>>,
     bytes: usize,
@@ -202,7 +203,7 @@ fn count_offset_ops(ops: &[Op]) -> usize {
     ops.iter().filter(|op| matches!(op, Op::Offset { value: Some(_), .. })).count()
 }
 
-/// The response with everything that would have succeeded turned into the error.
+/// Converts a prepared response after its append has failed: every successful result in it becomes the error.
 pub(crate) fn with_error(response: Reply, error: &GroupError) -> Reply {
     match response {
         Reply::OffsetCommit(mut topics) => {

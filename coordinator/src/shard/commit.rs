@@ -13,7 +13,7 @@ use crate::shard::Shard;
 use crate::shard::append::{FollowUp, Op};
 use crate::shard::turn::Turn;
 
-/// From this version on an unknown group is GROUP_ID_NOT_FOUND.
+/// From this OffsetCommit version on, the error for an unknown group is GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 
 fn refused(request: OffsetCommit, error: &GroupError) -> Reply {
@@ -101,10 +101,12 @@ fn validate_commit(group: &Group, request: &OffsetCommit, is_transactional: bool
             return Err(GroupError::IllegalGeneration { given: generation, current: group.generation });
         }
     } else if !is_transactional {
-        // Offsets of a live group cannot be set from outside. Producers before KIP-447 do not know the member.
+        // Only members may commit offsets of a group that has members. Transactional commits are exempt, because producers
+        // before KIP-447 send no member id.
         return Err(GroupError::UnknownMemberId);
     }
-    // The member knows of the generation but has no assignment yet, so it cannot have consumed anything in it.
+    // Refuse a commit while the group waits for its assignment: the member cannot have consumed anything in the new
+    // generation.
     if !is_transactional && group.is_in(GroupState::CompletingRebalance) {
         return Err(GroupError::RebalanceInProgress);
     }
@@ -165,8 +167,8 @@ impl Turn<'_> {
                 };
                 size_bytes += record.size_bytes();
                 if size_bytes > self.config.max_append_bytes {
-                    // The request is refused as a whole below. Every record repeats the names, so stop
-                    // building records.
+                    // Stop building records once they exceed the batch size limit: the whole request will be refused, and
+                    // every record repeats the group and topic names.
                     records = Vec::new();
                     ops = Vec::new();
                     results.push((index, None));
@@ -207,7 +209,8 @@ impl Turn<'_> {
 
     fn check_metadata(&self, value: &CommittedOffset) -> Result<(), GroupError> {
         let limit = self.config.offset_metadata_max_bytes;
-        // No string has more UTF-16 units than bytes.
+        // A string never has more UTF-16 units than UTF-8 bytes, so metadata whose byte length is within the limit needs no
+        // counting.
         if value.metadata.len() <= limit {
             return Ok(());
         }
@@ -216,7 +219,8 @@ impl Turn<'_> {
     }
 
     fn allowance(&self, group: &Group) -> Allowance {
-        // Offsets in pending appends are not in the usage yet, so they are subtracted separately.
+        // Offsets in pending appends are not yet in the shared usage counters, so subtract them from the remaining capacity
+        // separately.
         let offsets = self.usage.offsets().saturating_sub(group.settled.offsets) + group.offsets.count();
         Allowance {
             offsets_limit: self.limits.offsets,
@@ -242,7 +246,7 @@ impl Turn<'_> {
         let mut records = Vec::new();
         let mut ops = Vec::new();
         let mut responses = Vec::new();
-        // An offset on its way to the log is deleted as well.
+        // An offset whose commit is still being appended must be deleted as well.
         let is_appending = group.appends_in_flight > 0;
         let asked_for: HashSet<&str> = request.topics.iter().map(|(topic, _)| topic.as_str()).collect();
         let subscribed = group.subscribed_topics(|topic| asked_for.contains(topic));
@@ -263,8 +267,8 @@ impl Turn<'_> {
                     };
                     size_bytes += record.size_bytes();
                     if size_bytes > limit_bytes {
-                        // The request is refused as a whole below. It may repeat a partition many times, so
-                        // stop building records.
+                        // Stop building tombstones once they exceed the batch size limit: the whole request will be refused,
+                        // and it may repeat a partition many times.
                         records = Vec::new();
                         ops = Vec::new();
                         return (partition, None);
@@ -314,7 +318,7 @@ impl Allowance {
         if is_new && self.offsets == 0 {
             return Err(self.refuse(Unavailable::Offsets { limit: self.offsets_limit }));
         }
-        // While the append is under way the old value, the new one and the names are all there.
+        // While an offset commit is being appended, memory is needed for the old value, the new value and the names at once.
         let more = match previous {
             Some(previous) => value.charge_bytes().saturating_sub(previous.charge_bytes()),
             None => value.charge_bytes() + topic_charge_bytes(topic),

@@ -38,7 +38,8 @@ impl Shard {
     }
 
     pub(super) fn check_offsets_readable(&self, group_id: &str) -> Result<(), GroupError> {
-        // The offsets of a topic that was deleted during the pause must not reach the consumers of its successor.
+        // Handle the topics that were deleted while the replay was paused: their offsets must not reach the consumers of a
+        // new topic of the same name.
         if self.tail.is_some()
             && let Some(group) = self.groups.get(group_id)
             && self.deleted_topics.iter().any(|topic| group.offsets.has_topic(&topic.name))
@@ -48,7 +49,8 @@ impl Shard {
         let Some(tail) = self.tail.as_ref().filter(|_| self.has_uncommitted_records(group_id)) else {
             return self.check_readable();
         };
-        // A consumer that gets no offset at all would reset its position.
+        // A group without committed offsets gets COORDINATOR_LOAD_IN_PROGRESS, because an empty result would make its
+        // consumer reset its position.
         let has_offsets = self.groups.get(group_id).is_some_and(|group| !group.offsets.is_empty());
         if tail.is_stalled && has_offsets { Ok(()) } else { Err(GroupError::CoordinatorLoadInProgress) }
     }
@@ -82,7 +84,7 @@ mod tests {
         shard.replay(&record.key, record.value.as_deref()).unwrap();
     }
 
-    /// The offset, and whether it is unstable.
+    /// Returns the group's committed offset for the test partition, and whether it is unstable (UNSTABLE_OFFSET_COMMIT).
     fn read(shard: &Shard, group: &str) -> Option<(Option<i64>, bool)> {
         let offset = shard.offsets(group).ok()?.get("t", 0).map(|it| it.offset);
         Some((offset, shard.is_offset_pending(group, "t", 0)))

@@ -17,7 +17,7 @@ use crate::shard::append::{DeleteJob, FollowUp, Op};
 
 /// The maximum number of tombstones in one append.
 const MAX_TOMBSTONES: usize = 4_096;
-/// The delay before work resumes that was cut short or whose append failed.
+/// The delay before a deletion resumes after it was interrupted or its append failed.
 const RESUME_DELAY_MS: i64 = 1_000;
 /// Memory counts as short for this long after [`Shard::reclaim`].
 const SHORTAGE_MS: i64 = 60_000;
@@ -39,7 +39,7 @@ impl Tombstones {
         self.records.is_empty()
     }
 
-    /// Adds the tombstone unless the append is full.
+    /// Adds a tombstone to the batch, unless the batch is full.
     fn push(&mut self, record: CoordinatorRecord, op: Op) -> bool {
         let size = record.size_bytes();
         let fits =
@@ -56,7 +56,7 @@ impl Tombstones {
     }
 
     fn push_offset(&mut self, group: &Arc<str>, topic: &Arc<str>, partition: i32) -> bool {
-        // A name that was in a record fits in one.
+        // Encoding the tombstone cannot fail, because the same group and topic names were already stored in a record.
         let Ok(record) = records::offset_tombstone(group, topic, partition) else { return true };
         self.push(
             record,
@@ -114,7 +114,7 @@ impl Shard {
                 Some(group) => match group.state() {
                     GroupState::Dead => Err(GroupError::GroupIdNotFound { group_id: group_id.clone() }),
                     _ if group.consumer_count() > 0 => Err(GroupError::NonEmptyGroup),
-                    // The group's state in the share coordinator must be deleted first.
+                    // A share group cannot be deleted until its state in the share coordinator has been deleted.
                     _ if group.typed.as_ref().is_some_and(|it| it.has_share_state()) => {
                         Err(GroupError::NonEmptyGroup)
                     }
@@ -135,7 +135,7 @@ impl Shard {
         self.continue_deletion(job, effects);
     }
 
-    /// Issues the next tombstones of the job, or responds if there are none left.
+    /// Appends the next batch of tombstones for a DeleteGroups request, or responds if there are none left.
     pub(crate) fn continue_deletion(&mut self, mut job: DeleteJob, effects: &mut Effects) {
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
         'groups: while let Some(group_id) = job.remaining.front().cloned() {
@@ -168,7 +168,7 @@ impl Shard {
         self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
-    /// Handles the result of appending the job's latest tombstones.
+    /// Handles the result of appending the latest batch of tombstones for a DeleteGroups request.
     pub(crate) fn deletion_done(
         &mut self,
         mut job: DeleteJob,
@@ -215,12 +215,12 @@ impl Shard {
         let mut is_cut_short = false;
         let interval_ms = self.config.offsets_retention_check_interval_ms.max(1);
         self.absences.expire(&self.usage, now_ms);
-        // A group whose members may return survives one check, and every check while memory is so short that
-        // a new group might be refused.
+        // An empty group whose members may return is spared by one retention check, and by every check while memory is so
+        // short that creating the group again might be refused.
         let is_short = now_ms.saturating_sub(self.reclaimed_ms) < SHORTAGE_MS;
         let kept_after_ms = if is_short { i64::MIN } else { now_ms.saturating_sub(interval_ms) };
         for group in self.groups.values_mut() {
-            // Groups with a change in progress are left for the next check.
+            // Groups with a change in progress are left for the next retention check.
             if group.appends_in_flight > 0 || group.has_pending_members() || group.is_in(GroupState::Dead) {
                 continue;
             }
@@ -276,9 +276,9 @@ impl Shard {
         self.append_tombstones(tombstones, FollowUp::Delete(job), effects);
     }
 
-    /// Deletes the offsets committed so far for these deleted topics. A shard whose replay is paused leaves
-    /// that to [`Shard::retain_topics`]. Before the pause it cannot tell whether the log has offsets of a
-    /// newer topic of that name.
+    /// Deletes the offsets committed so far for these deleted topics. A loading shard whose replay is paused at the high
+    /// watermark leaves that to [`Shard::retain_topics`]. Earlier in the replay, it cannot tell whether the log has offsets
+    /// of a newer topic of the same name.
     pub fn topics_deleted(&mut self, now_ms: i64, topics: impl IntoIterator<Item = String>) -> Effects {
         let mut effects = Effects::default();
         let deleted_at_ms = self.usage.wall_ms(now_ms);
@@ -309,7 +309,8 @@ impl Shard {
 
     /// Writes tombstones for the offsets of deleted topics, as many as fit in one append.
     pub(crate) fn sweep(&mut self, effects: &mut Effects) {
-        // After a failure the sweep waits for its retry time, even if other appends complete.
+        // After a failed append, the removal of deleted topics' offsets waits for its retry time, even if other appends
+        // complete.
         let is_resting = self.resume_sweep_ms != i64::MAX;
         if self.deleted_topics.is_empty() || self.is_sweeping || is_resting || !self.is_active() {
             return;
@@ -317,8 +318,8 @@ impl Shard {
         let deleted: HashMap<&str, i64> =
             self.deleted_topics.iter().map(|topic| (&*topic.name, topic.deleted_at_ms)).collect();
         let mut tombstones = Tombstones::new(self.config.max_append_bytes);
-        // A tombstone must not follow a newer commit that is still in flight, so such groups wait for the
-        // next sweep.
+        // Skip groups with appends in flight until the next pass, because a tombstone must not follow a newer commit in the
+        // log.
         let settled = self.groups.values().filter(|group| group.appends_in_flight == 0);
         'groups: for group in settled {
             for topic in group.offsets.topics() {

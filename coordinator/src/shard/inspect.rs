@@ -183,7 +183,7 @@ pub struct ShardStats {
     pub members: usize,
     /// Committed offsets.
     pub offsets: usize,
-    /// JoinGroup and SyncGroup requests that wait.
+    /// The number of JoinGroup and SyncGroup requests that wait for a response.
     pub parked: usize,
     /// Offsets committed so far.
     pub offset_commits: u64,
@@ -204,7 +204,7 @@ const GROUP_TYPE: &str = "classic";
 pub struct GroupFilter {
     states: Vec<GroupState>,
     consumer_states: Vec<ConsumerGroupState>,
-    /// Type and state of the share and streams groups that pass.
+    /// The pairs of group type and state for which share and streams groups match the ListGroups filter.
     typed: Vec<(&'static str, &'static str)>,
 }
 

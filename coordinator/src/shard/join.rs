@@ -14,16 +14,17 @@ use crate::shard::Shard;
 use crate::shard::append::{FollowUp, Replaced};
 use crate::shard::turn::Turn;
 
-/// From this version on a dynamic member must join with an id (KIP-394).
+/// From this JoinGroup version on, a new dynamic member is first given a member id and must join again with it (KIP-394).
 pub(super) const KNOWN_MEMBER_ID_VERSION: i16 = 4;
-/// From this version on a static leader that rejoins can be instructed to skip the assignment (KIP-814).
+/// From this JoinGroup version on, a static leader that rejoins can be instructed to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// The longest prefix of a client or instance id that goes into a member id, so that the id still fits in a
 /// record.
 const MAX_ID_PREFIX_BYTES: usize = 1_024;
-/// Pending members that a group may have even when other groups have used up the limit.
+/// The number of pending members (given an id but not yet joined) that a group may have even when other groups have used up
+/// the broker's limit.
 const OWN_PENDING_MEMBERS: usize = 16;
-/// Longest reason that is kept, in characters (KIP-800).
+/// The maximum length, in characters, to which a client's reason for joining or leaving is truncated (KIP-800).
 const MAX_REASON_CHARS: usize = 255;
 
 mod uuid_text {
@@ -157,7 +158,7 @@ impl Shard {
 }
 
 impl Turn<'_> {
-    /// Whether one more group may be held.
+    /// Checks whether the coordinator's limits allow one more group.
     pub(crate) fn admit_group(&mut self, group_id: &Arc<str>) -> Result<(), GroupError> {
         let limit = self.limits.groups;
         if self.usage.groups() >= limit {
@@ -194,7 +195,7 @@ impl Turn<'_> {
         if is_unknown { self.join_without_id(group, joining) } else { self.join_with_id(group, joining) }
     }
 
-    /// Whether the group can take the member. While members join, those who came first stay.
+    /// Whether `group.max.size` lets the member join. During a rebalance, the members that rejoined first keep their places.
     fn accepts(&self, group: &Group, member_id: &str) -> bool {
         let limit = self.config.group_max_size;
         match group.state() {
@@ -239,7 +240,7 @@ impl Turn<'_> {
     fn join_without_id(&mut self, group: &mut Group, joining: Joining) {
         let new_id = joining.new_member_id();
         if group.has_member(&new_id) {
-            // The generated id is already in use, so the caller's bits were not random.
+            // The generated member id is already in use, which means that the caller's random bits were not random.
             return self
                 .respond_to_join(joining.token, JoinGroupReply::refused("", GroupError::UnknownServerError));
         }
@@ -284,7 +285,7 @@ impl Turn<'_> {
         let is_leader = group.is_leader(&member_id);
         match group.state() {
             GroupState::PreparingRebalance => self.rejoin(group, joining, &member_id, "is joining"),
-            // The member may have missed the response, so send it again.
+            // The member may have missed its JoinGroup response, so send it again.
             GroupState::CompletingRebalance if is_same => {
                 let response = self.current_generation(group, &member_id, is_leader);
                 self.respond_to_join(joining.token, response);
@@ -431,8 +432,8 @@ impl Turn<'_> {
                     Err(error) => self.static_member_replaced(group, replaced, Some(error)),
                 }
             }
-            // Rebalance, because the leader may be assigning to the old id now, or another id is being
-            // appended and the log's final content is unknown.
+            // Replacing the static member needs a rebalance here: the leader may be assigning to the old member id, or
+            // another new member id is being appended and the log's final content is unknown.
             GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(group, &reason),
             _ => {
                 self.maybe_complete_join(group);
@@ -449,7 +450,7 @@ impl Turn<'_> {
     ) {
         let new_id = &replaced.new_id;
         group.replacement_in_flight = false;
-        // A rebalance that began meanwhile includes the waiting member and writes its id.
+        // If a rebalance began during the append, it includes the waiting static member and writes the new member id itself.
         if !group.has_member(new_id)
             || !group.is_in(GroupState::Stable)
             || group.generation != replaced.generation

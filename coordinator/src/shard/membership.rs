@@ -128,7 +128,8 @@ impl Turn<'_> {
             GroupState::CompletingRebalance => {
                 group.clear_pending_sync(member_id);
                 self.park_sync(group, member_id, token);
-                // A leader that asks again while its assignment is on the way to the log only waits.
+                // If the leader repeats SyncGroup while its assignment is being appended, the new request only waits for
+                // that append.
                 if group.is_leader(member_id) && group.sync_in_flight != Some(group.generation) {
                     self.store_assignment(group, request.assignments);
                 }

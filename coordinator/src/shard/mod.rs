@@ -65,7 +65,7 @@ enum Phase {
     Unloaded,
 }
 
-/// Counts that only grow.
+/// The shard's cumulative counters for metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) offset_commits: u64,
@@ -99,14 +99,14 @@ pub struct Shard {
     tail: Option<UncommittedTail>,
     /// Groups are boxed to keep the table's empty slots small.
     groups: HashMap<Arc<str>, Box<Group>>,
-    /// One wake-up per group that has a timer, no later than its earliest deadline. Heartbeats only postpone
-    /// timers and leave this set unchanged.
+    /// The times at which groups must be checked for expired timers: one per group, no later than its earliest deadline.
+    /// Heartbeats only postpone timers and leave this set unchanged.
     wakes: BTreeSet<(i64, Arc<str>)>,
     parked: HashMap<Token, Arc<str>>,
     queue: AppendQueue,
     pending_offsets: PendingOffsets,
     absences: Absences,
-    /// The time of the latest turn.
+    /// The time that the caller passed to the shard's latest step.
     now_ms: i64,
     /// When [`Shard::reclaim`] was last called.
     reclaimed_ms: i64,
@@ -115,9 +115,10 @@ pub struct Shard {
     is_sweeping: bool,
     resume_sweep_ms: i64,
     counters: Counters,
-    /// Bytes of all groups in `usage`.
+    /// The bytes that this shard's groups contribute to the usage counters shared by all shards.
     group_bytes: usize,
-    /// Bytes of appends under way and of pending offsets in `usage`.
+    /// The bytes that this shard's pending appends and pending transactional offsets contribute to the usage counters shared
+    /// by all shards.
     accounted_queue_bytes: usize,
 }
 
@@ -205,7 +206,8 @@ impl Shard {
                 }
             }
             self.settle(&id);
-            // The group's members may have just left, and nothing else would keep it from being deleted.
+            // Reserve memory for a loaded group that has no members or offsets: its members may have just left, and nothing
+            // else would keep it from being deleted.
             if let Some(Footprint { members: 0, offsets: 0, bytes, .. }) =
                 self.groups.get(&id).map(|it| it.settled)
             {
@@ -350,7 +352,7 @@ impl Shard {
             + self.tail_bytes()
     }
 
-    /// Whether every derived count equals what it is derived from. For tests and checks.
+    /// Whether all of the shard's cached counts agree with a recount of its state. For tests and checks.
     pub fn is_consistent(&self) -> bool {
         let parked: usize = self
             .groups
@@ -449,7 +451,7 @@ impl Shard {
         Usage::shift(&self.usage.members, before.members, now.members);
         Usage::shift(&self.usage.pending_members, before.pending_members, now.pending_members);
         Usage::shift(&self.usage.offsets, before.offsets, now.offsets);
-        // A group exists exactly when its charge is above zero.
+        // A group exists exactly when the memory accounted for it is above zero.
         Usage::shift(&self.usage.groups, usize::from(before.bytes > 0), usize::from(now.bytes > 0));
     }
 
@@ -641,7 +643,7 @@ fn refusal(command: Command, error: GroupError) -> Reply {
     match command {
         Command::JoinGroup(request) => Reply::JoinGroup(JoinGroupReply::refused(request.member_id, error)),
         Command::SyncGroup(_) => Reply::SyncGroup(SyncGroupReply::refused(error)),
-        // A member must not give up because its coordinator is only loading.
+        // A heartbeat succeeds while the coordinator is loading, so that the member does not give up its membership.
         Command::Heartbeat(_) if error == GroupError::CoordinatorLoadInProgress => Reply::Heartbeat(Ok(())),
         Command::Heartbeat(_) => Reply::Heartbeat(Err(error)),
         Command::LeaveGroup(_) => Reply::LeaveGroup(Err(error)),

@@ -206,7 +206,8 @@ impl Turn<'_> {
         }
     }
 
-    /// As [`Turn::maybe_complete_join`], and a first rebalance ends too when nobody is left to wait for.
+    /// Ends the join phase like [`Turn::maybe_complete_join`], but also ends a group's initial rebalance if no members are
+    /// left to wait for.
     fn maybe_complete_join_or_empty(&mut self, group: &mut Group) -> Option<AppendId> {
         if group.is_initial_rebalance() && group.member_count() == 0 && group.has_all_members_joined() {
             return self.complete_join(group);
@@ -238,7 +239,7 @@ impl Turn<'_> {
 
     fn session_ended(&mut self, group: &mut Group, id: &Arc<str>) {
         if group.member(id).is_some_and(|member| member.has_satisfied_heartbeat()) {
-            // The response to the member's parked request restarts the session.
+            // A member with a waiting request does not expire. Its session restarts when that request gets its response.
             return group.set_session_deadline(id, None);
         }
         self.expired(group, id, Missed::Heartbeat);

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use crate::command::Effects;
 use crate::shard::Shard;
 
-/// A client joins with its new member id at once. One that comes later gets UNKNOWN_MEMBER_ID and asks for another.
+/// The time left to an issued but unused member id when memory is reclaimed. Clients join with a new id at once; a late one
+/// gets UNKNOWN_MEMBER_ID and asks for another.
 const PENDING_MEMBER_GRACE_MS: i64 = 2_000;
 
 impl Shard {

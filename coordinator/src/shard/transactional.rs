@@ -16,7 +16,7 @@ use crate::records::{self, Decoded};
 use crate::shard::append::{FollowUp, Op};
 use crate::shard::{Command, Phase, Replayed, Shard, refusal};
 
-/// Group, topic and partition.
+/// The key of a committed offset: group id, topic and partition.
 type Key = (Arc<str>, Arc<str>, i32);
 
 #[derive(Debug)]
@@ -219,8 +219,8 @@ impl Shard {
                 continue;
             }
             self.pending_offsets.by_producer.remove(&entry);
-            // Remove the key's entries while the offset is applied, because applying it would supersede the
-            // later ones too.
+            // Take the partition's pending offsets out of the map while one of them is applied, because applying it would
+            // otherwise supersede the later ones too.
             let Some((key, mut all)) = self.pending_offsets.by_key.remove_entry(&entry.1) else { continue };
             if let Some(at) = all.iter().position(|pending| pending.producer_id == producer_id) {
                 let own = all.remove(at);
@@ -267,7 +267,8 @@ mod tests {
         }
     }
 
-    /// The offset and whether it is unstable, which must be the same after a replay.
+    /// Runs the steps and returns the committed offset and whether it is unstable. A replay of the log must give the same
+    /// result.
     fn after(steps: &[Step]) -> (Option<i64>, bool) {
         let new = || Shard::new(Arc::default(), Arc::default(), Arc::default());
         let (mut live, mut replayed) = (new(), new());

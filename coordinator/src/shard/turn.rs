@@ -24,7 +24,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) absences: &'a Absences,
     pub(crate) consumers: Option<&'a dyn ConsumerEnvironment>,
     pub(crate) queue: &'a mut AppendQueue,
-    /// Which group a parked request waits in.
+    /// Maps each waiting JoinGroup or SyncGroup request to the id of its group.
     pub(crate) parked: &'a mut HashMap<Token, Arc<str>>,
     pub(crate) counters: &'a mut Counters,
     pub(crate) effects: &'a mut Effects,
@@ -64,7 +64,7 @@ impl Turn<'_> {
         }
     }
 
-    /// As [`Turn::park_join`], for SyncGroup.
+    /// Holds a SyncGroup request until the assignment is ready, as [`Turn::park_join`] does for JoinGroup.
     pub(crate) fn park_sync(&mut self, group: &mut Group, member_id: &str, token: Token) {
         self.parked.insert(token, Arc::clone(&group.id));
         if let Some(replaced) = group.park_sync(member_id, token) {

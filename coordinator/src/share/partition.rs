@@ -11,13 +11,13 @@ use weir_protocol::messages::ErrorCode;
 use super::state::{DeliveryState, combine};
 use super::{ShareState, StateBatch};
 
-/// The maximum number of runs, which exceeds any `share.partition.max.record.locks`. Only a larger batch with
-/// mixed acknowledgements reaches it.
+/// The maximum number of runs (offset ranges with one delivery state) in a share partition. It exceeds any
+/// `share.partition.max.record.locks`, so only a larger batch with mixed acknowledgements reaches it.
 const MAX_RUNS: usize = 16_384;
-/// The bytes charged per run: its slot in a vector that may be half empty, and its copy in an update for the
-/// share coordinator.
+/// The memory accounted per run (an offset range with one delivery state): its slot in a vector that may be half empty, and
+/// its copy in an update for the share coordinator.
 const RUN_BYTES: usize = 2 * size_of::<Run>() + 96;
-/// The most runs that acquiring from one batch adds.
+/// The most runs (offset ranges with one delivery state) that acquiring records from one batch can add.
 const RUNS_PER_BATCH: usize = 4;
 
 /// The acknowledge types. A gap is an offset without a record.
@@ -66,7 +66,7 @@ pub struct DeliverySettings {
     pub allows_renewal: bool,
     /// `share.isolation.level` is `read_committed`.
     pub read_committed: bool,
-    /// `errors.deadletterqueue.topic.name` is set.
+    /// Whether the group has a dead-letter topic (`errors.deadletterqueue.topic.name` is set).
     pub has_dead_letter_topic: bool,
 }
 
@@ -116,13 +116,14 @@ enum State {
 #[derive(Debug, Clone, Copy)]
 struct Run {
     first: i64,
-    /// The offset after the run's last record.
+    /// The offset after the last record of this range of in-flight records.
     end: i64,
     state: State,
     deliveries: i16,
-    /// The number of records in the run's first delivery; 0 once the run is done.
+    /// The number of records that were delivered together when this offset range was first delivered; 0 once its records are
+    /// finished.
     delivered_with: i32,
-    /// The version of the run's last change until that is written, then 0.
+    /// The version number of this offset range's last change, or 0 once the share coordinator has stored that change.
     unwritten: u64,
 }
 
@@ -202,7 +203,8 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Continues from the stored batches, which are untrusted. A `start_offset` other than the stored one is written.
+    /// Restores a share partition from its stored state batches, which are untrusted. If `start_offset` differs from the
+    /// stored one, the change is written to the share coordinator.
     pub fn new(stored: &ShareState, start_offset: i64) -> Self {
         let mut partition =
             SharePartition { start_offset: start_offset.max(0), runs: Vec::new(), version: 0, written: 0 };
@@ -296,7 +298,7 @@ impl SharePartition {
         let (mut acquired, mut left) = (Vec::new(), fetch.max_records);
         for FetchedBatch { first_offset: first, last_offset, is_aborted } in batches {
             let end = last_offset.saturating_add(1);
-            // The first records need no memory, because finishing them frees some.
+            // Records at the start offset are acquired without asking for memory, because finishing them frees some.
             if left <= 0 || !(from <= self.start_offset || self.may_add(0, grow)) {
                 break;
             }
@@ -497,7 +499,7 @@ impl SharePartition {
         self.start_offset
     }
 
-    /// The version of the last change.
+    /// The version number of the share partition's latest change.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -542,7 +544,7 @@ impl SharePartition {
         self.runs.partition_point(|run| run.end <= offset)
     }
 
-    /// Makes `offset` a boundary of runs, and returns the number of runs before it.
+    /// Splits the in-flight offset ranges so that one starts at `offset`, and returns the number of ranges before it.
     fn split_at(&mut self, offset: i64) -> usize {
         let index = self.index_of(offset);
         let Some(run) = self.runs.get_mut(index).filter(|run| run.first < offset) else { return index };
@@ -552,12 +554,12 @@ impl SharePartition {
         index + 1
     }
 
-    /// Splits runs at `first` and `end`, and returns the indexes of the in-flight runs between them.
+    /// Splits the in-flight offset ranges at `first` and `end`, and returns the indexes of the ranges between them.
     fn split(&mut self, first: i64, end: i64) -> std::ops::Range<usize> {
         if first < end { self.split_at(first)..self.split_at(end) } else { 0..0 }
     }
 
-    /// Moves the start offset past what is done, and joins equal neighbours.
+    /// Advances the start offset past finished records, and merges adjacent offset ranges that have the same state.
     fn coalesce(&mut self) {
         let done = self.runs.iter().take_while(|run| run.is_done()).count();
         self.start_offset = self.runs.drain(..done).next_back().map_or(self.start_offset, |run| run.end);

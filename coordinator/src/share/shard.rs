@@ -19,7 +19,7 @@ use crate::config::{Growth, Usage};
 use crate::error::{AppendError, ReplayError};
 use crate::records::MAX_STRING_BYTES;
 
-/// The maximum bytes that a maintenance pass has in flight.
+/// The most bytes that the share coordinator's periodic pass of snapshots and tombstones may have in pending appends.
 const PASS_BYTES: usize = 16 * 1024;
 const PASS_STEP_MS: i64 = 50;
 
@@ -48,7 +48,7 @@ pub struct ShareEffects {
     pub replies: Vec<(Token, Result<ShareState, ErrorCode>)>,
     /// Batches to append, in this order.
     pub appends: Vec<Append>,
-    /// A command was refused for lack of memory.
+    /// Whether a command was refused for lack of memory.
     pub lacked_memory: bool,
 }
 
@@ -102,7 +102,7 @@ pub struct ShareShard {
     next_append: u64,
     /// The offset of the last committed batch.
     last_offset: i64,
-    /// Commands have written since the last maintenance pass began.
+    /// Whether any command has written a record since the last periodic snapshot pass began.
     has_grown: bool,
     is_in_pass: bool,
     next_tick_ms: i64,
@@ -221,7 +221,8 @@ impl ShareShard {
             }
             (StateCommand::Write(sent), Some(known)) => {
                 check_epochs(known, sent.leader_epoch, sent.state_epoch)?;
-                // The sending leader has the state of a deleted group of the same name.
+                // A state epoch above the stored one means that the sending partition leader has the state of a deleted
+                // group of the same name.
                 if sent.state_epoch > known.state_epoch {
                     return Err(ErrorCode::FENCED_STATE_EPOCH);
                 }
@@ -273,7 +274,7 @@ impl ShareShard {
             AppendError::NotLeader => ErrorCode::NOT_COORDINATOR,
             AppendError::TooLarge | AppendError::Other => ErrorCode::UNKNOWN_SERVER_ERROR,
         });
-        // The next pass repeats what fails in this one.
+        // A failed append ends the current periodic snapshot pass. The next pass repeats the work.
         self.is_in_pass &= result.is_ok();
         effects.replies.extend(pending.reply.map(|(token, state)| (token, result.map(|_| state))));
         effects
@@ -369,8 +370,8 @@ impl ShareShard {
         let id = AppendId(self.next_append);
         self.next_append += 1;
         self.has_grown |= reply.is_some();
-        // The charge includes the runtime's queue entry, and the record's copies in the batch and in the
-        // response.
+        // The memory accounted for a pending append includes its entry in the broker's queue, and the record's copies in the
+        // batch and in the response.
         let bytes = 3 * charge::block(size_of::<Pending>() + record.size_bytes());
         self.account(0, bytes);
         self.pending.insert(id, Box::new(Pending { key: key.clone(), is_snapshot, reply, bytes }));

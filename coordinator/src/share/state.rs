@@ -12,7 +12,7 @@ use weir_protocol::wire::Uuid;
 pub struct ShareKey {
     /// The share group.
     pub group_id: Arc<str>,
-    /// The topic.
+    /// The id of the share partition's topic.
     pub topic_id: Uuid,
     /// The partition's index.
     pub partition: i32,
@@ -59,7 +59,8 @@ pub struct StateBatch {
     pub first_offset: i64,
     /// The last offset, inclusive.
     pub last_offset: i64,
-    /// 0 available, 1 acquired, 2 acknowledged, 3 on the way to the dead-letter topic, 4 archived.
+    /// The delivery state of these offsets: 0 available, 1 acquired, 2 acknowledged, 3 waiting for the dead-letter topic, 4
+    /// archived.
     pub delivery_state: i8,
     /// How often the records were delivered.
     pub delivery_count: i16,

@@ -79,7 +79,7 @@ pub enum TransactionReply {
     Done(Producer),
     /// The command was refused and changed nothing.
     Refused(ErrorCode),
-    /// Nothing changed; repeat the command with an unused producer id.
+    /// The command needs a new producer id and changed nothing. The broker must repeat it with an unused producer id.
     NeedsProducerId,
 }
 

@@ -17,7 +17,7 @@ use crate::error::ReplayError;
 /// The time of a transactional id's last update, and the id.
 pub(super) type IdleKey = (i64, Arc<str>);
 
-/// The ids that are idle and have no append under way.
+/// The transactional ids that are idle and have no append in flight, and so may be evicted.
 #[derive(Debug, Default)]
 pub(super) struct IdleIds {
     single_use: IdleSet,
@@ -35,7 +35,7 @@ fn idle_bytes(id: &str) -> usize {
 }
 
 impl IdleIds {
-    /// Moves an id to its place after a change of its entry.
+    /// Updates a transactional id's position among the idle ids after its state has changed.
     pub(super) fn update(&mut self, id: &Arc<str>, entry: &mut Entry) {
         let key = (entry.idle_since_ms, Arc::clone(id));
         for set in [&mut self.single_use, &mut self.reused] {
@@ -70,7 +70,7 @@ pub(super) struct EvictedFences {
 struct Owner {
     id_hash: u64,
     producer_id: i64,
-    /// The current epoch, and the one with which the owner may repeat a request.
+    /// The current producer epoch of an evicted transactional id, and the epoch with which its producer may retry a request.
     epochs: [i16; 2],
     previous_producer_id: i64,
     update_ms: i64,
@@ -121,8 +121,8 @@ impl TransactionMetadata {
     }
 }
 
-/// The charge of the id in a record, and the time from which its idleness counts towards eviction. `None` for a
-/// tombstone or a record of an unknown type. Input is untrusted.
+/// The memory that the transactional id in a record would take, and the time from which it counts as idle for eviction.
+/// `None` for a tombstone or a record of an unknown type. Input is untrusted.
 pub(crate) fn stored_id(key: &[u8], value: Option<&[u8]>) -> Result<Option<(usize, i64)>, ReplayError> {
     let Some(id) = decode_key(key)? else { return Ok(None) };
     Ok(value.map(decode_value).transpose()?.flatten().map(|metadata| {
@@ -164,12 +164,12 @@ impl TransactionShard {
         }
     }
 
-    /// Bytes of the idle single-use ids.
+    /// The memory in bytes of the idle transactional ids that have had one InitProducerId and at most one transaction.
     pub fn single_use_bytes(&self) -> usize {
         self.idle.single_use.bytes
     }
 
-    /// Bytes of the reused ids that have been idle long enough to be evicted.
+    /// The memory in bytes of the transactional ids that were used repeatedly and have been idle long enough to be evicted.
     pub fn long_idle_bytes(&self, now_ms: i64) -> usize {
         let idle_before_ms = self.idle_before_ms(now_ms);
         let recent = self.idle.reused.ids.iter().rev().take_while(|it| it.0 >= idle_before_ms);

@@ -13,7 +13,8 @@ pub struct Marker {
     pub producer: Producer,
     /// True to commit, false to abort.
     pub commit: bool,
-    /// The epoch is above that of the transaction's records, so the marker cannot end a later transaction (KIP-890).
+    /// Whether the marker's producer epoch is above that of the transaction's records, so that it cannot end a later
+    /// transaction (KIP-890).
     pub bumps_epoch: bool,
 }
 
@@ -33,7 +34,7 @@ impl Markers {
 }
 
 impl TransactionShard {
-    /// The next id after `after` that may have markers to take.
+    /// The next transactional id, in sort order after `after`, that may have markers waiting to be written.
     pub fn next_unfinished(&self, after: Option<&str>) -> Option<Arc<str>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.unfinished.range::<str, _>((from, Bound::Unbounded)).next().cloned()
@@ -72,12 +73,13 @@ impl TransactionShard {
         self.entries.get(id).is_some_and(|entry| entry.is_delivering || entry.is_appending)
     }
 
-    /// Whether the id's last delivery left partitions without their marker.
+    /// Whether the last attempt to write this transactional id's markers left some partitions without one.
     pub fn is_retrying_markers(&self, id: &str) -> bool {
         self.entries.get(id).is_some_and(|entry| entry.is_retrying)
     }
 
-    /// Ends a delivery. `remaining` are the partitions whose marker is not committed; they can be taken again.
+    /// Ends an attempt to write a transaction's markers. `remaining` lists the partitions whose marker is not committed;
+    /// their markers can be taken again.
     pub fn markers_done(&mut self, now_ms: i64, id: &str, remaining: Arc<Partitions>) -> TransactionEffects {
         let mut effects = TransactionEffects::default();
         let Some(id) = self.unfinished.get(id).cloned() else { return effects };
@@ -95,7 +97,8 @@ impl TransactionShard {
             }
         } else if let Some(metadata) = &mut entry.metadata {
             metadata.partitions = remaining;
-            // A loading shard writes nothing: it completes the transaction with the first delivery after the load.
+            // A loading shard writes no records, so it completes the transaction only when markers are next handed out after
+            // the load.
             if metadata.partitions.is_empty() && !is_loading {
                 let next = metadata.completed(self.usage.wall_ms(now_ms));
                 self.append(vec![(Arc::clone(&id), Some(next))], None, &mut effects);

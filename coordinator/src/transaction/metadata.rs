@@ -48,7 +48,7 @@ impl TransactionState {
         Self::PrepareEpochFence,
     ];
 
-    /// The name in DescribeTransactions and ListTransactions.
+    /// The transaction state's name in DescribeTransactions and ListTransactions responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -115,7 +115,7 @@ impl TransactionMetadata {
         self.producer.epoch >= i16::MAX - 1
     }
 
-    /// The producer once the prepared transaction is complete.
+    /// The producer id and epoch that apply once the prepared transaction is complete.
     pub(super) fn next_producer(&self) -> Producer {
         if self.next_producer_id >= 0 {
             Producer { id: self.next_producer_id, epoch: 0 }
@@ -166,7 +166,8 @@ pub(super) fn encode(
 }
 
 fn reader(bytes: &[u8]) -> Reader<'_> {
-    // The structs of a list may be larger than their bytes.
+    // The decode budget is a multiple of the record's size, because the decoded elements of a list may be larger than their
+    // encoded bytes.
     Reader::new(bytes, bytes.len().saturating_mul(32).saturating_add(1024))
 }
 

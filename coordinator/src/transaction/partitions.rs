@@ -49,12 +49,12 @@ impl Partitions {
         found.is_ok_and(|at| self.topics[at].1.binary_search(&index).is_ok())
     }
 
-    /// Each topic with its indexes.
+    /// Iterates over the transaction's topics, each with its partition indexes.
     pub fn by_topic(&self) -> &[(Arc<str>, Vec<i32>)] {
         &self.topics
     }
 
-    /// Each partition.
+    /// Iterates over every partition in the transaction.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32)> {
         self.topics.iter().flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic, *index)))
     }

@@ -44,7 +44,8 @@ pub struct ProducerTraces {
 }
 
 impl TransactionMetadata {
-    /// Whether `open` belongs to the transaction that the state describes.
+    /// Whether the transaction that is open in a partition (`open`) is the one that the coordinator's stored state
+    /// describes.
     fn accounts_for(&self, open: &OpenTransaction) -> bool {
         let was_bumped = self.client_version >= EPOCH_BUMP_VERSION;
         let behind = i32::from(self.producer.epoch) - i32::from(open.epoch);
@@ -53,7 +54,8 @@ impl TransactionMetadata {
             Ongoing => is_listed && behind == 0,
             PrepareCommit => is_listed && behind == i32::from(was_bumped),
             PrepareAbort => is_listed && behind >= i32::from(was_bumped),
-            // Without an epoch bump per transaction, `open` could as well belong to the next transaction.
+            // Without an epoch bump per transaction, the transaction that is open in the partition could also be the
+            // producer's next one.
             CompleteCommit => was_bumped && behind == 1,
             _ => false,
         }
@@ -70,8 +72,8 @@ impl TransactionMetadata {
             .map(|open| open.markers(self.producer.id, is_committed && self.accounts_for(open)))
             .collect();
         if is_stale {
-            // This change is not written: the markers carry a higher epoch, so the next startup reaches the
-            // same decision.
+            // This repair of the transaction's state is not written to the log: the markers carry a higher epoch, so the
+            // next startup reaches the same decision.
             self.last_epoch = traces.max_epoch.max(self.producer.epoch);
             self.producer.epoch = self.last_epoch.saturating_add(1);
             self.state = CompleteAbort;

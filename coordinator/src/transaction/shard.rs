@@ -23,7 +23,7 @@ const IDS_PER_TICK: usize = 128;
 /// The maximum bytes of ids in one batch of tombstones.
 const TOMBSTONE_BATCH_BYTES: usize = 8 << 10;
 
-/// Counts since the shard was loaded.
+/// The transaction coordinator's counters since the shard was loaded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionCounters {
@@ -45,13 +45,13 @@ pub(super) struct Entry {
     pub(super) metadata: Option<TransactionMetadata>,
     /// When the open transaction times out, on the shard's clock.
     deadline_ms: i64,
-    /// The time under which the id is filed among the idle ids, if it is idle.
+    /// The timestamp by which this transactional id is ordered among the idle ids for eviction, if it is idle.
     pub(super) idle_since_ms: i64,
     /// Whether the id has begun more than one transaction.
     pub(super) is_reused: bool,
     pub(super) is_appending: bool,
     pub(super) is_delivering: bool,
-    /// The last delivery left partitions without their marker.
+    /// Whether the last attempt to write the transaction's markers left some partitions without one.
     pub(super) is_retrying: bool,
     /// Markers that must be written before the id is used again.
     pub(super) repairs: Vec<Markers>,
@@ -68,7 +68,8 @@ pub(super) fn entry_bytes(id: &str) -> usize {
     charge::shared(id.len())
         + charge::block(size_of::<Entry>())
         + charge::tree_entry(size_of::<(Arc<str>, Box<Entry>)>())
-        // An id is idle or unfinished, never both.
+        // Account for only one index entry per transactional id: an id is in the set of idle ids or in that of unfinished
+        // ones, never in both.
         + charge::tree_entry(size_of::<IdleKey>())
 }
 
@@ -99,7 +100,8 @@ pub struct TransactionShard {
     uncommitted: Option<UncommittedIds>,
     transaction_version: i16,
     pub(super) entries: BTreeMap<Arc<str>, Box<Entry>>,
-    /// Ids that are prepared or have repairs.
+    /// The transactional ids with markers still to write: their transaction is prepared, or needs a repair after a power
+    /// failure.
     pub(super) unfinished: BTreeSet<Arc<str>>,
     pub(super) idle: IdleIds,
     evicted_fences: EvictedFences,
@@ -201,7 +203,7 @@ impl TransactionShard {
         let mut effects = TransactionEffects::default();
         let context = Context { unused_producer_id, ..self.context(now_ms) };
         let decided = self.decide(transactional_id, command, context).and_then(|(next, response)| {
-            // Ending a transaction is always admitted.
+            // A request that ends a transaction is never refused for lack of memory.
             let (bytes, growth) = match self.entries.contains_key(transactional_id) {
                 false => (entry_bytes(transactional_id) + next.partitions.charge_bytes(), Growth::NewGroup),
                 true if next.state == TransactionState::Ongoing => {
@@ -458,7 +460,7 @@ impl TransactionShard {
         entries.filter_map(|(id, entry)| Some((&**id, entry.metadata.as_ref()?)))
     }
 
-    /// Counts for metrics.
+    /// The transaction coordinator's counters, for metrics.
     pub fn counters(&self) -> TransactionCounters {
         self.counters
     }
@@ -513,7 +515,7 @@ impl TransactionShard {
     ) {
         let records = changes.iter().map(|(id, next)| encode(id, next.as_ref(), self.transaction_version));
         let Ok(records) = records.collect() else {
-            // Only a topic name of more than 32767 bytes gets here.
+            // Encoding the transaction's record fails only for a topic name of more than 32767 bytes.
             let refused = TransactionReply::Refused(ErrorCode::INVALID_REQUEST);
             return effects.replies.extend(response.map(|(token, _)| (token, refused)));
         };
@@ -530,7 +532,8 @@ impl TransactionShard {
         effects.appends.push(Append { id, records });
     }
 
-    /// Updates what is derived from an entry, and drops the entry if nothing is left of it.
+    /// Updates the indexes and memory accounting after a transactional id has changed, and drops the id if it has no state
+    /// left.
     pub(super) fn settle(&mut self, id: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if !entry.repairs.is_empty() || entry.metadata.as_ref().is_some_and(|it| it.state.is_prepared()) {

@@ -202,7 +202,7 @@ impl World {
     }
 }
 
-/// Returns how many records were committed.
+/// Runs one simulation with this seed, and returns how many records were committed.
 fn simulate(seed: u64) -> usize {
     let (bumps_epoch, loses_power) = (seed & 1 == 0, seed & 2 == 0);
     let usage = Arc::new(Usage::default());

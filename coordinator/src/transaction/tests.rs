@@ -228,7 +228,7 @@ impl Fixture {
         producer
     }
 
-    /// Returns the ids that are left.
+    /// Evicts up to `count` idle transactional ids, and returns the ids that are left.
     fn evict(&mut self, takes_recent: bool, count: usize) -> Vec<String> {
         let (before, effects) = (self.usage.bytes(), self.shard.evict(self.now_ms, takes_recent, count));
         let left = self.usage.bytes() - self.shard.evicting_bytes();

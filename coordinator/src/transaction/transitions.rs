@@ -60,13 +60,14 @@ impl TransactionMetadata {
         }
         let last_epoch = expected.map_or(-1, |it| it.epoch);
         if self.state == Ongoing {
-            // The client retries, and then gets an epoch that no marker has.
+            // Abort the open transaction and respond with CONCURRENT_TRANSACTIONS. The client retries InitProducerId, and
+            // then gets an epoch that no marker has.
             return Ok((Self { last_epoch, ..self.fenced(context) }, BUSY));
         }
         let (producer, previous_producer_id) = if is_retry && self.producer.epoch < i16::MAX {
             (self.producer, self.previous_producer_id)
         } else if self.is_exhausted() {
-            // Only the producer that asked may repeat its request; any other is fenced.
+            // Only the producer that requested the epoch bump may retry its InitProducerId; any other is fenced.
             (context.new_producer()?, expected.map_or(-1, |it| it.id))
         } else {
             (Producer { epoch: self.producer.epoch + 1, ..self.producer }, self.previous_producer_id)

@@ -195,7 +195,7 @@ impl<'a> TypedRecord<'a> {
         read(self.value, "member record", T::decode)
     }
 
-    /// What the record adds to its group's charge.
+    /// The memory in bytes that replaying this record adds to its group.
     pub(crate) fn estimate_bytes(&self) -> Option<usize> {
         self.value?;
         let mut group = TypedGroup::new(self.kind, &self.group_id);

@@ -19,12 +19,12 @@ pub(crate) struct Broker {
     pub(crate) usage: Arc<Usage>,
     pub(crate) now_ms: i64,
     pub(crate) log: Vec<CoordinatorRecord>,
-    /// Appends are written at once; otherwise they wait in `held`.
+    /// Whether the test broker writes appends at once. Otherwise it holds them until the test completes them.
     pub(crate) writes_at_once: bool,
     pub(crate) held: Vec<Append>,
     pub(crate) replies: BTreeMap<Token, Reply>,
     pub(crate) notices: Vec<Notice>,
-    /// Tokens that have no response yet.
+    /// The tokens of the requests that have no response yet.
     pub(crate) waiting: BTreeSet<Token>,
     pub(crate) next_token: u64,
     pub(crate) next_id: u128,
@@ -63,7 +63,8 @@ impl Broker {
         broker
     }
 
-    /// Takes what a call led to, writes appends if they are written at once, and checks the shard's books.
+    /// Processes the responses and appends that a call to the shard returned, writing the appends unless they are held, and
+    /// checks the shard's accounting.
     pub(crate) fn absorb(&mut self, effects: Effects) {
         let mut pending = vec![effects];
         while let Some(effects) = pending.pop() {
@@ -114,7 +115,7 @@ impl Broker {
         self.absorb(effects);
     }
 
-    /// The results of held appends, the given ones first.
+    /// Completes the held append at `index` with the given result.
     pub(crate) fn finish_append(&mut self, index: usize, result: Result<(), AppendError>) {
         let append = self.held.remove(index);
         if result.is_ok() {
@@ -128,7 +129,7 @@ impl Broker {
         self.held.iter().map(|append| append.id).collect()
     }
 
-    /// The process dies and comes back: whatever is not in the log is gone.
+    /// Simulates a coordinator crash and restart: all state that is not in the log is lost.
     pub(crate) fn restart(&mut self) {
         self.waiting.clear();
         self.held.clear();
@@ -162,7 +163,6 @@ impl Broker {
         }
     }
 
-    // Requests.
 
     pub(crate) fn join_request(&mut self, group: &str, member: &str) -> JoinGroup {
         self.next_id += 1;
@@ -322,7 +322,7 @@ impl Broker {
         self.send(Command::OffsetCommit(request))
     }
 
-    /// The error of the first partition.
+    /// The error of the first partition in an OffsetCommit response.
     pub(crate) fn commit_error(&self, token: Token) -> Option<GroupError> {
         match self.replies.get(&token) {
             Some(Reply::OffsetCommit(topics)) => topics[0].partitions[0].1.clone(),
@@ -364,12 +364,13 @@ impl Broker {
         self.shard.describe_group(group, 5).expect("served").state.as_str()
     }
 
-    // Stories that many tests begin with.
 
-    /// A stable group of `count` dynamic members; the first is the leader, each is assigned its own position.
+    /// Creates a stable group of `count` dynamic members. The first is the leader, and each member's assignment is its own
+    /// index.
     pub(crate) fn stable_group(&mut self, group: &str, count: usize) -> Vec<String> {
         let joins: Vec<(String, Token)> = (0..count).map(|_| self.join_new(group)).collect();
-        // The initial delay, once more because further members came; short of any session time-out.
+        // Wait for the initial rebalance delay twice, because further members extend it. This is shorter than any session
+        // timeout.
         self.wait(6_000);
         self.complete(group, &joins)
     }

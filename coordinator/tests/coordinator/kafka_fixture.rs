@@ -17,7 +17,7 @@ const STATES: &str = include_str!("../fixtures/kafka-4.4.0/describe-state.txt");
 const MEMBERS: &str = include_str!("../fixtures/kafka-4.4.0/describe-members.txt");
 const GROUPS: [&str; 3] = ["audit", "billing", "fulfilment"];
 
-/// The rows of the tables that the command printed, split at blanks.
+/// The rows of the tables that Kafka's `ConsumerGroupCommand --describe` printed, split at whitespace.
 fn rows(text: &'static str) -> impl Iterator<Item = Vec<&'static str>> {
     text.lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>())
@@ -61,7 +61,7 @@ fn every_group_is_in_the_state_that_kafka_showed() {
     assert_eq!(ours, GROUPS);
     let mut seen = 0;
     for row in rows(STATES) {
-        // GROUP, COORDINATOR, (ID), ASSIGNMENT-STRATEGY, STATE, #MEMBERS
+        // The columns of Kafka's group state table are GROUP, COORDINATOR, (ID), ASSIGNMENT-STRATEGY, STATE and #MEMBERS.
         let described = shard.describe_group(row[0], 6).unwrap();
         assert_eq!(described.error, None);
         assert_eq!(described.state.as_str(), row[4]);
@@ -78,7 +78,8 @@ fn every_member_is_the_one_that_kafka_showed_with_its_assignment() {
     assert_eq!(&*described.protocol_type, "consumer");
     let mut seen = 0;
     for mut row in rows(MEMBERS) {
-        // GROUP, CONSUMER-ID, GROUP-INSTANCE-ID (may be blank), HOST, CLIENT-ID, #PARTITIONS, -, ASSIGNMENT
+        // The columns of Kafka's member table are GROUP, CONSUMER-ID, GROUP-INSTANCE-ID (may be blank), HOST, CLIENT-ID,
+        // #PARTITIONS, a dash and ASSIGNMENT.
         let instance = if row[2].starts_with('/') { None } else { Some(row.remove(2)) };
         let member = described.members.iter().find(|member| *member.member_id == *row[1]).expect(row[1]);
         assert_eq!(member.group_instance_id.as_deref(), instance);

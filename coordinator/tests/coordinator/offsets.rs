@@ -33,7 +33,7 @@ fn an_offset_is_visible_only_when_the_log_has_it() {
     let first = broker.commit("g", "", -1, "orders", 1);
     let second = broker.commit("g", "", -1, "orders", 2);
     assert_eq!(broker.offset("g", "orders"), None);
-    // The result of the second comes first: it is applied in the order of the log.
+    // Complete the second commit's append before the first. The commits must still be applied in log order.
     let late = broker.held.remove(0);
     broker.finish_append(0, Ok(()));
     assert!(broker.is_waiting(second));
@@ -62,7 +62,7 @@ fn a_commit_that_cannot_be_written_changes_nothing() {
         assert_eq!(broker.commit_error(token), Some(response));
         assert_eq!(broker.offset("g", "orders"), Some(1));
     }
-    // A group that a failed commit would have founded is not there.
+    // A failed commit does not leave behind the group that it would have created.
     broker.commit("new", "", -1, "orders", 1);
     broker.finish_append(0, Err(AppendError::Other));
     assert!(broker.notices.iter().any(|notice| matches!(notice, Notice::AppendFailed { .. })));
@@ -351,7 +351,7 @@ fn the_offsets_of_a_deleted_topic_go_with_it_and_new_ones_stay() {
     broker.absorb(effects);
     assert_eq!((broker.offset("a", "orders"), broker.offset("b", "orders")), (None, None));
     assert_eq!(broker.offset("a", "payments"), Some(1));
-    // The topic is made anew.
+    // Commit an offset for a new topic with the deleted topic's name. That offset must stay.
     broker.wait(1);
     broker.commit("a", "", -1, "orders", 5);
     broker.wait(20 * MINUTE_MS);
@@ -399,7 +399,7 @@ fn while_the_log_takes_nothing_the_offsets_of_a_deleted_topic_are_tried_once_a_s
         assert_eq!(broker.held.len(), 1);
         broker.finish_append(0, Err(AppendError::NotAvailable));
         assert_eq!(broker.held.len(), 0, "it is tried again at once");
-        // Neither does another append bring it back before its time, nor another topic.
+        // Neither another append nor the deletion of another topic makes the failed removal of offsets retry early.
         let commit = broker.commit("b", "", -1, "payments", 1);
         broker.finish_append(0, Err(AppendError::NotAvailable));
         assert!(broker.commit_error(commit).is_some());
@@ -426,7 +426,7 @@ fn a_stable_group_survives_a_restart_with_its_members_and_a_fresh_session() {
     }
     let token = broker.sync("g", &ids[0], 1, &[]);
     assert_eq!(&*broker.synced(token).assignment, b"part-0");
-    // A follower that joins again with what the record knows of it disturbs nobody.
+    // A follower that rejoins with the same metadata as in the stored group record causes no rebalance.
     let token = broker.join("g", &ids[1]);
     assert_eq!(broker.joined(token).generation_id, 1);
     assert_eq!(broker.state("g"), "Stable");
@@ -679,7 +679,8 @@ fn a_commit_to_a_topic_made_anew_is_not_swept_away_with_the_old_one() {
     let effects = broker.shard.topics_deleted(broker.now_ms, ["orders".to_owned()]);
     broker.absorb(effects);
     broker.wait(1);
-    // The first sweep fails; the second would come while this commit is on its way.
+    // The first attempt to remove the deleted topic's offsets fails, and the retry is due while this commit is being
+    // appended.
     let token = broker.commit("g", "", -1, "orders", 9);
     broker.finish_append(1, Err(AppendError::NotAvailable));
     broker.finish_append(0, Ok(()));
@@ -710,7 +711,7 @@ fn a_wall_clock_that_is_set_dates_what_is_stored_and_moves_no_session() {
     );
     broker.wait(20 * MINUTE_MS);
     assert!(committed_ms(&broker).is_some());
-    // Set right again, and far ahead: the age of offsets is told by the wall clock.
+    // Move the wall clock far ahead. The offsets expire, because their age is measured by the wall clock.
     broker.usage.set_wall_ahead_ms(RETENTION_MS);
     broker.wait(20 * MINUTE_MS);
     assert!(broker.offset("g", "orders").is_none());

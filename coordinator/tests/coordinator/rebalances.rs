@@ -163,7 +163,7 @@ fn who_does_not_rejoin_within_the_rebalance_timeout_is_left_behind() {
     let ids = broker.stable_group("g", 3);
     let leader = broker.join("g", &ids[0]);
     let second = broker.join("g", &ids[1]);
-    // The third keeps its session but does not rejoin, as a consumer does that is stuck in its poll loop.
+    // The third member keeps sending heartbeats but does not rejoin, like a consumer that is stuck in its poll loop.
     for _ in 0..11 {
         broker.wait(5_000);
         assert_eq!(broker.heartbeat("g", &ids[2], 1), Err(GroupError::RebalanceInProgress));
@@ -308,7 +308,7 @@ fn a_sync_with_another_protocol_or_generation_is_refused() {
     assert_eq!(refused(&mut broker, wrong), Some(GroupError::IllegalGeneration { given: 2, current: 1 }));
     let wrong = SyncGroup { member_id: "who".to_owned(), ..right.clone() };
     assert_eq!(refused(&mut broker, wrong), Some(GroupError::UnknownMemberId));
-    // Versions before 5 name no protocol.
+    // SyncGroup versions before 5 carry no protocol type or name, and are accepted without them.
     let old = SyncGroup { protocol_name: None, protocol_type: None, ..right };
     assert_eq!(refused(&mut broker, old), None);
 }
@@ -376,7 +376,7 @@ fn group_max_size_refuses_newcomers_and_drops_the_last_to_rejoin() {
     assert_eq!(broker.join_error(token), full);
     assert_eq!(&*broker.joined(token).member_id, "");
 
-    // Raised before, lowered now: the third of three does not come back.
+    // After `group.max.size` is lowered to 2, the last of three members cannot rejoin.
     let mut broker = Broker::default();
     let three = broker.stable_group("g", 3);
     assert_eq!(ids.len() + 1, three.len());

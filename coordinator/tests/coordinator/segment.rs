@@ -1,4 +1,4 @@
-//! Records out of a segment file and into one.
+//! Test helpers that read coordinator records from a log segment file and write them to one.
 
 use std::io::IoSlice;
 

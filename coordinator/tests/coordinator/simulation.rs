@@ -41,7 +41,7 @@ struct Client {
     phase: Phase,
     member_id: String,
     generation: i32,
-    /// When the request that waits was sent.
+    /// When the simulated client sent the request for whose response it is waiting.
     since_ms: i64,
     last_heartbeat_ms: i64,
     /// A client that hangs sends nothing.
@@ -52,7 +52,7 @@ struct World {
     broker: Broker,
     random: Rng,
     clients: Vec<Client>,
-    /// Leader by group, incarnation of the group and generation.
+    /// The leader's member id, by group, incarnation of the group and generation.
     leaders: BTreeMap<(&'static str, u32, i32), String>,
     incarnations: BTreeMap<&'static str, u32>,
     /// Acknowledged offsets: what may not be lost.
@@ -72,7 +72,8 @@ fn identity(member_id: &str) -> &str {
 impl World {
     fn new(seed: u64) -> World {
         let mut random = Rng::with_seed(seed);
-        // Four clients of a group and the ids of those that crashed can be more than four.
+        // Sometimes limit groups to four members. Four live clients plus the member ids of crashed ones can exceed that
+        // limit.
         let max_size = if random.u8(..100) < 30 { 4 } else { 100 };
         let config = GroupConfig {
             initial_rebalance_delay_ms: random.choice([0, 500, 3_000]).unwrap(),
@@ -141,8 +142,8 @@ impl World {
         }
     }
 
-    /// A result for one of the appends under way. The log has them in order, so one that is reported written takes
-    /// those before it along; a refused one was never written.
+    /// Completes one of the pending appends. The log is written in order, so a successful append also completes those before
+    /// it; a failed one was never written.
     fn finish_some_append(&mut self) {
         if self.broker.held.is_empty() {
             return;
@@ -152,7 +153,7 @@ impl World {
             let error = self.random.choice([AppendError::NotAvailable, AppendError::Other]).unwrap();
             return self.broker.finish_append(last, Err(error));
         }
-        // Written in order, reported backwards.
+        // Write the appends to the log in order, but report their results in reverse order.
         let mut written: Vec<_> = self.broker.held.drain(..=last).collect();
         for append in &written {
             self.broker.log.extend(append.records.iter().cloned());
@@ -179,7 +180,7 @@ impl World {
                 0..5 => self.send_heartbeat(index),
                 5..9 => self.send_commit(index),
                 _ if self.random.u8(..100) < 20 => self.send_leave(index),
-                // The leader wants a new assignment, a follower has missed something.
+                // Rejoin, as a leader does to get a new assignment, or a follower that has missed a response.
                 _ => self.send_join(index),
             },
         }
@@ -307,13 +308,13 @@ impl World {
         }
     }
 
-    /// What was committed before a deletion is asked for may be gone after it.
+    /// Offsets that were committed before a deletion was requested may be gone afterwards.
     fn may_be_deleted(&mut self, concerns: impl Fn(&str, &str) -> bool) {
         self.acknowledged.retain(|(group, topic), _| !concerns(group, topic));
         self.commits.retain(|_, (group, topic, _)| !concerns(group, topic));
     }
 
-    /// The coordinator dies. Of the appends under way the log may have the first ones.
+    /// Simulates a coordinator crash. The oldest of the pending appends may have reached the log.
     fn restart(&mut self) {
         let written = self.random.usize(..=self.broker.held.len());
         for append in self.broker.held.drain(..written) {
@@ -422,7 +423,7 @@ impl World {
                 Vec::new()
             },
         };
-        // Now and then a member is slow or dies right here.
+        // Occasionally skip the SyncGroup request, to simulate a member that is slow or dies after JoinGroup.
         if self.faults && self.random.u8(..100) < 10 {
             return;
         }
@@ -494,7 +495,7 @@ impl World {
         }
     }
 
-    /// With nothing under way, what records carry equals a replay of the log.
+    /// When no append is pending, the shard's durable state must equal a replay of the log.
     fn check_against_replay(&self) {
         let broker = &self.broker;
         let usage = Arc::new(Usage::default());
@@ -519,7 +520,7 @@ impl World {
         }
     }
 
-    /// The faults end: every group with clients becomes stable, with each of them in it.
+    /// Once the faults stop, every group that has clients must become stable with all of them as members.
     fn settle(&mut self) {
         self.faults = false;
         self.broker.writes_at_once = true;

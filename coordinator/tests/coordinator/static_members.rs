@@ -4,7 +4,7 @@ use weir_coordinator::{AppendError, Command, GroupError, JoinGroup, Unavailable}
 
 use crate::harness::Broker;
 
-/// Two static members, "one" leads; gives their ids.
+/// Creates a group of two static members with the instance "one" as leader, and returns their member ids.
 fn stable_pair(broker: &mut Broker) -> (String, String) {
     let first = broker.join_static("g", "", "one");
     let second = broker.join_static("g", "", "two");
@@ -63,7 +63,7 @@ fn a_restarted_static_leader_skips_the_assignment() {
     assert!(reply.skip_assignment);
     assert_eq!(reply.members.len(), 2);
 
-    // Before v9 it must not know that it leads.
+    // Before JoinGroup v9, a static leader that rejoins must not be told that it is the leader.
     let request = JoinGroup { api_version: 8, ..broker.join_request("g", "") };
     let request = JoinGroup { group_instance_id: Some("one".to_owned()), ..request };
     let previous = reply.member_id;
@@ -186,7 +186,7 @@ fn a_group_of_absent_static_members_without_a_rebalance_timeout_is_not_looked_at
     let token = broker.join_static("g", "", "one");
     broker.wait(3_000);
     let id = broker.joined(token).member_id.to_string();
-    // It joins once more, now with no time at all for a rebalance.
+    // The static member joins again, now with a rebalance timeout of zero.
     let request = JoinGroup { rebalance_timeout_ms: 0, ..broker.join_request("g", &id) };
     let request = JoinGroup { group_instance_id: Some("one".to_owned()), ..request };
     let mut sync = broker.sync_request("g", &id, 1, &[]);

@@ -49,7 +49,7 @@ type Task = (String, i32);
 struct Thread {
     process: usize,
     epoch: i32,
-    /// The active and the standby tasks that it runs, and those of its last response.
+    /// The active and standby tasks that the simulated stream thread runs, and those in its last heartbeat response.
     running: [BTreeSet<Task>; 2],
     given: [BTreeSet<Task>; 2],
 }
@@ -61,7 +61,7 @@ struct Application {
     now_ms: i64,
     subtopologies: Vec<StreamsSubtopology>,
     threads: BTreeMap<String, Thread>,
-    /// By process: the changelog offsets in its state directory.
+    /// The changelog offsets in each process's state directory.
     disks: BTreeMap<usize, BTreeMap<Task, i64>>,
 }
 
@@ -88,7 +88,8 @@ impl Application {
         Self::new(&[("a", stateful), ("b", stateless)], vec![first, reading(1, "b")], standby_replicas)
     }
 
-    /// Without `reports`, the tasks are left out as unchanged.
+    /// Sends a heartbeat for a stream thread. Unless `reports` is set, the heartbeat omits the thread's tasks, which means
+    /// unchanged.
     fn beat(&mut self, id: &str, reports: bool) {
         let thread = self.threads.get_mut(id).unwrap();
         let ids = |(subtopology_id, partition): Task| StreamsTaskIds {
@@ -150,7 +151,7 @@ impl Application {
         self.threads.keys().cloned().collect()
     }
 
-    /// The thread takes up what it was given.
+    /// Makes a stream thread run the tasks that it was last assigned.
     fn apply(&mut self, id: &str) {
         let thread = self.threads.get_mut(id).unwrap();
         thread.running = thread.given.clone();
@@ -169,7 +170,7 @@ impl Application {
         assert!(loads.last().unwrap() - loads.first().unwrap() <= 1, "{loads:?}");
     }
 
-    /// The threads process records. Standby tasks stay `lag` behind.
+    /// Simulates processing by all stream threads. The state of standby tasks stays `lag` offsets behind the active ones.
     fn process(&mut self, lag: i64) {
         for thread in self.threads.values() {
             for (tasks, offset) in thread.running.iter().zip([self.now_ms, self.now_ms - lag]) {
@@ -217,8 +218,9 @@ fn reading(id: usize, topic: &str) -> StreamsSubtopology {
     }
 }
 
-/// `len` subtopologies in the Java client's order. One rekeys 12 partitions, and another joins that with 6 and groups it again.
-/// The grouped topic gets 12 partitions only if the first is visited before the second.
+/// Builds a topology of `len` subtopologies in the Java client's order. One repartitions a topic of 12 partitions; another
+/// joins the result with a topic of 6 and groups it again. The grouped topic gets 12 partitions only if the first
+/// subtopology is visited before the second.
 fn rekey_and_join(len: usize, rekeying: usize, joining: usize) -> Vec<StreamsSubtopology> {
     let mut all =
         Vec::from_iter((0..len).map(|id| reading(id, if id == rekeying { "large" } else { "small" })));
@@ -234,7 +236,8 @@ const SOURCES: [(&str, i32); 2] = [("large", 12), ("small", 6)];
 
 #[test]
 fn subtopologies_are_visited_in_the_order_of_a_java_hash_map() {
-    // The keys of `Collectors.toMap` on either side of each growth of the table.
+    // The order in which Java's `Collectors.toMap` iterates over subtopology ids, at sizes just before and after its hash
+    // table grows.
     let orders: [&[usize]; 5] = [
         &[0, 11, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10],
         &[11, 12, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10],

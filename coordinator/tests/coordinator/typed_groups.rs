@@ -156,7 +156,8 @@ fn only_added_partitions_start_at_0_however_often_the_coordinator_moves_between_
             let expected = if partition.1 < 2_500 { -1 } else { 0 };
             assert_eq!(change.start_offset(*partition), expected, "{partition:?}");
         }
-        // The first attempt fails for every partition, and the topic grows before the next one.
+        // The first attempt to initialize share state fails for every partition, and the topic grows before the next
+        // attempt.
         let is_first = ADDED.replace(3) == 0;
         let done: Assignment = change.partitions.iter().copied().step_by(2).filter(|_| !is_first).collect();
         world.run(|shard, now_ms| shard.share_state_initialized(now_ms, Token(0), "g", &done)).unwrap();
@@ -187,7 +188,8 @@ fn streams_join(member: u8) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-/// Sends the request, and turns it into the member's next one.
+/// Sends a member's heartbeat request, and updates the request from the response so that it can be sent as the member's next
+/// one.
 fn streams_beat(world: &mut World, request: &mut StreamsGroupHeartbeatRequest) {
     let reply = world
         .run(|shard, now_ms| shard.streams_heartbeat(now_ms, Token(0), (request, 1), ("c", "h")))

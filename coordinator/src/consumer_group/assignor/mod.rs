@@ -53,15 +53,15 @@ type Share = Vec<(usize, i32)>;
 struct Topic {
     id: Uuid,
     partitions: i32,
-    /// The subscription classes that include this topic, ascending.
+    /// The indexes of the distinct subscriptions that include this topic, in ascending order.
     classes: Vec<usize>,
 }
 
 /// The members of a group in classes of equal subscriptions.
 pub(crate) struct Subscriptions<'a> {
-    /// Each member with the index of its subscription class.
+    /// Each member with the index of its subscription among the group's distinct subscriptions.
     members: Vec<(&'a Member, usize)>,
-    /// For each class, the topics subscribed to by name and those that its regular expression matched.
+    /// For each distinct subscription, the topics subscribed to by name and those that its regular expression matched.
     classes: Vec<[Option<&'a TopicNames>; 2]>,
 }
 
@@ -88,7 +88,7 @@ impl<'a> Subscriptions<'a> {
         names * 4 * size_of::<Topic>()
     }
 
-    /// Looks the topics up; those that do not exist are left out.
+    /// Resolves the subscribed topic names to ids and partition counts. Topics that do not exist are left out.
     pub(crate) fn resolve(self, catalog: &dyn TopicCatalog) -> Input<'a> {
         let mut topics: BTreeMap<Uuid, Topic> = BTreeMap::new();
         for (class, lists) in self.classes.iter().enumerate() {
@@ -110,7 +110,7 @@ impl<'a> Subscriptions<'a> {
 
 /// What an assignor works on.
 pub(crate) struct Input<'a> {
-    /// Each member with the index of its subscription class.
+    /// Each member with the index of its subscription among the group's distinct subscriptions.
     members: Vec<(&'a Member, usize)>,
     class_count: usize,
     /// The subscribed topics, ordered by id.

@@ -13,7 +13,7 @@ pub(super) fn assign(input: &Input<'_>) -> Vec<Share> {
         let instance_id = &input.members[*member].0.metadata.instance_id;
         (instance_id.is_none(), instance_id)
     });
-    // The members of each class, as ascending positions in `order`.
+    // For each distinct subscription, the members that have it, as ascending positions in the sorted member list.
     let mut ranks = vec![Vec::new(); input.class_count];
     for (rank, member) in order.iter().enumerate() {
         ranks[input.members[*member].1].push(rank);
@@ -22,7 +22,8 @@ pub(super) fn assign(input: &Input<'_>) -> Vec<Share> {
     for (position, topic) in input.topics.iter().enumerate() {
         let subscribers: usize = topic.classes.iter().map(|class| ranks[*class].len()).sum();
         let mut left = i32::try_from(subscribers).unwrap_or(i32::MAX);
-        // Merges the classes lazily: a topic may have far fewer partitions than subscribers.
+        // Merge the member lists of the topic's subscriptions lazily, because a topic may have far fewer partitions than
+        // subscribers.
         let mut heads: BinaryHeap<_> =
             topic.classes.iter().map(|class| Reverse((ranks[*class][0], *class, 0))).collect();
         let mut start = 0;

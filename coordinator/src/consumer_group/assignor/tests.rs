@@ -29,7 +29,7 @@ impl TopicCatalog for Counts {
     }
 }
 
-/// The topics and the previous target of each member.
+/// The subscribed topics and the previous target assignment of each member.
 type Members = Vec<(Vec<usize>, Assignment)>;
 
 fn assign(assignor: Assignor, counts: &Counts, members: &Members) -> Vec<Assignment> {
@@ -65,7 +65,7 @@ fn random_counts(rng: &mut Rng) -> Counts {
     Counts((0..rng.usize(1..6)).map(|_| rng.i32(1..20)).collect())
 }
 
-/// Previous targets overlap and name partitions that do not exist.
+/// The generated previous target assignments may overlap and may name partitions that do not exist.
 fn random_members(rng: &mut Rng) -> Members {
     let member = |rng: &mut Rng| {
         let topics = (0..7).filter(|_| rng.bool()).collect();
@@ -143,7 +143,8 @@ fn large_groups_are_assigned_completely_also_when_balancing_is_cut_short() {
     let counts = Counts(vec![1_000; 50]);
     let equal = vec![((0..50).collect(), Assignment::default()); 1_000];
     assert!(assign(Assignor::Uniform, &counts, &equal).iter().all(|target| target.len() == 50));
-    // Each member has a topic of its own, so every probe is in vain: about 40 million without the limit.
+    // Each member subscribes to a topic of its own, so no partition can move. Without its limit on attempts, the assignor
+    // would try about 40 million moves.
     let counts = Counts((1..=500).collect());
     let disjoint = (0..500).map(|topic| (vec![topic], Assignment::default())).collect();
     assign(Assignor::Uniform, &counts, &disjoint);

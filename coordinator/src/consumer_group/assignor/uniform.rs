@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use super::{Input, Share};
 
-/// The maximum number of unsuccessful partition probes while balancing, so that the shard does not stall.
-/// Only groups with many different subscriptions reach it; the assignment is then valid but less even.
+/// The most partitions that the assignor examines without finding one to move, so that balancing does not stall the
+/// coordinator. Only groups with many different subscriptions reach this limit; the assignment is then valid but less even.
 const MAX_PROBES: usize = 2_000_000;
 
 /// Members ordered by their partition count.
@@ -27,7 +27,7 @@ fn subscribes(input: &Input<'_>, class: usize, topic: usize) -> bool {
     input.topics[topic].classes.binary_search(&class).is_ok()
 }
 
-/// The previous targets, as far as they are still valid.
+/// Returns the part of each member's previous target assignment that is still valid.
 fn retained_targets(input: &Input<'_>, taken: &mut [Vec<bool>]) -> Vec<Share> {
     let mut shares = Vec::with_capacity(input.members.len());
     for (member, class) in &input.members {
@@ -47,7 +47,8 @@ fn retained_targets(input: &Input<'_>, taken: &mut [Vec<bool>]) -> Vec<Share> {
     shares
 }
 
-/// Gives each free partition to the subscriber with the fewest, beginning with the topics that leave the least choice.
+/// Gives each unassigned partition to the subscriber with the fewest partitions, beginning with the topics that leave the
+/// least choice.
 fn fill(input: &Input<'_>, taken: &[Vec<bool>], shares: &mut [Share]) {
     let mut classes = vec![ByLoad::new(); input.class_count];
     for (member, (_, class)) in input.members.iter().enumerate() {
@@ -90,7 +91,8 @@ fn balance(input: &Input<'_>, shares: &mut [Share]) {
                 if probes > MAX_PROBES {
                     return Some(None);
                 }
-                // Search from the end, which holds the partitions that are new to the donor.
+                // Search the overloaded member's partitions from the end, so that it first gives up the ones that it has
+                // only just received.
                 let at = shares[donor].iter().rposition(|(topic, _)| subscribes(input, class, *topic));
                 probes += load - at.map_or(0, |at| at + 1);
                 at.map(|at| Some((*receiver, at)))

@@ -21,7 +21,7 @@ use crate::group::Group;
 use crate::shard::Shard;
 use crate::shard::turn::Turn;
 
-/// An expression is matched against changed topics at most this often.
+/// The minimum interval between two matches of a subscribed regular expression against changed topics.
 const RESOLVE_INTERVAL_MS: i64 = 1_000;
 
 type Outcome = Result<ConsumerHeartbeatReply, ConsumerError>;
@@ -108,7 +108,8 @@ impl<'a> Turn<'a> {
         let context = self.context(&group.id).ok_or(GroupError::NotCoordinator)?;
         let request = &heartbeat.request;
         if let Err(error) = check_writable(group) {
-            // The member is alive, and keeps its partitions until the log can be written again.
+            // Restart the session although the heartbeat is refused: the member is alive, and keeps its partitions until the
+            // log can be written again.
             if let Some(consumer) = &mut group.consumer {
                 consumer.touch(&request.member_id, self.now_ms, context.settings.session_timeout_ms);
             }
@@ -150,7 +151,8 @@ impl<'a> Turn<'a> {
                 .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
                 .collect()
         });
-        // Clients send every field after an error or a lost response.
+        // A heartbeat with every field gets the assignment again, because clients send such a heartbeat after an error or a
+        // lost response.
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && reported.is_some();
@@ -270,7 +272,8 @@ fn resolve_joining_member(
     let Some(instance_id) = &request.instance_id else { return Ok((id, None)) };
     match consumer.static_member(instance_id) {
         None => Ok((id, None)),
-        // A classic member does not report that it leaves.
+        // The member that holds the instance id may be replaced if it has left, is the same member, or uses the classic
+        // protocol, in which static members do not report leaving.
         Some(holder)
             if holder.current.epoch == STATIC_LEAVE_EPOCH || holder.is_classic() || holder.id == id =>
         {

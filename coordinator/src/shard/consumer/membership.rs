@@ -23,12 +23,14 @@ pub(super) fn new_member_id(random: u128) -> Arc<str> {
 pub(super) struct Update {
     pub(super) id: Arc<str>,
     pub(super) metadata: Metadata,
-    /// The former incarnation of a static member, whose partitions it inherits. The id may be the same.
+    /// The earlier member with the same instance id, whose partitions a rejoining static member inherits. Their member ids
+    /// may be equal.
     pub(super) replaces: Option<Arc<str>>,
 }
 
 impl<'a> Turn<'a> {
-    /// Checks the limits on members and bytes; the result holds the memory until the group is settled.
+    /// Checks a member's update against the limits on members and memory. The result reserves the memory until the group's
+    /// usage counters are updated.
     pub(super) fn admit_consumer(
         &mut self,
         consumer: &ConsumerGroup,
@@ -119,14 +121,14 @@ impl<'a> Turn<'a> {
             1 => format!("member {first} {why}"),
             count => format!("{count} members {why}"),
         };
-        // Classic members are in the generation that has this number.
+        // For members of the classic protocol, the group's assignment epoch is their generation id.
         let generation = consumer.roster.assignment_epoch;
         self.bump_epoch(consumer, reason);
         for id in ids {
             consumer.remove_member(id);
         }
         consumer.drop_unused_regexes();
-        // No heartbeat will come to compute the assignment of an empty group.
+        // Install an empty group's target assignment now, because no heartbeat will come to trigger it.
         if consumer.member_count() == 0 {
             consumer.set_targets(Vec::new(), consumer.metadata_hash(), 0);
         }

@@ -24,7 +24,8 @@ use crate::shard::turn::Turn;
 
 /// The protocol type of consumers.
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
-/// The newest version of the embedded protocol; later ones only add fields at the end.
+/// The newest known version of the consumer protocol that is embedded in JoinGroup and SyncGroup. Later versions only add
+/// fields at the end.
 const EMBEDDED_VERSION: i16 = ConsumerProtocolSubscription::MAX_VERSION;
 /// The bytes that decoding an embedded consumer protocol message may allocate per input byte.
 pub(super) const DECODE_FACTOR: usize = 16;
@@ -150,7 +151,8 @@ impl<'a> Turn<'a> {
             return;
         };
         let protocol_name = Arc::clone(&protocol.name);
-        // An assignment names no topic that the subscription does not.
+        // Bound the topic names in a member's assignment by the size of its subscription, because an assignment names no
+        // other topics.
         let member_bytes =
             |it: &Member| it.id.len() + 2 * it.metadata.record_bytes() + 4 * it.current.partition_count();
         let record_bytes =
@@ -214,7 +216,8 @@ fn upgraded(
         );
     }
     let assigned = assignment.assigned_partitions.iter().map(|it| (it.topic.as_str(), &it.partitions[..]));
-    // During a rebalance a cooperative member still consumes what it reported.
+    // During a rebalance, a member that uses cooperative rebalancing still consumes the partitions that its JoinGroup
+    // reported as owned.
     let reported = subscription.owned_partitions.iter().filter(|_| !group.is_in(GroupState::Stable));
     let named = assigned.chain(reported.map(|it| (it.topic.as_str(), &it.partitions[..])));
     let target: Assignment = to_partitions(named, topics).filter(|it| !consumer.is_owned(it)).collect();

@@ -25,7 +25,8 @@ use crate::group::{Group, GroupState};
 const RETRY_AFTER_MS: i32 = 1_000;
 
 impl Shard {
-    /// Makes a new shard serve consumer groups. Without this their records are [`crate::Replayed::Ignored`].
+    /// Enables consumer groups (KIP-848) in a new shard. Otherwise the replay skips their records as
+    /// [`crate::Replayed::Ignored`].
     #[must_use]
     pub fn with_consumer_groups(mut self, environment: Arc<dyn ConsumerEnvironment>) -> Shard {
         self.consumers = Some(environment);
@@ -121,7 +122,7 @@ pub(super) fn check_writable(group: &Group) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Queues the records that the group's consumer state has journaled, then `more`.
+/// Moves the records of the consumer group's recent changes, followed by `more`, to the group's queue of records to append.
 pub(super) fn queue_records(group: &mut Group, more: Option<CoordinatorRecord>) {
     let mut records = group.consumer.as_mut().map(|consumer| consumer.take_journal()).unwrap_or_default();
     records.extend(group.typed.iter_mut().flat_map(|typed| typed.take_journal()));
@@ -141,7 +142,7 @@ fn failed(response: Reply, error: &GroupError) -> Reply {
     }
 }
 
-/// The responses that wait in the group's outbox, each turned into `error`.
+/// Takes the responses that wait for the group's records to be written, and turns each into `error`.
 pub(super) fn fail_waiting(group: &mut Group, retry_ms: i64, error: &GroupError) -> Vec<(Token, Reply)> {
     let waiting = group.outbox.iter_mut().flat_map(|outbox| outbox.failed(retry_ms));
     waiting.map(|(token, response)| (token, failed(response, error))).collect()
@@ -179,7 +180,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Handles the result of appending a batch from the group's outbox.
+    /// Handles the result of appending a batch of the group's queued records.
     pub(super) fn outbox_written(&mut self, group: &mut Group, error: Option<GroupError>) {
         if let Some(error) = error {
             let retry_ms = self.after(RETRY_AFTER_MS);
@@ -190,7 +191,7 @@ impl<'a> Turn<'a> {
         }
         self.publish(group);
         if group.consumer.is_none() && group.typed.is_none() && group.outbox.is_none() {
-            // The timers of a classic group were held until its outbox was written.
+            // Resume a classic group's timers, which were suspended until the records of its conversion were written.
             group.note_deadline(self.now_ms);
         }
     }

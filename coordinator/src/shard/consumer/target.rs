@@ -10,7 +10,7 @@ use crate::consumer_group::{Assignment, ConsumerGroup, Context, Subscriptions, r
 use crate::error::GroupError;
 use crate::shard::turn::Turn;
 
-/// Memory that is used only within a turn; it counts as state until it is dropped.
+/// A reservation of temporary memory for one step of the coordinator. It counts as group state until it is dropped.
 pub(in crate::shard) struct Scratch<'a> {
     usage: &'a Usage,
     bytes: usize,
@@ -60,7 +60,7 @@ impl<'a> Turn<'a> {
     ) -> Result<(), GroupError> {
         let is_outdated = consumer.roster.epoch != consumer.roster.assignment_epoch;
         let is_checked = consumer.roster.topics_version == Some(context.topics.version());
-        // A lone member has nobody to wait for.
+        // A group with only one member does not wait for the assignment interval before it gets a new target assignment.
         let is_early = self.now_ms < consumer.roster.next_assignment_ms && consumer.member_count() > 1;
         if is_early || (is_checked && !is_outdated) {
             return Ok(());

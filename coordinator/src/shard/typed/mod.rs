@@ -188,7 +188,8 @@ impl Turn<'_> {
         if !(to.creates && is_empty_classic && (to.kind == Kind::Streams || group.is_vacant())) {
             return Err(to.kind.mismatch(to.group_id));
         }
-        // Kafka's replay makes a classic group even of aborted offsets, and fails at a share group of the same name.
+        // Write a classic group tombstone before creating a share group: Kafka's replay creates a classic group even for
+        // aborted offset commits, and then fails on a share group of the same name.
         let tombstone = (group.has_records || to.kind == Kind::Share)
             .then(|| records::group_tombstone(&group.id))
             .transpose()?;
@@ -257,7 +258,8 @@ impl Turn<'_> {
         for ((id, member), target) in
             roster.members().zip(&targets).filter(|((_, it), target)| it.target != **target)
         {
-            // The record of the current assignment adds epochs and revoked tasks.
+            // Allow three times the size of the target assignment for a member's current-assignment record, which also holds
+            // epochs and revoked tasks.
             let record_bytes = 32 + roster.id.len() + id.len() + 3 * target.record_bytes();
             self.check_record_size(record_bytes)?;
             more_bytes += 2

@@ -25,7 +25,7 @@ const MAX_INITIALIZING: usize = 1_000;
 
 type Outcome<R> = (Result<R, ConsumerError>, Effects);
 
-/// One request's access to its group.
+/// The context in which one request reads and changes its share group.
 struct ShareTurn<'a, 'b> {
     turn: &'a mut Turn<'b>,
     group: &'a mut ShareGroup,
@@ -245,7 +245,8 @@ impl ShareTurn<'_, '_> {
         let missing = self.group.subscribed_partitions(self.topics).filter(|it| !known.initialized.has(it));
         let missing: Assignment = missing.take(MAX_INITIALIZING).collect();
         if missing.iter().any(|it| known.initializing.has(it)) {
-            // Fences the earlier attempt, which could otherwise reset a partition that is in use by then.
+            // Bump the group epoch to fence the earlier attempt to initialize share state, which could otherwise reset a
+            // partition that is in use by then.
             self.group.bump_epoch();
         }
         let topics = self.topics;
@@ -269,7 +270,8 @@ impl ShareTurn<'_, '_> {
         }
     }
 
-    /// Records that `partitions` are being initialized. What `prepare` changes goes into the same record.
+    /// Records that the share state of `partitions` is being initialized. Changes made by the callback `prepare` are written
+    /// in the same record.
     fn begin_initialization(
         &mut self,
         partitions: Assignment,

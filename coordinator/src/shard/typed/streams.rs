@@ -27,7 +27,7 @@ use crate::typed_group::{
     ClientInfo, Kind, StreamsHeartbeatReply, StreamsSettings, TypedGroup, TypedGroupView,
 };
 
-/// Earlier clients do not know the status MISSING_CLIENT_TAGS.
+/// The first StreamsGroupHeartbeat version whose clients know the status MISSING_CLIENT_TAGS.
 const FIRST_WITH_TAG_STATUS: i16 = 1;
 
 struct Heartbeat<'a, 'b> {
@@ -105,7 +105,8 @@ fn validate(request: &Request) -> Result<(), ConsumerError> {
         ),
         (!joins && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
         (ids.any(|id| id.len() > MAX_SUBTOPOLOGY_ID_BYTES), "SubtopologyId is too long."),
-        // Kafka's coordinator cannot load a partition with such records.
+        // Refuse duplicate client tags and a negative topology epoch, because Kafka's coordinator cannot load a partition
+        // with such records.
         (tags.windows(2).any(|pair| pair[0] == pair[1]), "ClientTags must have distinct keys."),
         (request.topology.as_ref().is_some_and(|it| it.epoch < 0), "Topology epoch must be non-negative."),
     ])?;
@@ -177,7 +178,8 @@ impl Heartbeat<'_, '_> {
         if let Some(current) =
             before.map(|it| &it.current).filter(|it| epoch != JOIN_EPOCH && epoch != it.epoch)
         {
-            // The lost response may have promoted a standby task.
+            // A reported standby task is also accepted if it is now assigned as active, because the member may have missed
+            // the response that promoted it.
             let is_within = |reported: &Tasks| {
                 reported.0.keys().all(|task @ (_, id, partition)| {
                     current.assigned.has(task)
@@ -235,7 +237,7 @@ impl Heartbeat<'_, '_> {
     /// The request's topology, if it is the group's first.
     fn new_topology(&self) -> Result<Option<Topology>, ConsumerError> {
         let Some(sent) = &self.request.topology else { return Ok(None) };
-        // The copy goes through the record's bytes, so that it is charged as after a replay.
+        // Copy the topology by encoding and decoding it, so that its accounted memory is the same as after a replay.
         let mut bytes = Vec::new();
         sent.encode(&mut bytes, 0).map_err(|_| GroupError::UnknownServerError)?;
         self.turn.check_record_size(8 + self.request.group_id.len() + bytes.len())?;
@@ -384,8 +386,8 @@ impl Heartbeat<'_, '_> {
                 format!("Rack-aware assignment needs the property client.tag.{key:.256}."),
             );
         }
-        // A member gives up on missing source topics after two heartbeat intervals, so the interval must then
-        // stay as configured.
+        // Keep the configured heartbeat interval while source topics are missing, because a member gives up on them after
+        // two intervals.
         let lacks_sources = matches!(group.problem, Some((Status::MissingSourceTopics, _)));
         let is_waiting = is_delayed && !lacks_sources && member.current.assigned.0.is_empty();
         Ok(Response {

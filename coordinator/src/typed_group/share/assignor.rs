@@ -14,7 +14,8 @@ impl ShareGroup {
         192 * (subscriptions + self.partitions.initialized.len())
     }
 
-    /// The targets, in the order of the members. Topics with the same subscribers are spread together.
+    /// Computes each member's target assignment, in the order of the members. Topics with the same subscribers are balanced
+    /// together.
     pub(crate) fn assign(&self, topics: &dyn TopicCatalog) -> Vec<Assignment> {
         let mut subscribers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, (_, member)) in self.roster.members().enumerate() {
@@ -56,7 +57,8 @@ fn rebalance(partitions: usize, shares: &mut [Vec<usize>]) {
         share.truncate(quota(rank));
         share.iter().for_each(|index| holders[*index] += 1);
     }
-    // The places of the partitions with the fewest members come last, and are taken first.
+    // List each partition once for every further member that it can take. Partitions with the fewest members come last, so
+    // they are assigned first.
     let holders = &holders;
     let places = |level| (0..partitions).rev().filter(move |index| holders[*index] <= level);
     let mut vacant: Vec<usize> = (0..sharing).rev().flat_map(places).collect();

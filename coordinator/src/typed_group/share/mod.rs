@@ -31,10 +31,10 @@ pub(super) const STATE_PARTITIONS: i16 = 15;
 
 /// The memory of a topic with the longest possible name in a decoded message.
 const NAMED_TOPIC_BYTES: usize = 448;
-/// The tagged field of the partitions' record that stores `StatePartitions::first_counts`. Kafka ignores the field, and
-/// numbers its own from 0.
+/// The tag of weir's own field in a share group's state-partition record, which stores the partition count that each new
+/// topic had when its initialization began. Kafka ignores the field, and numbers its own tags from 0.
 const FIRST_COUNTS_TAG: u32 = 10_000;
-/// An entry of that field is a topic id and an int32.
+/// The size of one entry in the tagged field of initial partition counts: a topic id and an int32.
 const FIRST_COUNT_BYTES: usize = 20;
 
 #[derive(Debug, Default)]
@@ -79,8 +79,8 @@ pub(crate) struct StatePartitions {
     /// The partitions whose state exists. Only these are assigned to members.
     pub(crate) initialized: Assignment,
     pub(crate) deleting: BTreeSet<Uuid>,
-    /// The partition counts of the topics that are new to the group, until that many are initialized. That can take
-    /// several attempts, during which partitions may be added and the coordinator may move.
+    /// The partition count of each topic that is new to the group, kept until that many partitions have share state.
+    /// Initialization can take several attempts, during which partitions may be added and the coordinator may move.
     first_counts: Vec<(Uuid, i32)>,
 }
 
@@ -165,7 +165,7 @@ fn encode_first_counts(counts: &[(Uuid, i32)]) -> UnknownTags {
     (!counts.is_empty()).then_some(RawTag { tag: FIRST_COUNTS_TAG, data }).into_iter().collect()
 }
 
-/// Reads the counts that [`encode_first_counts`] wrote. Input is untrusted.
+/// Decodes the initial partition counts of new topics, as [`encode_first_counts`] wrote them. Input is untrusted.
 fn decode_first_counts(tags: &UnknownTags) -> Vec<(Uuid, i32)> {
     let field = tags.as_slice().iter().find(|it| it.tag == FIRST_COUNTS_TAG);
     let entries = field.map_or(&[][..], |it| it.data.as_chunks::<FIRST_COUNT_BYTES>().0);

@@ -43,15 +43,16 @@ struct Process {
     load: usize,
 }
 
-/// A step of a search for capacity: `task` goes to `member`, and in exchange `donor` gives up a task.
+/// One step in a chain of task moves that frees capacity: `task` goes to `member`, and in exchange the member `donor` gives
+/// up another task.
 #[derive(Clone, Copy)]
 struct Exchange {
     task: usize,
     member: usize,
     donor: usize,
-    /// The step whose donor gives up `task`.
+    /// The previous step in the chain of task moves, in which a member gave up this step's task.
     cause: Option<usize>,
-    /// Whether the donor may give up a task that it is running.
+    /// Whether the member that must give up a task in this step may give up one that it is running.
     frees_running: bool,
 }
 
@@ -78,7 +79,7 @@ impl StreamsGroup {
         768 * self.roster.len() + tasks * (512 + copies * (48 + Tasks::ENTRY_BYTES)) + 32 * offsets
     }
 
-    /// The targets, in the order of the members. They are empty while the topology lacks topics.
+    /// Computes each member's target tasks, in the order of the members. They are empty while the topology lacks topics.
     pub(crate) fn assign(&self, topics: &dyn TopicCatalog, settings: &StreamsSettings) -> Vec<Tasks> {
         let mut targets = vec![Tasks::default(); self.roster.len()];
         let Some(topology) = self.topology.as_ref().filter(|_| self.is_ready() && !targets.is_empty()) else {
@@ -157,7 +158,7 @@ impl<'a> Assignor<'a> {
         offsets.binary_search_by_key(&self.process_of[member], |it| it.0).ok().map(|at| offsets[at].1)
     }
 
-    /// The members that have a claim on a task, each with all its claims.
+    /// The members that have a reason to get a task, such as having run it or holding its state, each with all its reasons.
     fn claims(&self, task: usize) -> impl Iterator<Item = (Claim, usize)> {
         let Placement { before, offsets, is_stateful, .. } = &self.tasks[task];
         let all_of =
@@ -288,7 +289,8 @@ impl<'a> Assignor<'a> {
                 searched[donor] = known.max(Some(frees_running));
                 known != searched[donor]
             };
-            // A member without an extra task can take over another member's right to one.
+            // When tasks do not divide evenly, some members get one extra task. A member without an extra task can take over
+            // another member's right to one.
             let others = if self.held[member].len() == self.quota && is_new(count) { 0..count } else { 0..0 };
             let donors = std::iter::once(member).chain(others.filter(|it| self.held[*it].len() > self.quota));
             let new = donors.filter(|donor| is_new(*donor));
@@ -319,8 +321,8 @@ impl<'a> Assignor<'a> {
         }
     }
 
-    /// Chooses the member for a standby task. A claim counts while the member is below its quota; beyond that
-    /// it only breaks ties between equal loads.
+    /// Chooses the member for a standby task. Having held the task or its state gives a member priority while it is below
+    /// its quota; beyond that it only breaks ties between equal loads.
     fn best_standby(
         &self,
         task: usize,

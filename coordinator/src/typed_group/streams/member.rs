@@ -25,7 +25,7 @@ pub(crate) enum Role {
 
 pub(crate) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 
-/// Role, subtopology id and partition.
+/// A streams task in one role: the role (active, standby or warm-up), the subtopology id and the partition.
 pub(crate) type Task = (Role, Arc<str>, i32);
 
 /// A set of tasks. An active task of a current assignment maps to the member epoch in which it was assigned,
@@ -99,7 +99,7 @@ pub(crate) struct Metadata {
     pub(crate) offsets: [Vec<StreamsTaskOffset>; 2],
 }
 
-/// Compares only the stored part, not the reported offsets.
+/// Two members' metadata is equal if the parts stored in the log are equal. The reported changelog offsets are ignored.
 impl PartialEq for Metadata {
     fn eq(&self, other: &Self) -> bool {
         self.stored == other.stored

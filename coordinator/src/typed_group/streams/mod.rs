@@ -52,7 +52,7 @@ pub(crate) struct StreamsGroup {
     pub(crate) problem: Option<(Status, String)>,
     /// The member that asked all others to shut down.
     pub(crate) shutdown_by: Option<String>,
-    /// Changes with the tasks of any member that has an endpoint.
+    /// An epoch that changes whenever the tasks of a member with an interactive query endpoint change.
     pub(crate) endpoint_epoch: i32,
     /// The end of the initial rebalance delay.
     pub(crate) delayed_until_ms: i64,
@@ -155,7 +155,8 @@ impl StreamsGroup {
         self.roster.topics_version = Some(topics.version());
         self.problem = topology.check(topics).err().map(|problem| match problem {
             Problem::Topics(status, detail) => (status, detail),
-            // Missing source topics hid this when the topology was accepted.
+            // A topology can turn out to be invalid after it was accepted, if missing source topics hid the problem at that
+            // time.
             Problem::Invalid(error) => (Status::IncorrectlyPartitionedTopics, error.to_string()),
         });
         let known = topology_topics(&topology.value).filter_map(|name| topics.by_name(name));
@@ -183,7 +184,8 @@ impl StreamsGroup {
     pub(crate) fn reconcile(&self, member: &Member<Streams>, reported: Option<&Tasks>) -> Option<Current> {
         let current = &member.current;
         let in_role = |role, task: &Task| (role, Arc::clone(&task.1), task.2);
-        // A member that has not yet acted on a promotion still runs the standby task, which must end too unless it is `allowed`.
+        // A member that has not yet promoted a standby task to active still runs the standby. It must revoke that too,
+        // unless the standby is in the set `allowed`.
         let may_run = |tasks: &Tasks, allowed: &Tasks| {
             tasks.0.keys().any(|task| {
                 let standby = in_role(Role::Standby, task);

@@ -41,7 +41,8 @@ impl StreamsGroup {
         let (mut bytes, mut last) = (2 * self.charge_bytes(), None);
         for (member_id, member) in with_endpoint {
             for (role, id, _) in member.current.assigned.0.keys() {
-                // A topic is named once for the tasks of one role and subtopology.
+                // The response names a topic only once for a member's tasks of one role and subtopology, so count the name
+                // only for the first of them.
                 let is_first = last.replace((member_id, role, id)) != Some((member_id, role, id));
                 let names = self.topology.iter().filter_map(|it| it.subtopology(id)).flat_map(inputs);
                 bytes += names.map(|name| if is_first { 256 + name.len() } else { 8 }).sum::<usize>();
@@ -68,7 +69,7 @@ impl StreamsGroup {
                 member.current.assigned.lists(ids).map(Some);
         }
         if reply.sends_endpoints {
-            // The threads of a process share its endpoint, and the client keeps one entry for each.
+            // The stream threads of one process share its endpoint, and the client keeps only one entry per endpoint.
             let mut endpoints: Vec<StreamsResponseEndpointToPartitions> = Vec::new();
             for own in self.roster.members().filter_map(|(_, member)| self.endpoint(member, topics)) {
                 match endpoints.iter_mut().find(|it| it.user_endpoint == own.user_endpoint) {

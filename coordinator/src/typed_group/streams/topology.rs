@@ -135,7 +135,8 @@ impl Topology {
                 format!("Source topics {names} are missing."),
             ));
         }
-        // Version 0.2.0 created topics by other rules. Applications that have those topics must keep running.
+        // weir 0.2.0 derived the partition counts of internal topics by other rules. Applications whose topics it created
+        // must keep running.
         self.decide(topics, Rules::Kafka).or_else(|problem| {
             let exist =
                 |counts: &BTreeMap<&str, i32>| counts.keys().all(|name| topics.by_name(name).is_some());

@@ -35,7 +35,7 @@ fn commit(world: &mut World, member_id: &str, epoch: i32, partition: i32) -> Opt
     topics[0].partitions[0].1.clone()
 }
 
-/// JoinGroup and SyncGroup: the member's id, its generation and its partitions.
+/// Joins a classic member with JoinGroup and SyncGroup, and returns its member id, generation and partitions.
 fn rejoin(world: &mut World, command: Command) -> (String, i32, Vec<i32>) {
     let Reply::JoinGroup(joined) = world.call(command) else { panic!() };
     let Reply::SyncGroup(synced) = world.call(sync(&joined, 4)) else { panic!() };

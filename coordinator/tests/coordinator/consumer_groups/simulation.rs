@@ -19,7 +19,7 @@ struct Client {
     assignor: Option<String>,
     epoch: i32,
     owned: Partitions,
-    /// What it was told and has not acted on yet.
+    /// The assignment that the simulated client has received and not yet applied.
     told: Option<Partitions>,
     must_rejoin: bool,
     waits: Option<(Token, Option<Outcome>)>,
@@ -93,7 +93,8 @@ impl Client {
     }
 }
 
-/// What the group's members own. One that the group has removed does not count: its commits are refused.
+/// The partitions that the group's members own. A client that the group has removed does not count, because its commits are
+/// refused.
 fn owned_once(world: &World, clients: &[Client]) -> BTreeSet<(weir_protocol::wire::Uuid, i32)> {
     let group = world.shard.find_consumer_group(GROUP);
     let mut all = BTreeSet::new();
@@ -140,7 +141,7 @@ fn run(seed: u64) {
                 world.log = world.compacted(rng.usize(0..=world.log.len()), rng.bool());
                 world.restart();
             }
-            // Classic groups do not repeat a failed append.
+            // Inject a failed append only while the group is a consumer group, because classic groups do not retry one.
             37..50 if world.shard.find_consumer_group(GROUP).is_some() => {
                 world.write(Err(AppendError::NotAvailable));
             }
@@ -157,7 +158,7 @@ fn run(seed: u64) {
             assert_eq!(describe(&world.replayed(&compacted).0), describe(&world.shard));
         }
     }
-    // Two live clients with one instance id would never both get in.
+    // Keep one client per instance id, because two live clients with the same id can never both be members.
     let mut instances = BTreeSet::new();
     clients.retain(|client| client.instance_id.clone().is_none_or(|id| instances.insert(id)));
     clients.push(Client { id: "last".to_owned(), regex: Some("[tu]".to_owned()), ..Client::default() });

@@ -63,7 +63,7 @@ pub(crate) struct World {
     tokens: u64,
 }
 
-/// Kafka's settings, but that every change is assigned at once.
+/// Kafka's default consumer group settings, except that every change gets a new assignment at once.
 pub(crate) fn settings() -> ConsumerSettings<'static> {
     let mut settings = ConsumerSettings::default();
     settings.assignment_interval_ms = 0;
@@ -101,7 +101,7 @@ impl World {
         self.environment.1.lock().unwrap().clone()
     }
 
-    /// Creates or grows a topic, or with 0 deletes it.
+    /// Creates a topic or sets its partition count. A count of 0 deletes the topic.
     pub(crate) fn set_topic(&self, name: &str, partitions: i32) -> Uuid {
         let mut topics = self.environment.1.lock().unwrap();
         topics.version += 1;
@@ -122,7 +122,7 @@ impl World {
         (shard, effects)
     }
 
-    /// Appends under way are lost, and waiting requests get an error.
+    /// Restarts the coordinator from its log. Pending appends are lost, and waiting requests get an error.
     pub(crate) fn restart(&mut self) {
         self.replies.extend(self.shard.unload().replies);
         self.appends.clear();
@@ -131,7 +131,8 @@ impl World {
         self.absorb(effects);
     }
 
-    /// The log with only the last record of each key in its first `count`, and with or without their tombstones.
+    /// Returns the log with its first `count` records compacted to the last record of each key, with or without the
+    /// tombstones.
     pub(crate) fn compacted(&self, count: usize, keeps_tombstones: bool) -> Vec<CoordinatorRecord> {
         let (head, tail) = self.log.split_at(count);
         let mut seen = HashSet::new();
@@ -155,7 +156,7 @@ impl World {
         }
     }
 
-    /// Ends the oldest append; false if there is none.
+    /// Completes the oldest pending append. Returns false if there is none.
     pub(crate) fn write(&mut self, result: Result<i64, AppendError>) -> bool {
         let Some(append) = self.appends.pop_front() else { return false };
         if result.is_ok() {
@@ -225,7 +226,7 @@ impl World {
     }
 }
 
-/// Everything that can be read of the consumer group.
+/// Describes all readable state of the consumer group as text, for comparisons.
 pub(crate) fn describe(shard: &Shard) -> Option<String> {
     let group = shard.find_consumer_group(GROUP)?;
     let members = group.members().map(|it| {
@@ -276,7 +277,7 @@ pub(crate) fn beat(
     }
 }
 
-/// The JoinGroup of a classic consumer of `t` that still owns these partitions of it.
+/// The JoinGroup request of a classic consumer that subscribes to the topic `t` and still owns the given partitions.
 pub(crate) fn join(member_id: &str, instance_id: Option<&str>, owned: &[i32]) -> Command {
     let owned =
         ConsumerProtocolSubscriptionTopicPartition { topic: "t".to_owned(), partitions: owned.to_vec() };
@@ -303,7 +304,8 @@ pub(crate) fn join(member_id: &str, instance_id: Option<&str>, owned: &[i32]) ->
     })
 }
 
-/// The SyncGroup after `joined`. A leader deals the `partitions` of `t` out in turn.
+/// The SyncGroup request that follows the JoinGroup response `joined`. A leader assigns the partitions of the topic `t`
+/// round-robin.
 pub(crate) fn sync(joined: &JoinGroupReply, partitions: i32) -> Command {
     let assignments = joined.members.iter().enumerate().map(|(turn, member)| {
         let partitions = (0..partitions).skip(turn).step_by(joined.members.len()).collect();

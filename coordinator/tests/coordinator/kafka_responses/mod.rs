@@ -16,11 +16,11 @@ use crate::harness::{self, Broker};
 
 const RESPONSES: &str = include_str!("../../fixtures/kafka-4.4.0/answers.txt");
 
-/// What a script can see of a response.
+/// The parts of a response that the test script compares between Kafka and weir.
 pub(crate) struct Response {
-    /// One line, without random parts.
+    /// The response as one line of text, without its random parts.
     pub(crate) line: String,
-    /// The id in a response to JoinGroup.
+    /// The member id in a JoinGroup response.
     pub(crate) member_id: String,
 }
 
@@ -30,7 +30,7 @@ pub(crate) trait Peer {
     fn send(&mut self, connection: &'static str, command: Command);
     /// The response to the last request of the connection.
     fn receive(&mut self, connection: &'static str) -> Response;
-    /// State, protocol type, protocol, members.
+    /// Describes a group as text: its state, protocol type, protocol and members.
     fn describe(&mut self, group: &str) -> String;
     /// Offset, leader epoch and metadata of partition 0 of `orders`.
     fn fetch(&mut self, group: &str) -> String;

@@ -14,7 +14,7 @@ struct Script<'a> {
     fresh_id: u128,
 }
 
-/// A member's words for itself.
+/// The ids with which a member identifies itself in its requests.
 #[derive(Clone, Copy)]
 struct Who<'a> {
     group: &'a str,
@@ -170,7 +170,7 @@ impl Script<'_> {
         self.note(&format!("DescribeGroups {what}"), &line);
     }
 
-    /// Until the description of the group contains the text.
+    /// Waits until the group's description contains `text`.
     fn wait_until(&mut self, group: &str, text: &str) {
         for _ in 0..24_000 {
             if self.peer.describe(group).contains(text) {
@@ -309,7 +309,7 @@ fn the_life_of_a_group(script: &mut Script<'_>) {
 
     let other = script.join("of a second member without an id", who("g", "")).member_id;
     script.send_join("second", who("g", &other));
-    // The second member is being waited for only once the broker has seen its request.
+    // Wait until the broker has seen the second member's JoinGroup and started the rebalance.
     script.wait_until("g", "PreparingRebalance");
     script.describe("while members join", "g");
     script.heartbeat("while members join", me, 1);
@@ -363,7 +363,7 @@ fn a_full_group(script: &mut Script<'_>) {
 
 fn static_members(script: &mut Script<'_>) {
     script.send_join("leader", of("st", "", "boss"));
-    // The order in which two connections are served is the broker's.
+    // Wait until the first member has joined, because the broker may serve two connections in either order.
     script.wait_until("st", "members=1");
     script.send_join("follower", of("st", "", "hand"));
     let boss = script.receive("JoinGroup of a static leader", "leader").member_id;
@@ -415,7 +415,7 @@ fn members_that_never_come(script: &mut Script<'_>) {
     let me = who("p", &given);
     script.join("with the id", me);
     script.sync("of the only member", me, 1, &[(&given, "all")]);
-    // The rebalance waits for a second member until that gives its id back.
+    // The rebalance waits for a second, pending member until that member leaves the group.
     let other = script.join("of another without an id", who("p", "")).member_id;
     script.send_join("leader", me);
     script.wait_until("p", "PreparingRebalance");
@@ -439,7 +439,7 @@ fn other_protocols(script: &mut Script<'_>) {
     };
     script.ask("SyncGroup of a worker", Command::SyncGroup(request));
     script.describe("of workers", "w");
-    // Votes: what both support and most prefer.
+    // The protocol vote must choose the protocol that all members support and most of them prefer.
     let protocols = |names: [&str; 2]| names.map(|name| (name.to_owned(), name.as_bytes().to_vec())).to_vec();
     for (connection, names) in
         [("one", ["sticky", "range"]), ("two", ["range", "robin"]), ("three", ["range", "sticky"])]
