@@ -27,7 +27,7 @@ impl RebalanceListener for CommitOnRevoke {
         }
     }
 
-    // Another member may own these already, so it is too late to commit.
+    // Another member may already own the lost partitions, so it is too late to commit their offsets.
     async fn lost(&self, _: &ConsumerHandle, partitions: &[TopicPartition]) {
         partitions.iter().for_each(|partition| eprintln!("lost {partition}"));
     }
@@ -54,7 +54,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         if !records.is_empty() {
             match consumer.commit().await {
-                // The next poll joins the group again.
+                // A rejected commit is not fatal: the next poll joins the group again.
                 Err(error @ Error::CommitFailed { .. }) => eprintln!("{error}"),
                 result => result?,
             }

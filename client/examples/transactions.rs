@@ -47,7 +47,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Err(Error::AbortRequired(cause)) => {
                 eprintln!("aborting: {cause}");
                 producer.abort_transaction().await?;
-                // Read the records again. In reverse order, each partition ends up at its first one.
+                // Seek back to read the aborted transaction's input again. Seeking in reverse order leaves each partition at
+                // its first record.
                 let assigned = consumer.assignment();
                 for record in
                     records.iter().rev().filter(|record| assigned.contains(record.topic_partition()))
@@ -55,7 +56,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     consumer.seek(record.topic_partition(), record.offset())?;
                 }
             }
-            // The next start completes or aborts the transaction, and resumes at the committed offsets.
+            // Exit on any other error. At its next startup, the program completes or aborts the transaction and resumes at
+            // the committed offsets.
             Err(error) => return Err(error.into()),
         }
     }
@@ -75,7 +77,7 @@ async fn copy(
     producer.begin_transaction()?;
     for record in records {
         let value = record.value().map(<[u8]>::to_ascii_uppercase);
-        // The commit checks the delivery.
+        // The record's delivery need not be awaited, because committing the transaction fails if it was not delivered.
         producer
             .send(ProducerRecord::new(output).nullable_key(record.key()).nullable_value(value.as_deref()))
             .await?;

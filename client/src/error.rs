@@ -65,7 +65,7 @@ pub enum Error {
     Protocol {
         /// The peer's host and port.
         address: Arc<str>,
-        /// What is wrong.
+        /// What is wrong with the peer's response.
         reason: String,
     },
     /// The broker lacks a feature or an API version.
@@ -81,7 +81,7 @@ pub enum Error {
         address: Arc<str>,
         /// The API's name.
         api: &'static str,
-        /// The size on the wire. Decoding takes several times as much.
+        /// The size of the oversized response on the wire. Decoding it takes several times as much memory.
         size_bytes: usize,
         /// The configured `control.memory`.
         limit_bytes: usize,
@@ -90,7 +90,7 @@ pub enum Error {
     #[error("{context}: {code}{}", message.as_ref().map(|text| format!(" ({})", one_line(text))).unwrap_or_default())]
     #[non_exhaustive]
     Broker {
-        /// What was attempted.
+        /// The operation for which the broker returned the error.
         context: String,
         /// Kafka's error code.
         code: ErrorCode,
@@ -103,7 +103,7 @@ pub enum Error {
     #[error("{operation} timed out after {} ms{}", after.as_millis(), last.as_ref().map(|error| format!(": {error}")).unwrap_or_default())]
     #[non_exhaustive]
     Timeout {
-        /// What was attempted.
+        /// The operation that timed out.
         operation: String,
         /// The timeout that expired.
         after: Duration,
@@ -161,7 +161,7 @@ pub enum Error {
         base_offset: i64,
         /// The last offset of the batch.
         last_offset: i64,
-        /// What is wrong.
+        /// Why the batch cannot be read.
         reason: String,
     },
     /// A commit was rejected because the consumer is not a current member of its group, usually because it exceeded
@@ -222,7 +222,7 @@ pub enum Error {
     Undelivered {
         /// The number of records that failed.
         records: u64,
-        /// The first failure.
+        /// The error of the first record that failed.
         first: Box<Error>,
     },
     /// The transaction cannot commit. Call [`abort_transaction`](crate::Producer::abort_transaction), then begin another.

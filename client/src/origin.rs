@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// What a language binding knows a consumer by.
+/// An opaque value by which a language binding identifies a consumer.
 pub type Origin = Arc<dyn Any + Send + Sync>;
 
 thread_local! {
@@ -21,17 +21,17 @@ impl Drop for Entered {
     }
 }
 
-/// Makes the current thread work for `origin` until the result is dropped.
+/// Marks the current thread as working for the consumer `origin`, until the result is dropped.
 pub fn enter(origin: Origin) -> Entered {
     Entered(CURRENT.try_with(|current| current.replace(Some(origin))).ok().flatten())
 }
 
-/// What the current thread is working for.
+/// The consumer that the current thread is working for, if any.
 pub fn current() -> Option<Origin> {
     CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
 }
 
-/// Makes `task` work for the current origin, on whichever thread it runs.
+/// Wraps `task` so that it counts as working for the current thread's consumer, on whichever thread it runs.
 pub fn inherit<F: Future>(task: F) -> impl Future<Output = F::Output> {
     let (origin, mut task) = (current(), Box::pin(task));
     std::future::poll_fn(move |context| {

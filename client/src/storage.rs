@@ -17,7 +17,8 @@ pub(crate) enum Storage {
 
 impl Storage {
     pub(crate) fn new(capacity: usize) -> Self {
-        // A process that has reached `vm.max_map_count` can still use the heap.
+        // If the mapping fails, as it does when the process has reached `vm.max_map_count`, the buffer is allocated on the
+        // heap.
         match (capacity > PAGE_BYTES).then(|| MmapMut::map_anon(capacity)) {
             Some(Ok(map)) => Self::Mapped(map),
             _ => Self::Heap(vec![0; capacity].into_boxed_slice()),

@@ -42,7 +42,7 @@ macro_rules! coded {
         impl std::str::FromStr for $name {
             type Err = Error;
 
-            /// Kafka's name in any case, with or without underscores.
+            /// Parses Kafka's name of a value, in any case and with or without underscores.
             fn from_str(text: &str) -> Result<Self> {
                 let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
                 let known = [$(($text, Self::$variant)),*];
@@ -191,7 +191,7 @@ impl From<Acl> for AclFilter {
     }
 }
 
-/// A filter as one of the two messages that have its fields.
+/// Converts an ACL filter to a DescribeAcls or DeleteAcls message, which have the same fields.
 macro_rules! on_the_wire {
     ($message:ident, $filter:expr) => {
         $message {

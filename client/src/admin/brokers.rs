@@ -82,7 +82,8 @@ impl Admin {
         let response = self.retry(OPERATION, || self.call_broker(Some(id), &request)).await?;
         let result = entry(OPERATION, response.results)?;
         check(OPERATION, result.error_code, result.error_message)?;
-        // Kafka lists the properties of its file that it does not know, but without their values.
+        // A Kafka broker also lists unknown properties from its file, but without values, so only a value identifies a weir
+        // broker.
         let [budget_bytes, used_bytes, peak_bytes] =
             NAMES.map(|name| result.configs.iter().find(|it| it.name == name)?.value.as_ref()?.parse().ok());
         Ok(budget_bytes.map(|budget_bytes| BrokerMemory { budget_bytes, used_bytes, peak_bytes }))

@@ -13,7 +13,8 @@ use super::{Admin, check, entry};
 use crate::cluster::Request;
 use crate::{Error, Result};
 
-/// Keeps a response well below `control.memory`: the configs of a topic take about 4 KiB.
+/// The most resources in one DescribeConfigs request. It keeps the response well below `control.memory`, as a topic's
+/// configs take about 4 KiB.
 const RESOURCES_PER_REQUEST: usize = 100;
 
 /// A resource that has configs.
@@ -36,7 +37,7 @@ impl ConfigResource {
         Self::Topic(name.into())
     }
 
-    /// The source of the values that are set on this resource itself.
+    /// The config source that marks the values which are set on this resource itself, rather than inherited.
     pub fn own_source(&self) -> ConfigSource {
         match self {
             Self::Topic(_) => ConfigSource::DynamicTopic,
@@ -225,7 +226,7 @@ impl Admin {
         Ok(described)
     }
 
-    /// The results are in the order of `resources`.
+    /// Describes the configs of `resources`, and returns the results in the same order.
     async fn describe_configs_at(
         &self,
         broker_id: Option<i32>,

@@ -22,7 +22,7 @@ pub struct GroupListing {
     pub group_id: String,
     /// The protocol type, such as `consumer` or `connect`. It is empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// As [`GroupDescription::state`]. `None` before Kafka 2.6.
+    /// The group's state, as in [`GroupDescription::state`]. `None` before Kafka 2.6.
     pub state: Option<String>,
     /// The group's type: `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
@@ -174,11 +174,13 @@ impl Admin {
         let request = DescribeGroupsRequest { groups: vec![group_id.to_owned()], ..Default::default() };
         let group = entry(context, self.cluster.call(coordinator, |_| request).await?.groups)?;
         check(context, group.error_code, group.error_message)?;
-        // Before version 6 (KIP-1043), this is how a broker reports an unknown group.
+        // Before DescribeGroups version 6 (KIP-1043), a broker reports an unknown group by its state instead of an error
+        // code.
         if group.group_state == "Dead" {
             return Err(Error::broker(context, ErrorCode::GROUP_ID_NOT_FOUND, None));
         }
-        // Any member can write these bytes, and must not be able to make its group indescribable.
+        // A malformed assignment is ignored. Any member can write those bytes, and must not be able to prevent its group
+        // from being described.
         let assigned = |bytes: &[u8]| match &*group.protocol_type {
             "consumer" => decode_assignment(bytes).map(Vec::from_iter).unwrap_or_default(),
             _ => Vec::new(),
@@ -234,7 +236,7 @@ impl Admin {
     }
 }
 
-/// Whether the API of another group type may know the group.
+/// Whether an error means that the group may be of another type, so that the next type's describe API should be tried.
 fn is_other_type(outcome: &Result<GroupDescription>) -> bool {
     matches!(
         outcome,

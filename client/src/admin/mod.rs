@@ -64,7 +64,8 @@ impl Admin {
         Ok(Self { cluster: Cluster::new(config)? })
     }
 
-    /// Retries `attempt`, except for a missing topic, which a consumer or producer would wait for.
+    /// Retries `attempt` on retriable errors. A missing topic is not retried, although a consumer or producer would wait for
+    /// it.
     async fn retry<T, F: Future<Output = Result<T>>>(
         &self,
         operation: &str,
@@ -120,7 +121,7 @@ fn check(context: &str, code: ErrorCode, message: Option<String>) -> Result<()> 
     if code.is_ok() { Ok(()) } else { Err(Error::broker(context, code, message)) }
 }
 
-/// The entry that a response must have for the item that was requested.
+/// Returns a response's entry for the requested item, or an error if the broker left it out.
 fn entry<T>(context: &str, entries: impl IntoIterator<Item = T>) -> Result<T> {
     entries.into_iter().next().ok_or_else(|| {
         Error::broker(

@@ -37,7 +37,8 @@ impl Admin {
         &self,
         before: &[(TopicPartition, i64)],
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        // To the broker, -1 means all records. It is also a common value for an unknown offset.
+        // A negative offset is rejected: the broker takes -1 to mean all records, but it is also a common value for an
+        // unknown offset.
         if let Some((partition, offset)) = before.iter().find(|(_, offset)| *offset < 0) {
             return Err(Error::Usage(format!("the offset {offset} for {partition} is negative")));
         }
@@ -141,7 +142,7 @@ impl Admin {
         .await
     }
 
-    /// Fails at once for a partition that does not exist, which the lookup of its leader would wait for.
+    /// Fails at once if a partition does not exist. The lookup of its leader would otherwise wait for it to appear.
     async fn require_partitions(&self, partitions: Vec<&TopicPartition>) -> Result<()> {
         let names: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
         let names = Vec::from_iter(names);

@@ -16,7 +16,7 @@ use crate::Result;
 pub struct QuotaEntity(BTreeMap<String, Option<String>>);
 
 impl QuotaEntity {
-    /// An entity without parts. As a filter it matches every entity.
+    /// A quota entity that names no user, client id or IP address yet. As a filter it matches every entity.
     pub fn new() -> Self {
         Self::default()
     }
@@ -72,7 +72,7 @@ impl Admin {
         const CONTEXT: &str = "describing quotas";
         let components = filter.parts().map(|(entity_type, name)| ComponentData {
             entity_type: entity_type.to_owned(),
-            // 0 matches the name, 1 the default entity.
+            // Match type 0 selects the entity with this name, and 1 selects the default entity.
             match_type: name.is_none().into(),
             r#match: name.map(str::to_owned),
             ..Default::default()

@@ -21,7 +21,7 @@ struct OtherCluster {
 }
 
 impl ClusterId {
-    /// Asks the broker of a new connection for its cluster, once the client's own is known.
+    /// Checks that a new connection's broker belongs to the client's cluster, once the client knows its cluster id.
     pub(super) async fn verify(&self, connection: &mut Connection, address: &Address) -> Result<()> {
         if self.0.lock().is_none() {
             return Ok(());
@@ -42,8 +42,8 @@ impl ClusterId {
         Err(weir_rpc::Error::connection(address, io::Error::other(cause)).into())
     }
 
-    /// Takes the failure of each bootstrap server. If all belong to one other cluster, the configuration now names that cluster,
-    /// and it becomes the client's own. Returns whether it did.
+    /// Switches the client to another cluster if the `failures` of all bootstrap servers show that they belong to that one.
+    /// Returns whether it switched.
     pub(super) fn follow(&self, failures: &[Error]) -> bool {
         let Some(OtherCluster { own, found }) = failures.first().and_then(other_cluster) else {
             return false;

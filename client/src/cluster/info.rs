@@ -55,9 +55,9 @@ pub struct PartitionInfo {
     pub partition: i32,
     /// The partition's error.
     pub error: ErrorCode,
-    /// The leader, or -1.
+    /// The broker id of the partition's leader, or -1 if it has none.
     pub leader: i32,
-    /// All replicas.
+    /// The broker ids of all of the partition's replicas.
     pub replicas: Vec<i32>,
     /// The in-sync replicas.
     pub isr: Vec<i32>,

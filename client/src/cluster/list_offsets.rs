@@ -47,7 +47,7 @@ impl Cluster {
         .await
     }
 
-    /// One request to one leader. The results are in the order of `lookups`.
+    /// Sends one ListOffsets request to one leader. The results are in the order of `lookups`.
     pub(crate) async fn list_offsets_at(
         &self,
         address: &Address,

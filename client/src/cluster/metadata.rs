@@ -75,13 +75,15 @@ impl Metadata {
 
 impl Topic {
     fn new(topic: &MetadataResponseTopic, version: i16, old: Option<&Topic>) -> Self {
-        // Without an id, a lower epoch may belong to a topic that was deleted and created again.
+        // Leader epochs are compared with the cached ones only for the same topic id. Without an id, a lower epoch may
+        // belong to a topic that was deleted and created again.
         let old = old.filter(|old| old.id == topic.topic_id && old.id != Uuid::default());
         let mut partitions = vec![Leadership::NONE; topic.partitions.len()];
         for partition in &topic.partitions {
             let Ok(index) = usize::try_from(partition.partition_index) else { continue };
             let Some(slot) = partitions.get_mut(index) else { continue };
-            // Before version 9, brokers report stale epochs during a reassignment (KAFKA-9212).
+            // Before Metadata version 9, leader epochs are ignored, because brokers report stale ones during a reassignment
+            // (KAFKA-9212).
             let epoch = if version >= 9 { partition.leader_epoch } else { -1 };
             *slot = match old.and_then(|old| old.partitions.get(index)) {
                 Some(known) if (0..known.epoch).contains(&epoch) => *known,

@@ -138,7 +138,7 @@ impl Cluster {
                 request.clone()
             })
             .await?;
-        // This fails only on a connection that was opened before the id was known.
+        // This check of the cluster id can fail only on a connection that was opened before the client knew its cluster.
         self.0.id.check(response.cluster_id.as_deref(), &address).inspect_err(|_| self.close_idle())?;
         if response.brokers.is_empty() {
             self.0.preferred.lock().take();
@@ -217,7 +217,8 @@ impl Cluster {
     /// An idle connection, if it is still usable, with its SASL session renewed if that is due. After a failed renewal, a
     /// new connection reports the cause.
     pub(crate) async fn reuse(&self, mut connection: Connection, address: &Address) -> Option<Connection> {
-        // A proxy or a NAT may have forgotten the connection without closing it.
+        // A connection that was idle for too long is replaced, because a proxy or a NAT may have forgotten it without
+        // closing it.
         let max_idle = self.0.config.connections_max_idle;
         let is_expired = !max_idle.is_zero() && connection.writer.used_at().elapsed() >= max_idle;
         if is_expired || !connection.reader.is_usable() {
@@ -265,7 +266,7 @@ impl Cluster {
         Ok(self.call_first(build).await?.1)
     }
 
-    /// [`Self::call_any`], with the address that responded.
+    /// Like [`Self::call_any`], but also returns the address of the broker that responded.
     async fn call_first<R: Request>(
         &self,
         mut build: impl FnMut(i16) -> R,
@@ -294,7 +295,8 @@ impl Cluster {
         Err(failure.unwrap_or(Error::Closed))
     }
 
-    /// The preferred broker is taken, not copied: if the call is cancelled because it hangs, the next one starts elsewhere.
+    /// The brokers to try, in order. The preferred broker is cleared here, so that if a call is cancelled because that
+    /// broker hangs, the next call starts elsewhere.
     fn candidates(&self) -> Vec<Address> {
         let mut brokers: Vec<_> = self.metadata().brokers.values().cloned().collect();
         fastrand::shuffle(&mut brokers);

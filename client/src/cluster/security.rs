@@ -9,7 +9,7 @@ use weir_rpc::{Address, Connection};
 use crate::config::TokenCallback;
 use crate::{ClientConfig, Error, Result, SecurityProtocol};
 
-/// Reads the stores, if `security.protocol` asks for TLS.
+/// Reads the trust store and the key store, if `security.protocol` asks for TLS.
 pub(super) fn load_tls(config: &ClientConfig) -> Result<Option<ClientTls>> {
     match (config.security_protocol, config.tls.settings.first()) {
         (SecurityProtocol::Plaintext, Some(property)) => Err(Error::config(

@@ -11,7 +11,7 @@ use weir_protocol::java::rewrite_properties;
 use super::ClientConfig;
 use crate::{Error, Result};
 
-/// Properties and certificates are small; the limit stops a wrong path.
+/// The size limit for a properties or certificate file. Such files are small, so a larger one means a wrong path.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 impl ClientConfig {
@@ -26,7 +26,7 @@ impl ClientConfig {
 pub(crate) fn load(path: &Path, mut set: impl FnMut(&str, &str) -> Result<()>) -> Result<()> {
     let invalid = |reason: String| Error::config("properties file", format!("{path:?}: {reason}"));
     let properties = read(path).and_then(|bytes| parse(&bytes)).map_err(invalid)?;
-    // A reference such as ${file:...} would be sent as the password.
+    // `config.providers` is rejected, because an unresolved reference such as ${file:...} would be sent as the password.
     if properties.get("config.providers").is_some_and(|names| !names.trim().is_empty()) {
         return Err(invalid(
             "config.providers is not supported; set the values that they provide with `set`".to_owned(),
@@ -53,7 +53,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The last value of each name. An error quotes nothing, because any line may hold a password.
+/// Parses a properties file; the last value of each name wins. Errors quote nothing from it, because any line may hold a
+/// password.
 pub(crate) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
     if bytes.contains(&0) {
         return Err("it is binary or UTF-16; save it as plain text".to_owned());

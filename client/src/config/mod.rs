@@ -81,7 +81,7 @@ macro_rules! options {
 
         $(
             impl $config {
-                /// The defaults, with a comma-separated list of `host:port`.
+                /// A configuration with default values and these bootstrap servers, a comma-separated list of `host:port`.
                 pub fn new(bootstrap_servers: impl Into<String>) -> Self {
                     $common::new(bootstrap_servers).into()
                 }
@@ -144,7 +144,7 @@ options! {
 const MIN_CONTROL_MEMORY_BYTES: usize = 64 << 10;
 
 impl ClientConfig {
-    /// The defaults, with a comma-separated list of `host:port`.
+    /// A configuration with default values and these bootstrap servers, a comma-separated list of `host:port`.
     pub fn new(bootstrap_servers: impl Into<String>) -> Self {
         Self::default().bootstrap_servers(bootstrap_servers)
     }

@@ -13,7 +13,7 @@ const MAX_DIRECTORY_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TlsSettings {
     pub(crate) settings: tls::TlsSettings,
-    /// `ssl.ca.location`, unless Java's name for it was set later.
+    /// The value of `ssl.ca.location`, unless Java's equivalent property was set later.
     ca_location: Option<String>,
     has_inline_certificates: bool,
 }
@@ -32,7 +32,8 @@ impl TlsSettings {
         self.settings.set(property, name, value)
     }
 
-    /// The settings with a directory replaced by its certificates, and `probe` by the system's. It blocks.
+    /// The TLS settings with `ssl.ca.location` resolved: a directory becomes its certificates, and `probe` becomes the
+    /// system's. It does blocking I/O.
     pub(crate) fn resolve(&self) -> crate::Result<tls::TlsSettings> {
         let mut settings = self.settings.clone();
         let certificates = match self.ca_location.as_deref().filter(|_| !self.has_inline_certificates) {
@@ -58,7 +59,7 @@ fn read_directory(path: &Path) -> Result<String, String> {
                 && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
                 && index.parse::<u32>().is_ok()
         });
-        // Removing a certificate often leaves its link behind.
+        // Skip dangling links, because removing a certificate often leaves its link behind.
         if is_hashed && entry.path().is_file() {
             let bytes = file::read(&entry.path()).map_err(|reason| format!("{name:?}: {reason}"))?;
             certificates.extend([&*String::from_utf8_lossy(&bytes), "\n"]);

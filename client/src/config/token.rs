@@ -61,7 +61,7 @@ impl fmt::Debug for OAuthToken {
 
 type Callback = dyn Fn() -> BoxFuture<'static, Result<OAuthToken, String>> + Send + Sync;
 
-/// The wrapper keeps [`ClientConfig`] unwind-safe.
+/// The application's token callback, wrapped so that [`ClientConfig`] stays unwind-safe.
 pub(crate) struct TokenCallback(AssertUnwindSafe<Arc<Callback>>);
 
 impl TokenCallback {

@@ -31,7 +31,7 @@ impl Value for bool {
     }
 }
 
-/// A count.
+/// Parses a property that is a count.
 impl Value for u32 {
     fn parse(text: &str) -> Result<Self, String> {
         text.parse().map_err(|_| format!("a whole number from 0 to {}", u32::MAX))
@@ -44,7 +44,7 @@ impl Value for i32 {
     }
 }
 
-/// A size in bytes.
+/// Parses a property that is a size in bytes.
 impl Value for usize {
     fn parse(text: &str) -> Result<Self, String> {
         weir_budget::parse_size(text)
@@ -62,7 +62,7 @@ impl Value for Duration {
     }
 }
 
-/// The empty text is `None`.
+/// Parses an optional property; the empty text is `None`.
 impl<T: Value> Value for Option<T> {
     fn parse(text: &str) -> Result<Self, String> {
         (!text.is_empty()).then(|| T::parse(text)).transpose()

@@ -14,14 +14,15 @@ use super::returned::Returned;
 use crate::cluster::{Backoff, Leadership, Metadata};
 use crate::{Error, OffsetSpec, Result, TopicPartition};
 
-/// Errors beyond this many are only logged, if the application does not poll.
+/// The most errors that are queued for the application's next polls. Further ones are only logged.
 const MAX_PENDING_ERRORS: usize = 64;
 
-/// When a partition without a position gets one.
+/// When the consumer looks up the position of a partition that has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lookups {
     AtOnce,
-    /// Not before the application polls or asks for a position, as in Java. It may still commit the offset to start at.
+    /// Positions are not looked up until the application polls or asks for one, as in Java. Until then, it may still commit
+    /// the offset to start at.
     Deferred,
     /// The application has polled or asked for a position since it last assigned or sought a partition.
     Requested,
@@ -30,7 +31,8 @@ pub(super) enum Lookups {
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub(super) partitions: BTreeMap<TopicPartition, Partition>,
-    /// The delivery rotation. An entry whose partition has nothing to deliver is dropped when its turn comes.
+    /// The round-robin queue of partitions that have records to deliver. A partition with nothing to deliver is dropped when
+    /// it reaches the front.
     pub(super) ready: VecDeque<TopicPartition>,
     pub(super) decoder: Decoder,
     pub(super) returned: Returned,
@@ -47,9 +49,9 @@ pub(super) struct Assignment {
     pub(super) sought: BTreeSet<TopicPartition>,
     pub(super) lookups: Lookups,
     pub(super) is_metadata_stale: bool,
-    /// Whether a partition was added since the last refresh began.
+    /// Whether a partition was added since the last metadata refresh began.
     pub(super) has_new_partitions: bool,
-    /// Why the last refresh failed.
+    /// Why the last metadata refresh failed.
     pub(super) metadata_failure: Option<Error>,
     /// Whether a partition may have reached its end since [`Self::next_end`] found none.
     pub(super) may_have_end: bool,
@@ -146,7 +148,7 @@ impl Assignment {
         self.remove(ids);
     }
 
-    /// Adds the partitions that end a rebalance.
+    /// Adds the partitions that a rebalance has assigned.
     pub(super) fn reassign(&mut self, ids: &[TopicPartition]) {
         self.add(ids);
         for id in std::mem::take(&mut self.paused_when_revoked) {
@@ -218,7 +220,8 @@ impl Assignment {
             .any(|partition| partition.phase == Phase::Fetching && partition.paused_since.is_none())
     }
 
-    /// Whether all that is queued is paused while other partitions want data, so that polling frees no memory for them.
+    /// Whether all prefetched data belongs to paused partitions while others need data. Polling then frees no memory for
+    /// those others.
     pub(super) fn is_blocked_by_pause(&self) -> bool {
         self.has_paused_data
             && self
@@ -236,7 +239,8 @@ impl Assignment {
             || self.decoder.current().is_some_and(|(current, _)| current == id)
     }
 
-    /// Discards the longest queue among the partitions whose pause is not short. Returns whether there was one.
+    /// Discards the data of the paused partition that has the most prefetched, except partitions that were paused only
+    /// briefly. Returns whether there was one.
     pub(super) fn evict_longest_paused(&mut self) -> bool {
         let longest = (self.partitions.iter())
             .filter(|(id, partition)| partition.is_paused_for_long() && self.has_data(id, partition))
@@ -275,7 +279,8 @@ impl Assignment {
         found
     }
 
-    /// Drops the longest queue, but not the chunk that is being decoded. Returns whether there was one.
+    /// Discards the longest queue of prefetched batches, except for the batches being decoded. Returns whether there was
+    /// such a queue.
     pub(super) fn evict_longest_queue(&mut self) -> bool {
         let version = self.next_version();
         let longest = self.partitions.iter_mut().max_by_key(|(_, partition)| partition.queued_bytes);
@@ -287,7 +292,7 @@ impl Assignment {
         true
     }
 
-    /// Moves the partition to `position`, or leaves it without one in `phase`.
+    /// Sets the partition's position and its `phase`. With `None`, the partition has no position until one is looked up.
     pub(super) fn relocate(&mut self, id: &TopicPartition, position: Option<Position>, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(id) else { return };
         (partition.position, partition.before_poll, partition.retry_at) = (position, None, None);
@@ -394,9 +399,9 @@ impl Assignment {
                 (partition.preferred_replica, partition.version) = (None, version);
             }
             let former_id = std::mem::replace(&mut partition.topic_id, topic_id);
-            // Brokers before Kafka 2.8 have no ids.
+            // A recreated topic is detected only if both topic ids are known. Brokers before Kafka 2.8 have none.
             let is_recreated = former_id != topic_id && ![former_id, topic_id].contains(&Uuid::default());
-            // Offset 0 is also the start of the new topic.
+            // A position of 0 stays valid in a recreated topic, because that is also where the new topic starts.
             let outdated = partition.position.filter(|position| is_recreated && position.offset > 0);
             if former_id != topic_id && partition.leadership != Leadership::NONE {
                 // The topic was created again, so its epochs started again.

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use super::shared::Shared;
 use crate::{Error, Result};
 
-/// How long an interrupted callback waits for the next poll, and a poll for a callback. Either may hold a lock that the
-/// other waits for.
+/// How long a rebalance callback whose poll was cancelled waits for the next poll, and how long a poll waits for a callback.
+/// The wait is limited because either may hold a lock that the other needs.
 pub(super) const MAX_INTERRUPTION: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
@@ -25,7 +25,7 @@ tokio::task_local! {
     static DETACHED: ();
 }
 
-/// A future that outlives the polls that drive it.
+/// Holds a future that successive calls of the consumer's `poll` drive, so that it survives their cancellation.
 #[derive(Default)]
 pub(super) struct Slot(Mutex<Option<Parked>>);
 
@@ -39,7 +39,7 @@ impl Slot {
         *self.0.lock() = Some(Parked { future, is_detached: false });
     }
 
-    /// Polls the future without holding the lock. An empty slot is ready.
+    /// Polls the stored future without holding the lock. If no future is stored, it is ready at once.
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         let Some(mut parked) = self.0.lock().take() else { return Poll::Ready(()) };
         let poll = parked.future.as_mut().poll(context);
@@ -112,7 +112,8 @@ impl Shared {
         poll_fn(|context| self.callback.poll(context)).await;
     }
 
-    /// The rest of a callback that has been interrupted for too long, for a background task to run. Its step waits for it.
+    /// Takes a rebalance callback that no poll has driven for too long, so that a background task can finish it. The
+    /// rebalance step still waits for it.
     pub(super) fn detach_callback(&self) -> Option<BoxFuture<'static, ()>> {
         // No poll can begin while the state is locked.
         let state = self.state.lock();

@@ -17,7 +17,7 @@ pub enum OffsetReset {
     Latest,
     /// At the first record of this age or younger (KIP-1106): `by_duration:PT1H`.
     ByDuration(Duration),
-    /// Nowhere: `poll` returns an error and the partition stops until a seek.
+    /// Do not reset the position: `poll` returns an error and the partition stops until a seek.
     None,
 }
 

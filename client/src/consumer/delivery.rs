@@ -6,9 +6,10 @@ use super::memory::{Account, Shortage};
 use super::partition::{Partition, Phase, Stop};
 use crate::{Error, TopicPartition};
 
-/// What a partition may deliver in one turn, in bytes as received. Only a chunk that expands greatly is split across turns.
+/// The bytes, as received, that a partition may deliver in each round of the round robin. Only batches that expand greatly
+/// when decompressed are split across rounds.
 const QUANTUM_BYTES: isize = 128 << 10;
-/// The most turns that a partition sits out after a large batch.
+/// The most rounds that a partition is skipped after it has delivered a large batch.
 const MAX_DEBT_TURNS: isize = 8;
 
 /// The side effects of a delivery that its caller must handle.
@@ -17,7 +18,7 @@ pub(super) struct Effects {
     pub(super) shortage: Option<Shortage>,
     /// Whether a partition needs a fetch or a lookup that it did not need before.
     pub(super) needs_requests: bool,
-    /// Whether nothing more can be delivered until the records in the sink have been returned.
+    /// Whether nothing more can be delivered until the poll has returned the records that it has collected.
     pub(super) must_return: bool,
 }
 
@@ -33,7 +34,8 @@ impl Assignment {
             let Some(partition) = self.partitions.get_mut(id) else { break };
             let (Some(position), None) = (&mut partition.position, partition.paused_since) else {
                 let (id, is_paused) = (id.clone(), partition.paused_since.is_some());
-                // A batch that is partly decompressed would have to be read again, so it stays unless another one waits.
+                // A partly decompressed batch would have to be read again, so the decoder keeps it unless another partition
+                // has records to deliver.
                 let is_waiting =
                     |id: &TopicPartition| self.partitions.get(id).is_some_and(Partition::has_deliverable);
                 if is_paused && !self.ready.iter().any(is_waiting) {
@@ -62,7 +64,8 @@ impl Assignment {
                     let Some(id) = self.decoder.current().map(|(id, _)| id.clone()) else { break };
                     self.put_back(&id);
                 }
-                // The application will probably drop these records before it polls again.
+                // Memory is short, so return the records collected so far. The application will probably drop them before it
+                // polls again.
                 Outcome::Short(_) if !sink.records.is_empty() => {
                     effects.must_return = true;
                     break;
@@ -124,7 +127,8 @@ impl Assignment {
                         return false;
                     }
                     _ => {
-                        // If the topic was created again, this reset is the one for that, and no other may follow.
+                        // Forget the topic id. If the topic was recreated, this offset reset already covers that, and the
+                        // new id must not cause a second one.
                         partition.topic_id = Default::default();
                         self.is_metadata_stale = true;
                         tracing::warn!(partition = %id, offset, "the position is out of range; applying auto.offset.reset");
@@ -137,7 +141,8 @@ impl Assignment {
         false
     }
 
-    /// Returns the current chunk to its partition's queue, so that the decoder can serve the others.
+    /// Returns the batches that are being decoded to their partition's queue, so that the decoder can serve other
+    /// partitions.
     pub(super) fn put_back(&mut self, id: &TopicPartition) {
         match (self.decoder.interrupt(), self.partitions.get_mut(id)) {
             (Some(chunk), Some(partition)) => {

@@ -26,11 +26,11 @@ pub(super) struct Driver {
     fetchers: BTreeMap<i32, (Address, AbortHandle)>,
     refresh: Option<AbortHandle>,
     refresh_backoff: Backoff,
-    /// The earliest time for a refresh that an error prompts.
+    /// The earliest time for the next metadata refresh that an error prompts.
     refresh_after: Instant,
     metadata_expires: Instant,
     housekeeping_at: Instant,
-    /// The poll count at the last housekeeping.
+    /// The number of polls that the application had made at the last periodic cleanup.
     polls: u64,
 }
 
@@ -65,7 +65,7 @@ impl Driver {
         loop {
             let changed = shared.changed.notified();
             if shared.state.lock().is_closed {
-                // Fetchers free their buffers as they end.
+                // Wait for the fetch tasks to end, because they free their buffers as they do.
                 return self.tasks.shutdown().await;
             }
             let now = Instant::now();
@@ -125,7 +125,8 @@ impl Driver {
             }
             return;
         }
-        // The backoff is for errors. New partitions only need their leaders.
+        // Newly assigned partitions get their leaders at once, because the metadata refresh backoff is only meant for
+        // errors.
         if std::mem::take(&mut assignment.has_new_partitions) && assignment.metadata_failure.is_none() {
             self.refresh_backoff.reset();
         } else if now < self.refresh_after {

@@ -24,11 +24,11 @@ use crate::group::Subscription;
 pub use crate::group::{Assignments, GroupMember, Host, Hosting, Leave};
 use crate::{ClientConfig, Error, OffsetSpec, Offsets, Result, TopicPartition};
 
-/// Where a partition continues.
+/// Where reading continues in a partition that is assigned or sought.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Start {
-    /// At its position; a new partition at the committed offset.
+    /// Keep the partition's current position. A new partition starts at its committed offset.
     Keep,
     /// At the committed offset.
     Committed,
@@ -36,11 +36,11 @@ pub enum Start {
     Beginning,
     /// At the end of the log.
     End,
-    /// At an offset.
+    /// Start at the given offset.
     Offset {
         /// The offset of the next record to read.
         offset: i64,
-        /// The epoch of the record before it, to detect truncation.
+        /// The leader epoch of the record before `offset`, to detect log truncation.
         leader_epoch: Option<i32>,
     },
 }
@@ -130,9 +130,10 @@ pub struct Totals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Prefetch {
-    /// While it has less than its share of the prefetched bytes.
+    /// A partition is fetched again while it has less than its share of the prefetched bytes.
     Share,
-    /// Not until its last batches are being read, so that it has about one fetch at a time, as in Kafka's consumer.
+    /// A partition is fetched again only when its last queued batches are being read. It then has about one fetch at a time,
+    /// as in Kafka's consumer.
     OneFetch,
 }
 
@@ -236,7 +237,8 @@ impl Deref for Control {
 }
 
 impl Control {
-    /// Prefetches by this rule and at most `bytes`, even if the pool has more. Less than 1 MiB means 1 MiB.
+    /// Sets when partitions are prefetched (`rule`), and limits the prefetched data to `bytes` even if the pool has more.
+    /// Less than 1 MiB means 1 MiB.
     pub fn limit_prefetch(&self, rule: Prefetch, bytes: usize) {
         self.shared.state.lock().keeps_one_fetch = rule == Prefetch::OneFetch;
         self.shared.account.limit_prefetch(bytes.max(1 << 20));
@@ -303,14 +305,15 @@ impl Control {
         self.seek_each(std::slice::from_ref(partition), |assignment, id| move_to(assignment, id, start))
     }
 
-    /// Has the next polls deliver `records` again. They must be the last that the latest poll delivered from their partitions,
-    /// in its order.
+    /// Gives `records` back, so that the next polls deliver them again. They must be the last records that the latest poll
+    /// delivered from their partitions, in the same order.
     pub fn give_back(&self, records: Vec<Record>) {
         let poll = self.shared.state.lock().polls;
         self.shared.update(|assignment| assignment.give_back(records, poll));
     }
 
-    /// Like [`ConsumerHandle::position`], but it has no timeout and fails with a lookup that a retry is unlikely to fix.
+    /// Like [`ConsumerHandle::position`], but without a timeout. It fails if the offset lookup gets an error that a retry is
+    /// unlikely to fix.
     pub async fn wait_for_position(&self, id: &TopicPartition) -> Result<i64> {
         loop {
             self.shared.request_lookups();
@@ -349,7 +352,7 @@ impl Control {
         state.assignment.partitions.iter().map(|(id, partition)| PartitionState::new(id, partition)).collect()
     }
 
-    /// The counts for metrics.
+    /// The consumer's totals of records, bytes and fetches, for metrics.
     pub fn totals(&self) -> Totals {
         let state = self.shared.state.lock();
         let consumed = state.assignment.consumed;

@@ -63,7 +63,8 @@ impl ConsumerHandle {
         self.update(|assignment| {
             let mut assigned = partitions.iter().filter(|id| !assignment.paused_when_revoked.contains(*id));
             assigned.try_for_each(|id| assignment.get(id).map(drop))?;
-            // `resume(&assignment())` names nothing during an eager rebalance, and must not leave partitions paused.
+            // During an eager rebalance the assignment is empty, so `resume(&assignment())` names no partitions. It must
+            // still resume those that were paused.
             if partitions.is_empty() && assignment.partitions.is_empty() {
                 assignment.paused_when_revoked.clear();
             }

@@ -33,7 +33,7 @@ pub(super) struct Target {
     pub(super) position: Option<Position>,
 }
 
-/// Applies each result to its partition, unless that has changed meanwhile.
+/// Applies each lookup's result to its partition, unless the partition's state has changed since the lookup began.
 fn apply<T>(
     shared: &Shared,
     targets: &[Target],
@@ -107,14 +107,15 @@ pub(super) async fn validate(shared: Arc<Shared>, leader: Address, targets: Vec<
             (Some(position), Some(end)) if end.offset < position.offset => {
                 assignment.truncate(&target.id, position.offset, end)
             }
-            // A leader that no longer knows the epoch, after retention, still rejects a position outside its log.
+            // Fetching continues if the leader no longer knows the epoch, after retention. The leader will still reject a
+            // position outside its log.
             _ => partition.phase = Phase::Fetching,
         }
     });
 }
 
-/// Resets the positions in topics that were deleted and created again, before the last commit of those positions. A partition
-/// that is paused, or that has its share prefetched, sends no fetch that would reveal it.
+/// Resets the positions in topics that were deleted and created again, before those positions are committed for the last
+/// time. A partition that is paused or fully prefetched sends no fetch that would reveal the new topic.
 pub(super) async fn confirm_topics(shared: Arc<Shared>) {
     let is_at_risk = |it: &Partition| {
         it.is_recreated || it.topic_id != Uuid::default() && it.position.is_some_and(|at| at.offset > 0)

@@ -36,14 +36,15 @@ impl Member for GroupMember {
     fn suspend(&self) -> BoxFuture<'static, ()> {
         self.shared.state.lock().is_suspended = true;
         let polled = self.polled();
-        // Wake a pending stream. If it is still being awaited, it polls again.
+        // Wake the consumer's record stream if it is pending. If the application still awaits it, it polls again and lets
+        // the rebalance proceed.
         self.shared.deliverable.notify_waiters();
         polled
     }
 
     fn resume(&self) {
         self.shared.state.lock().is_suspended = false;
-        // The poll that ran the rebalance also asks for the positions, even if it returns first.
+        // Start the deferred position lookups on behalf of the poll that ran the rebalance, even if that poll returns first.
         self.shared.request_lookups();
         self.shared.deliverable.notify_waiters();
     }

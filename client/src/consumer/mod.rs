@@ -293,7 +293,8 @@ impl Consumer {
         let mut records = Box::pin(futures_util::stream::unfold(self, |consumer| async {
             Some((consumer.recv().await, consumer))
         }));
-        // Set while the stream is pending. Its `recv` then lives on, even if the application has turned to something else.
+        // This timer is set while the stream is pending. The stream's `recv` call then stays alive, even if the application
+        // no longer awaits it.
         let mut wake: Option<std::pin::Pin<Box<tokio::time::Sleep>>> = None;
         futures_util::stream::poll_fn(move |context| {
             if wake.take().is_some() {
@@ -325,7 +326,7 @@ impl Consumer {
         self.close_within(CLOSE_TIMEOUT).await
     }
 
-    /// [`close`](Self::close) with another limit, which includes the listener's `revoked`.
+    /// Like [`close`](Self::close), but with the given timeout, which includes the listener's `revoked` callback.
     ///
     /// # Errors
     /// As `close`, or [`Error::Timeout`]. The consumer is closed anyway.

@@ -11,7 +11,8 @@ use super::decode::{Chunk, Position};
 use crate::cluster::{Backoff, Leadership};
 use crate::{Error, OffsetAndMetadata, OffsetSpec};
 
-/// A pause of up to this length is expected to end soon: the others wait for the partition's memory instead of evicting it.
+/// A partition that has been paused for at most this long is expected to resume soon, so other partitions wait for its
+/// memory instead of evicting its data.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,13 +23,13 @@ pub(super) enum Phase {
     /// The position has to be checked against a new leader's log (KIP-320).
     Validating,
     Fetching,
-    /// Nothing more is fetched, and [`Partition::stop`] follows the queue.
+    /// Nothing more is fetched. [`Partition::stop`] takes effect once the queued records are delivered.
     Stopping,
-    /// An error was returned. Only a seek continues.
+    /// A poll has returned the partition's error. Only a seek resumes reading.
     Stopped,
 }
 
-/// What ends a partition's queue. It takes effect after the records before it are delivered.
+/// Why reading a partition has to stop. It takes effect after the records that were queued before it are delivered.
 #[derive(Debug)]
 pub(super) enum Stop {
     OutOfRange,
@@ -45,7 +46,8 @@ pub(super) struct Consumed {
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
-    /// Changes whenever the results of requests in flight become invalid. No two partitions or assignments share a value.
+    /// The version of the partition's state. It changes whenever the results of requests in flight become invalid, and no
+    /// two partitions or assignments share a value.
     pub(super) version: u64,
     /// The position after the last delivered record.
     pub(super) position: Option<Position>,
@@ -66,11 +68,12 @@ pub(super) struct Partition {
 
     pub(super) leadership: Leadership,
     pub(super) topic_id: Uuid,
-    /// The topic was deleted and created again, so the group may have an offset of the former one under its name.
+    /// Whether the topic was deleted and created again. The group may then have a committed offset that belongs to the
+    /// former topic.
     pub(super) is_recreated: bool,
     /// The follower to fetch from, and until when (KIP-392).
     pub(super) preferred_replica: Option<(i32, Instant)>,
-    /// The `version` for which a lookup is in flight.
+    /// The version of the partition's state for which an offset lookup is in flight.
     pub(super) lookup: Option<u64>,
     pub(super) retry_at: Option<Instant>,
     pub(super) backoff: Backoff,
@@ -85,12 +88,12 @@ pub(super) struct Partition {
     pub(super) queue: VecDeque<Chunk>,
     pub(super) queued_bytes: usize,
     pub(super) stop: Option<Stop>,
-    /// Set if the partition was left out of a fetch for having more than its share queued. It is fetched
-    /// again below this many queued bytes.
+    /// If the partition was left out of a fetch for having more than its share prefetched, the queue size in bytes below
+    /// which it is fetched again.
     pub(super) rejoin_below: Option<usize>,
-    /// When the partition last received data, as a `version`. Fetches list the least recently served first.
+    /// A sequence number for when the partition last received data. Fetches list the least recently served partition first.
     pub(super) served: u64,
-    /// Whether the partition is in the delivery rotation.
+    /// Whether the partition is in the round-robin queue of partitions with records to deliver.
     pub(super) is_ready: bool,
     /// The bytes that the partition may still deliver in this turn of the deficit round robin.
     pub(super) credit: isize,
@@ -153,8 +156,8 @@ impl Partition {
         self.paused_since.is_none() && (!self.queue.is_empty() || self.stop.is_some())
     }
 
-    /// Pauses that follow each other without a delivery count as one, or a loop that resumes and pauses again before each poll
-    /// would keep its records for ever.
+    /// Pauses or resumes the partition. Pauses without a delivery between them count as one long pause. Otherwise a loop
+    /// that resumes and pauses before each poll would keep its prefetched records forever.
     pub(super) fn set_paused(&mut self, is_paused: bool, now: Instant) {
         let offset = self.position.map(|position| position.offset);
         if is_paused {
@@ -189,7 +192,7 @@ impl Partition {
         self.fetch_offset = chunk.end.offset;
         self.queued_bytes += chunk.charged_bytes();
         match self.queue.back_mut() {
-            // Skipped batches cost no memory, so they must not add entries.
+            // Skipped batches are not charged to the pool, so they only extend the last queue entry instead of adding one.
             Some(last) if chunk.spans.is_empty() => last.end = chunk.end,
             _ => self.queue.push_back(chunk),
         }

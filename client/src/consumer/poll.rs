@@ -17,7 +17,7 @@ const MAX_WORK_BYTES: usize = 4 << 20;
 /// A poll lets other tasks run at least this often, so that heartbeats and prefetch continue on a single thread.
 const YIELD_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How often a batch that is being collected checks whether it holds the memory that the next fetch needs.
+/// How often `poll_batch` checks whether the records that it has collected hold the memory that the next fetch needs.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// What one poll may return.
@@ -36,7 +36,7 @@ impl Limits {
     }
 }
 
-/// The application is inside `poll`, so it has finished with all records that were returned before.
+/// A guard that marks the application as inside `poll`, and so as finished with all records that were returned before.
 pub(super) struct Polling<'a> {
     shared: &'a Shared,
     has_ended: bool,
@@ -57,7 +57,8 @@ impl<'a> Polling<'a> {
         Self { shared, has_ended: false }
     }
 
-    /// Marks the application as inside `poll` again. The `Polling` of an earlier call ends that poll.
+    /// Marks the application as inside `poll` again, without a new guard. The `Polling` guard of an earlier call ends that
+    /// poll.
     pub(super) fn resume(shared: &'a Shared) {
         Self::begin(shared).has_ended = true;
     }
@@ -77,7 +78,7 @@ impl Drop for Polling<'_> {
     }
 }
 
-/// A batch that is being collected. If that is cancelled, its records are delivered again.
+/// A guard for the records that `poll_batch` is collecting. If the call is cancelled, they are delivered again.
 struct Collecting<'a> {
     shared: &'a Shared,
     is_complete: bool,
@@ -93,14 +94,14 @@ impl Drop for Collecting<'_> {
     }
 }
 
-/// What follows the records of a delivery.
+/// What a poll can expect after the records that it has just received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     /// More records may already be prefetched.
     Records,
     /// No records follow until a fetch brings more.
     Fetch,
-    /// A rebalance, an error or a lack of memory, which wait for these records to be returned.
+    /// The poll must return its records now, because a rebalance, an error or a lack of memory is waiting for that.
     Return,
 }
 
@@ -108,7 +109,7 @@ enum Attempt {
     /// A step of a rebalance has to run.
     Rebalancing,
     Done(Result<()>),
-    /// Work was done without reaching a record.
+    /// Decoding made progress but has not produced a record yet.
     Busy,
     Starved,
     Empty,
@@ -117,7 +118,8 @@ enum Attempt {
 #[derive(Debug)]
 pub(super) struct Poller {
     last_yield: Instant,
-    /// A poll was cancelled while it yielded. The next one must not yield first, or polls that are tried once would starve.
+    /// Whether the last poll was cancelled while it yielded to other tasks. The next must not yield first, or a poll whose
+    /// future is polled only once would never progress.
     was_yielding: bool,
     /// Since when the decoder has been without memory.
     starved_since: Option<Instant>,
@@ -149,7 +151,8 @@ impl Poller {
         if records.is_empty() {
             return Ok(records);
         }
-        // From here on the poll counts as returned, so its records are neither committed nor revoked.
+        // From here on, the poll counts as having returned, so that the records that it is collecting are neither committed
+        // nor revoked.
         shared.state.lock().is_collecting = true;
         let mut collecting = Collecting { shared, is_complete: false };
         let mut polling = Polling { shared, has_ended: true };
@@ -174,7 +177,7 @@ impl Poller {
         Ok(records)
     }
 
-    /// Appends to the empty `records`, waiting up to `timeout` for the first.
+    /// Polls for records and appends them to `records`, which must be empty. It waits up to `timeout` for the first record.
     pub(super) async fn poll(
         &mut self,
         shared: &Shared,
@@ -218,7 +221,8 @@ impl Poller {
             if let Attempt::Done(result) = &attempt {
                 return result.clone();
             }
-            // The wait is polled once even after the deadline, so that a poll without a timeout reclaims memory too.
+            // The future that waits for memory is polled once even after the deadline, so that a poll with a zero timeout
+            // reclaims memory too.
             if timeout_at(deadline, wait).await.is_err() || now >= deadline {
                 let error =
                     shared.account.held_error().filter(|_| shared.config.held_policy == HeldPolicy::Error);

@@ -68,7 +68,7 @@ impl Slice {
 }
 
 impl Record {
-    /// The record that `parsed` locates at the start of `span`.
+    /// Creates a record that refers to the bytes at the start of `span`, whose field positions are in `parsed`.
     #[inline]
     pub(super) fn new(span: &Span, header: &BatchHeader, parsed: RecordSpan) -> Self {
         let at = span.range.start;

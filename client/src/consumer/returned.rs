@@ -28,8 +28,8 @@ impl Returned {
 }
 
 impl Assignment {
-    /// Moves the positions back before `records`, which are the last that poll number `poll` delivered from their partitions.
-    /// Those of a partition that was sought or revoked since are dropped.
+    /// Takes back `records`, which are the last that poll number `poll` delivered from their partitions, and moves the
+    /// positions before them. Records of a partition that was sought or revoked since then are dropped.
     pub(super) fn give_back(&mut self, records: Vec<Record>, poll: u64) {
         for record in records.into_iter().rev() {
             let id = record.topic_partition();

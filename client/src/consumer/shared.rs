@@ -38,24 +38,24 @@ pub(super) struct State {
     pub(super) assignment: Assignment,
     /// The number of the current or last poll.
     pub(super) polls: u64,
-    /// When the last poll returned; `None` during one.
+    /// When the last poll returned; `None` while a poll is running.
     pub(super) idle_since: Option<Instant>,
-    /// The application has not polled lately, so this consumer has no claim on the others of its pool.
+    /// Whether the application has stopped polling for a while. This consumer then takes no memory from others in its pool.
     pub(super) is_dormant: bool,
     /// Whether a poll has returned something since another consumer last evicted this one's data.
     pub(super) has_progressed: bool,
-    /// No records are delivered during a rebalance.
+    /// Whether delivery of records is suspended for a rebalance.
     pub(super) is_suspended: bool,
     /// Whether someone waits for [`Shared::polled`].
     pub(super) is_poll_awaited: bool,
     pub(super) is_closed: bool,
     /// `poll_batch` has records that it has not returned yet.
     pub(super) is_collecting: bool,
-    /// A partition is fetched only when almost nothing of it is queued, as in Kafka's consumer.
+    /// Whether a partition is fetched only when almost none of its data is queued, as in Kafka's consumer.
     pub(super) keeps_one_fetch: bool,
     pub(super) last_fetch: Option<Instant>,
     pub(super) fetches: u64,
-    /// A language binding runs the callbacks, between its polls.
+    /// Whether a language binding runs the rebalance callbacks itself, between its polls.
     pub(super) is_hosted: bool,
 }
 
@@ -145,7 +145,7 @@ impl Shared {
         state.without_missing_topics(offsets)
     }
 
-    /// Starts the lookups that were deferred.
+    /// Starts the position lookups that were deferred until the application polls or asks for a position.
     pub(super) fn request_lookups(&self) {
         if self.state.lock().assignment.request_lookups() {
             self.changed.notify_waiters();
@@ -223,7 +223,8 @@ impl Reclaim for Shared {
             }
             return;
         }
-        // Consumers that each take long to read one batch would otherwise evict each other for ever.
+        // All prefetched data is evicted only if this consumer has delivered since its last eviction, or cannot deliver now.
+        // Otherwise consumers that each take long to read one batch would evict each other forever.
         let is_all = urgency == Urgency::Prefetched
             && (std::mem::take(&mut state.has_progressed)
                 || state.is_dormant

@@ -1,20 +1,24 @@
-//! When a consumer's turn at a shared [`MemoryLimit`](super::MemoryLimit) is over, and what it then gives back.
+//! Decides when a consumer has used memory of a shared [`MemoryLimit`](super::MemoryLimit) for long enough, and what it then
+//! gives back to waiting consumers.
 
 use std::time::Duration;
 
 use super::memory::{Reclaim, Urgency};
 use super::shared::Shared;
 
-/// For a codec's state and for batches: the time since the last poll, and the length of a turn, after which they are given up.
+/// When a consumer gives up its codec state, and when its batches, to a waiting consumer. Each pair is the longest time
+/// without a poll and the longest time that it may keep the memory.
 const STATE_LIMITS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 const BATCH_LIMITS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// An interrupted batch is decompressed again from its start, so each MiB of that work extends both times.
+/// How much longer a consumer may keep its memory for each MiB of a batch that it has decompressed, because an interrupted
+/// batch is decompressed again from its start.
 const EXTENSION_PER_MIB: Duration = Duration::from_millis(10);
 const MAX_EXTENDING_MIB: usize = 40;
 
 impl Shared {
     pub(super) fn end_turn(&self, urgency: Urgency, turn: Duration) {
-        // A rebalance can take minutes, in which nothing is delivered.
+        // During a rebalance the consumer may give up all its prefetched data, because nothing is delivered then and it can
+        // take minutes.
         let urgency = if self.state.lock().is_suspended { Urgency::Prefetched } else { urgency };
         let (max_idle, max_turn) = match urgency {
             Urgency::Paused | Urgency::Unused => return self.reclaim(urgency),

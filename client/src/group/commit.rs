@@ -81,7 +81,7 @@ async fn in_background(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
     shared.unless_host_departs(commit_processed(shared, kind)).await.unwrap_or(Ok(()))
 }
 
-/// Reports what neither a retry nor a rebalance will fix.
+/// Reports a commit's error to the application, if neither a retry nor a rebalance will fix it.
 fn report(shared: &Shared, error: Error) {
     if !error.is_retriable() && !matches!(error, Error::CommitFailed { .. }) {
         shared.commits.failures.report(&*shared.member, error);
@@ -104,8 +104,8 @@ async fn commit_processed(shared: &Arc<Shared>, kind: Kind) -> Result<()> {
     result
 }
 
-/// The commit runs in a task of its own. If cancelling the caller ended its turn, a request that is already on the wire could
-/// overtake the next commit.
+/// Sends a commit from a task of its own, which keeps the commit lock even if the caller is cancelled. Otherwise a request
+/// that is already on the wire could overtake the next commit.
 async fn send(
     shared: &Arc<Shared>,
     mut turn: OwnedMutexGuard<Ahead>,
@@ -166,7 +166,8 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
             if kind == Kind::Periodic || !(is_rebalancing || is_stale) {
                 return Err(failed(code));
             }
-            // A join that needs the application's assignor cannot end while the application waits here.
+            // The commit fails instead of waiting for the join, because a join that needs the application's assignor cannot
+            // finish while the application is blocked here.
             if shared.settings.assigning_host().is_some() && changes.borrow().is_joining {
                 return Err(failed(Some(ErrorCode::REBALANCE_IN_PROGRESS)));
             }
@@ -182,9 +183,10 @@ async fn attempts(shared: &Shared, offsets: &Offsets, kind: Kind, last: &mut Opt
             continue;
         }
         match (kind, code) {
-            // The topic was deleted. The other partitions are committed.
+            // An auto commit ignores a topic that was deleted. The offsets of the other partitions are committed.
             (Kind::Final | Kind::Periodic, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
-            // A binding's later commits wait for this one, so the binding decides whether to retry.
+            // A language binding decides itself whether to retry a commit for a missing topic, because its later commits
+            // wait for this one.
             (_, Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) if shared.settings.hosting.is_some() => {
                 return Err(error);
             }

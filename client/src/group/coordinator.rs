@@ -41,7 +41,7 @@ impl Coordinator {
         Ok(address)
     }
 
-    /// The next request looks the coordinator up again.
+    /// Forgets the coordinator's address, so that the next request looks it up again.
     pub(super) fn forget(&self) {
         self.address.send_replace(None);
     }
@@ -58,7 +58,8 @@ impl Coordinator {
     ) -> Result<R::Response> {
         let address = self.address().await.inspect_err(|error| *self.failure.lock() = Some(error.clone()))?;
         let mut current = self.address.subscribe();
-        // Heartbeats notice a coordinator that hangs long before a JoinGroup or an OffsetCommit would time out.
+        // Abandon the request if the coordinator is replaced. Heartbeats notice a hanging coordinator long before a
+        // JoinGroup or an OffsetCommit would time out.
         let replaced = async {
             drop(
                 current.wait_for(|current| current.as_ref().is_some_and(|current| *current != address)).await,
@@ -76,7 +77,8 @@ impl Coordinator {
         }
     }
 
-    /// Turns a response's error code into a result. `action` is followed by the group's name, as in "joining".
+    /// Turns a response's error code into a result. `action` is a verb such as "joining", which the error message puts
+    /// before the group's name.
     pub(super) fn check(&self, code: ErrorCode, action: &str, message: Option<String>) -> Result<()> {
         if code.is_ok() {
             return Ok(());

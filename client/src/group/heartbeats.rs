@@ -16,7 +16,7 @@ use crate::Error;
 pub(super) struct Heartbeats(Option<JoinHandle<End>>);
 
 impl Heartbeats {
-    /// `beat` sends heartbeats until the membership ends.
+    /// Starts the heartbeat task. `beat` is the future that sends heartbeats until the membership ends.
     pub(super) fn start(&mut self, shared: &Arc<Shared>, beat: impl Future<Output = End> + Send + 'static) {
         let shared = shared.clone();
         *self = Self(Some(tokio::spawn(crate::origin::inherit(async move {
@@ -27,7 +27,8 @@ impl Heartbeats {
                 () = stalled(&shared) => None,
             };
             shared.expel();
-            // No record may be delivered while the group's task catches up.
+            // The membership has ended, so suspend delivery at once. No record may be delivered before the group's task has
+            // handled that.
             drop(shared.member.suspend());
             if end.is_none() {
                 tracing::warn!(
@@ -54,7 +55,7 @@ impl Heartbeats {
         if self.0.is_some() && shared.generation().is_none() { Err(self.ended().await) } else { Ok(()) }
     }
 
-    /// When this returns, the task no longer changes the membership.
+    /// Stops the heartbeat task. When this returns, that task no longer changes the membership.
     pub(super) async fn stop(&mut self) {
         if let Some(task) = &self.0 {
             task.abort();

@@ -11,8 +11,8 @@ use crate::{Error, Offsets, TopicPartition};
 /// Encoded assignments by member id.
 pub type Assignments = Vec<(String, Vec<u8>)>;
 
-/// The binding's side. The group's task calls it, and may drop a future before it completes. Subscriptions and assignments are
-/// whole structures of the consumer protocol.
+/// The part of group membership that a language binding implements. The group's task calls it, and may drop a future before
+/// it completes. Subscriptions and assignments are whole encoded structures of the consumer protocol.
 pub trait Host: Send + Sync + 'static {
     /// Selects the subscribed topics from all topics. Each topic comes with whether it is internal.
     fn match_topics(&self, topics: Vec<(Arc<str>, bool)>) -> BoxFuture<'static, Vec<Arc<str>>>;
@@ -23,14 +23,14 @@ pub trait Host: Send + Sync + 'static {
         owned: Vec<TopicPartition>,
         generation: i32,
     ) -> BoxFuture<'static, Option<Vec<Vec<u8>>>>;
-    /// The leader's assignments, or `None` to join again.
+    /// Computes the members' assignments when this member is the leader. `None` makes the member join again.
     fn assign(
         &self,
         assignor: String,
         members: Vec<GroupMember>,
         cluster: ClusterInfo,
     ) -> BoxFuture<'static, Option<Assignments>>;
-    /// This member's assignment, after the revocation and before the new partitions are added.
+    /// Receives this member's encoded assignment, after partitions are revoked and before new ones are added.
     fn on_assignment(&self, assignor: String, assignment: Vec<u8>) -> BoxFuture<'static, ()>;
     /// An automatic commit has ended.
     fn auto_committed(&self, offsets: Offsets, error: Option<Error>);

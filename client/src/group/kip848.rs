@@ -27,7 +27,8 @@ use crate::{Error, ErrorCode, Result, TopicPartition};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// A static member leaves, and its partitions wait for it until its session expires.
+/// The member epoch with which a static member leaves temporarily. Its partitions stay reserved for it until its session
+/// expires.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -79,7 +80,7 @@ pub(super) async fn participate(
             continue;
         }
         let suspended = rebalance::suspend(shared).await;
-        // The application may have kept the member waiting, so the target is read again.
+        // Read the target assignment again, because it may have changed while the member waited for the application to poll.
         let wanted = resolve(&held).unwrap_or_default();
         let former = held.take().unwrap_or_default();
         let kept: Partitions = former
@@ -89,7 +90,7 @@ pub(super) async fn participate(
             .collect();
         status.send_modify(|status| status.owned.extend(wanted.keys()));
         let has_revoked = suspended.retain(|partition| kept.contains(partition)).await;
-        // Java also commits before a change that only adds partitions.
+        // For a language binding, also auto-commit before a change that only adds partitions, as Java's consumer does.
         if !has_revoked && !former.is_empty() && shared.settings.hosting.is_some() {
             commit::before_revocation(shared).await;
         }
@@ -99,7 +100,8 @@ pub(super) async fn participate(
     }
 }
 
-/// The part of `target` that is subscribed and whose names are known. The others make `topics` reload soon.
+/// The partitions of the target assignment whose topics are subscribed and have known names. If there are others, the
+/// metadata is reloaded soon.
 fn resolve(target: &BTreeSet<PartitionId>, held: Option<&Assignment>, topics: &mut TopicWatch) -> Assignment {
     let named = target.iter().filter_map(|id| {
         let name = topics.names.get(&id.0).or_else(|| Some(&held?.get(id)?.topic))?;
@@ -169,7 +171,8 @@ async fn beat(
     }
 }
 
-/// Fields that the coordinator is known to have are left out. After a failure, `acknowledged` is `None` and all are sent.
+/// Builds a heartbeat request, omitting the fields that the coordinator already has. After a failure, `acknowledged` is
+/// `None` and all fields are sent.
 fn request(
     shared: &Shared,
     status: &Status,
@@ -184,7 +187,8 @@ fn request(
         ConsumerGroupHeartbeatRequestTopicPartitions { topic_id, partitions, ..Default::default() }
     });
     let mut request = ConsumerGroupHeartbeatRequest {
-        // Always sent: the coordinator waits for it even if it revokes a partition that this member never added.
+        // The owned partitions are always sent, because the coordinator waits for that list even when it revokes a partition
+        // that this member never added.
         topic_partitions: Some(owned.collect()),
         ..identify(shared, shared.member_id(), shared.generation().unwrap_or(JOIN_EPOCH))
     };
@@ -246,8 +250,8 @@ pub(super) async fn leave(shared: &Shared, member_id: &str) -> Result<()> {
     send(shared, identify(shared, member_id.to_owned(), epoch)).await.map(drop)
 }
 
-/// The id must differ between processes, and `fastrand` seeds itself from the clock; the standard hasher's keys come from the
-/// operating system.
+/// A random member id, which must differ between processes. It uses the standard hasher's keys, which come from the
+/// operating system, because `fastrand` seeds itself from the clock.
 fn random_member_id() -> String {
     use std::hash::{BuildHasher, RandomState};
     let random = || RandomState::new().hash_one(std::process::id());

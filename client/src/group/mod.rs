@@ -36,7 +36,7 @@ pub(crate) use self::subscription::Subscription;
 use crate::cluster::Cluster;
 use crate::{Error, Offsets, Result, TopicPartition};
 
-/// How long leaving may take when its deadline has passed already.
+/// The time that leaving the group may still take when the caller's deadline has already passed.
 const MIN_LEAVE_TIME: Duration = Duration::from_millis(100);
 
 /// The consumer, as its group sees it.
@@ -60,7 +60,8 @@ pub(crate) trait Member: Send + Sync + 'static {
     fn polled(&self) -> BoxFuture<'static, ()>;
     /// Runs `step` inside the application's polls. `add`, `remove` and `notify` are called only from a step.
     fn in_poll(&self, step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
-    /// Runs the application's listener. It is called while suspended: before `remove`, or after `add`.
+    /// Runs the application's rebalance listener. It is called while delivery is suspended: before partitions are removed,
+    /// or after they are added.
     fn notify(&self, event: Rebalance, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ()>;
     /// The next `poll` returns `error`.
     fn report(&self, error: Error);
@@ -168,7 +169,8 @@ impl Group {
         self.depart(true).await
     }
 
-    /// Revokes the partitions, however long that takes, and leaves the group until `deadline`. The host has committed.
+    /// Revokes the partitions, however long that takes, and then tries to leave the group until `deadline`. It makes no
+    /// commit, because the language binding has done that.
     pub(crate) async fn depart_by(&self, leave: Leave, deadline: Instant) {
         self.intent.send_modify(|intent| intent.leave = leave);
         let departures = self.request_departure(false);
@@ -193,7 +195,8 @@ impl Group {
         self.intent.send_modify(|intent| intent.is_aborted = true);
     }
 
-    /// Commits take effect in the order of the calls. One that is cancelled may still take effect, in its turn.
+    /// Commits `offsets`. Commits take effect in the order of the calls, and a cancelled one may still take effect in that
+    /// order.
     pub(crate) async fn commit(&self, offsets: &Offsets) -> Result<()> {
         commit::manual(&self.shared()?, offsets).await
     }
@@ -212,7 +215,7 @@ impl Group {
         self.membership.borrow().metadata(&self.settings)
     }
 
-    /// The state, and why requests to the coordinator fail.
+    /// The consumer's membership state, and the error with which requests to the coordinator fail, if any.
     pub(crate) fn status(&self) -> (MemberState, Option<Error>) {
         let Ok(shared) = self.shared() else { return (MemberState::NotSubscribed, None) };
         let membership = self.membership.borrow().clone();
@@ -226,7 +229,8 @@ impl Group {
     }
 
     async fn depart(&self, is_closing: bool) -> Result<()> {
-        // The commit comes first because it may need a running rebalance to finish, which the departure interrupts.
+        // Commit before leaving the group, because the commit may need a running rebalance to finish, and leaving interrupts
+        // that.
         let committed = self.auto_commit().await;
         let departures = self.request_departure(is_closing);
         let mut membership = self.membership.clone();
@@ -237,7 +241,7 @@ impl Group {
         committed
     }
 
-    /// Returns the departure's number.
+    /// Asks the group's task to leave the group, and returns the sequence number of that request.
     fn request_departure(&self, is_closing: bool) -> u64 {
         let mut departures = 0;
         self.intent.send_modify(|intent| {

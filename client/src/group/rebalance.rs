@@ -6,7 +6,7 @@ use super::shared::{Partitions, Shared};
 use super::{Rebalance, commit};
 use crate::TopicPartition;
 
-/// While this exists, the application has finished with its records and gets no others.
+/// A guard that suspends delivery. While it exists, the application has finished with its records and gets no new ones.
 pub(super) struct Suspended<'a>(&'a Arc<Shared>);
 
 /// Waits for the application's next `poll`.
@@ -83,7 +83,8 @@ async fn notify(shared: &Shared, event: Rebalance, partitions: Vec<TopicPartitio
 
 impl Drop for Suspended<'_> {
     fn drop(&mut self) {
-        // A member that was expelled meanwhile delivers nothing until `release` has taken its partitions.
+        // Resume delivery only if the consumer is still a member. One that was expelled meanwhile delivers nothing until its
+        // partitions have been removed.
         if self.0.generation().is_some() {
             self.0.member.resume();
         }

@@ -40,7 +40,7 @@ pub(crate) struct GroupSettings {
     /// `None` disables auto commit.
     pub(crate) auto_commit_interval: Option<Duration>,
     pub(crate) auto_create_topics: bool,
-    /// Set by a language binding.
+    /// The hooks and assignors of a language binding, if one embeds this consumer.
     pub(crate) hosting: Option<Hosting>,
 }
 

@@ -38,7 +38,7 @@ pub(super) enum End {
     Failed(Error),
 }
 
-/// What the application asks of the task.
+/// What the application has asked the group's task to do.
 #[derive(Debug, Default)]
 pub(super) struct Intent {
     pub(super) selector: Option<Selector>,
@@ -49,7 +49,7 @@ pub(super) struct Intent {
     /// Counts the requests to join again.
     pub(super) rejoins: u64,
     pub(super) leave: Leave,
-    /// Set when `close` begins, whereas `is_closing` follows its commit.
+    /// Whether `close` was called. This is set at once, whereas `is_closing` is set only after the final commit.
     pub(super) is_close_called: bool,
     pub(super) is_closing: bool,
     pub(super) is_aborted: bool,
@@ -62,19 +62,20 @@ pub(super) struct Membership {
     pub(super) member_id: String,
     /// The generation or member epoch. `None` as soon as the partitions may belong to another member.
     pub(super) generation: Option<i32>,
-    /// The member id and generation that `owned` was last valid in.
+    /// The last member id and generation in which this member validly owned its partitions.
     pub(super) last_valid: Option<(String, i32)>,
-    /// True from `subscribe` until the departure is complete. Otherwise, commits are made without membership.
+    /// True from `subscribe` until the consumer has left the group. While it is false, commits are made without membership.
     pub(super) is_subscribed: bool,
-    /// JoinGroup or SyncGroup is running. The task commits nothing meanwhile, so a commit can wait for the outcome.
+    /// Whether a JoinGroup or SyncGroup is running. The group's task commits nothing meanwhile, so a commit can wait for the
+    /// outcome.
     pub(super) is_joining: bool,
     /// The partitions that were added to the consumer.
     pub(super) owned: Arc<Partitions>,
-    /// What the subscription last resolved to.
+    /// The topics that the subscription last resolved to.
     pub(super) topics: Arc<Topics>,
-    /// How many of [`Intent::departures`] are complete.
+    /// How many of the `unsubscribe` and `close` calls that [`Intent::departures`] counts are complete.
     pub(super) departures: u64,
-    /// What ended the last membership, if a retry does not fix it, until the member is admitted again.
+    /// The error that ended the last membership, if a retry does not fix it. It is cleared when the member joins again.
     pub(super) failure: Option<Error>,
 }
 
@@ -178,7 +179,7 @@ impl Shared {
         self.until(|intent| intent.departures > complete).await;
     }
 
-    /// Runs `work`, unless a departure is requested first.
+    /// Runs `work`, but returns `None` if the application calls `unsubscribe` or `close` first.
     pub(super) async fn unless_departing<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -187,7 +188,8 @@ impl Shared {
         }
     }
 
-    /// Runs `work` for an automatic commit. A binding has its own rules and its own timeout for the commit of a departure.
+    /// Runs `work` for an automatic commit. Under a language binding, `unsubscribe` or `close` interrupts it, because the
+    /// binding has its own rules and timeout for the final commit.
     pub(super) async fn unless_host_departs<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         match self.settings.hosting {
             Some(_) => self.unless_departing(work).await,

@@ -7,7 +7,7 @@ use regex::Regex;
 
 use crate::{Error, Result};
 
-/// Kafka's limit.
+/// Kafka's limit on the length of a topic name.
 const MAX_TOPIC_NAME_BYTES: usize = 249;
 
 pub(super) type Topics = BTreeSet<Arc<str>>;
@@ -17,7 +17,7 @@ pub(crate) enum Subscription {
     Topics(BTreeSet<Arc<str>>),
     /// A regular expression that must match the whole name. Internal topics never match.
     Pattern(String),
-    /// Topics whose names the brokers check.
+    /// Topics whose names the client does not validate, leaving that to the brokers.
     Unchecked(BTreeSet<Arc<str>>),
     /// The topics that the [`Host`](super::Host) selects.
     Matched,

@@ -14,7 +14,8 @@ use crate::{Error, ErrorCode, Result};
 
 /// The pause after an error that needs an operator, such as a missing ACL. The consumer recovers once that is fixed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
-/// Leaving only spares the other members a session timeout, so it is not worth a long wait.
+/// The timeout for leaving the group. Leaving only saves the other members a session timeout, so it is not worth a long
+/// wait.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -55,7 +56,7 @@ async fn serve(shared: &Arc<Shared>) {
 }
 
 async fn participate(shared: &Arc<Shared>, topics: &mut TopicWatch, heartbeats: &mut Heartbeats) -> End {
-    // A member that does not poll would only hold partitions back from the others.
+    // Join only once the application polls. A member that does not poll would only keep partitions from the others.
     let ready = async {
         shared.until(|intent| intent.selector.is_some()).await;
         shared.member.polled().await;
@@ -86,7 +87,8 @@ async fn recover(shared: &Arc<Shared>, end: End) {
         leave(shared, "the consumer failed").await;
         rebalance::release(shared).await;
         if is_replaced {
-            // Joining again would fence the other instance, which would then do the same.
+            // A fenced static member waits for a new `subscribe`. Joining again would fence the other instance, which would
+            // then do the same.
             shared.unless_departing(shared.until(|intent| intent.subscriptions > subscriptions)).await;
             return;
         }
@@ -94,14 +96,14 @@ async fn recover(shared: &Arc<Shared>, end: End) {
     } else {
         rebalance::release(shared).await;
         if shared.settings.protocol == GroupProtocol::Consumer && shared.settings.instance_id.is_some() {
-            // The coordinator may still hold the instance id for the former membership.
+            // Leave the group first, because the coordinator may still hold the instance id for the former membership.
             leave(shared, "the consumer lost its partitions").await;
         }
     }
     shared.unless_departing(sleep(pause)).await;
 }
 
-/// Marks the departure as complete, and returns whether the consumer is closing.
+/// Marks the running `unsubscribe` or `close` as complete, and returns whether the consumer is closing.
 fn finish_departure(shared: &Shared) -> bool {
     let intent = shared.intent.borrow();
     shared.membership.send_modify(|membership| {
@@ -146,7 +148,8 @@ impl Drop for LeaveAtShutdown {
     fn drop(&mut self) {
         let shared = &*self.0;
         let member_id = shared.member_id();
-        // A `close` that timed out or was cancelled has had the time that the application allows.
+        // Do not try to leave after a `close` that timed out or was cancelled, because it has used up the time that the
+        // application allows.
         if member_id.is_empty() || shared.intent.borrow().is_close_called {
             return;
         }
@@ -154,7 +157,8 @@ impl Drop for LeaveAtShutdown {
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
                 return;
             };
-            // The idle connections are registered with the runtime that is shutting down.
+            // Close the idle connections, because they are registered with the runtime that is shutting down and cannot be
+            // reused.
             shared.cluster.close_idle();
             let limit = LEAVE_TIMEOUT.min(shared.cluster.config().request_timeout);
             let attempt = leave_once(shared, &member_id, "the consumer's runtime shut down");
@@ -162,7 +166,7 @@ impl Drop for LeaveAtShutdown {
             tracing::debug!(group = ?shared.settings.group_id, ?result, "tried to leave the group at shutdown");
             runtime.shutdown_background();
         };
-        // A thread that is inside one runtime cannot run another.
+        // Leave the group from a new thread, because a thread that is inside one Tokio runtime cannot run another.
         std::thread::scope(|scope| {
             let _ = std::thread::Builder::new().spawn_scoped(scope, leave).map(|thread| thread.join());
         });

@@ -16,7 +16,7 @@ pub(super) type PartitionCounts = BTreeMap<Arc<str>, usize>;
 
 pub(super) struct TopicWatch {
     shared: Arc<Shared>,
-    /// The subscription that `subscribed` comes from.
+    /// The subscription from which the set of subscribed topics was resolved.
     selector: Option<Selector>,
     pub(super) subscribed: Topics,
     /// The topics of all members, while this one is the leader of a classic group.
@@ -72,7 +72,7 @@ impl TopicWatch {
         }
     }
 
-    /// Makes the next load due after a backoff.
+    /// Brings the next metadata reload forward, to after one backoff delay.
     pub(super) fn hurry(&mut self) {
         self.next_load = self.next_load.min(deadline(self.backoff.next_delay()));
     }
@@ -81,7 +81,8 @@ impl TopicWatch {
     pub(super) async fn load(&mut self) -> Result<()> {
         let shared = self.shared.clone();
         let Some(selector) = shared.intent.borrow().selector.clone().or_else(|| self.selector.clone()) else {
-            // The application unsubscribed before the first load, and the departure is about to interrupt the caller.
+            // The application unsubscribed before the first metadata load. Wait forever, because the unsubscribe is about to
+            // cancel the caller.
             return std::future::pending().await;
         };
         let (cluster, config) = (&shared.cluster, shared.cluster.config());

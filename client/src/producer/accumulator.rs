@@ -29,9 +29,9 @@ const MAX_BATCHES_PER_REQUEST: usize = 4096;
 /// Notifications from the accumulator to the background tasks and to waiting calls.
 #[derive(Debug, Default)]
 pub(super) struct Signals {
-    /// A batch may be ready.
+    /// Wakes the sender task when a batch may be ready.
     pub(super) sender: Notify,
-    /// A topic is stale.
+    /// Wakes the metadata refresh when a topic's metadata is stale.
     pub(super) refresher: Notify,
     /// A producer id is needed, or a partition must be added to the transaction.
     pub(super) coordinator: Notify,
@@ -79,7 +79,7 @@ pub(super) struct Accumulator {
     /// The producer id and epoch for partitions that start a sequence.
     pub(super) identity: Option<Identity>,
     pub(super) transaction: Option<Transaction>,
-    /// Why no more records are accepted.
+    /// Why the producer accepts no more records, once it has closed or failed.
     pub(super) end: Option<Error>,
     pub(super) tally: Tally,
     /// When the sender looks at the batches next without being notified.
@@ -116,7 +116,7 @@ impl Accumulator {
         std::mem::replace(&mut self.yielded_ms, now_ms) != now_ms && !self.active.is_empty()
     }
 
-    /// Copies `record` into a batch. Only the first waiter may take memory while there are waiters.
+    /// Copies `record` into a batch. While `send` calls are waiting for memory, only the first of them may take any.
     #[inline]
     pub(super) fn append(
         &mut self,
@@ -236,8 +236,8 @@ impl Accumulator {
         let partition = &mut topic.partitions[key.partition];
         let batches = &mut partition.queue.batches;
         let expected_bytes = size_bytes.max(partition.expected_bytes.min(topic.body_bytes));
-        // If batches are already queued, a small buffer would only have to grow, at the cost of recycled
-        // buffers.
+        // Fall back to a small buffer only if the partition has no queued batches. Otherwise it would only have to grow, at
+        // the cost of recycled buffers.
         let smallest = || batches.is_empty().then(|| self.memory.take(size_bytes)).flatten();
         let buffer = self.memory.take(expected_bytes).or_else(smallest).ok_or(Blocked::Memory)?;
         let outcome = Outcome::new(TopicPartition::new(topic.name.clone(), key.partition as i32));
@@ -299,7 +299,8 @@ impl Accumulator {
         (requests, self.wake_at)
     }
 
-    /// Adds a batch of the partition to a request, or says when that may be possible. `None` means after an event.
+    /// Adds one of the partition's batches to a request, or returns the time at which that may be possible. `None` means
+    /// that only an event can make it possible.
     fn drain_partition(
         &mut self,
         key: Key,
@@ -422,7 +423,7 @@ impl Accumulator {
         self.wake_all();
     }
 
-    /// Accepts no more records. The first reason stays.
+    /// Stops the producer from accepting records. If it is called again, the first error is kept.
     pub(super) fn end(&mut self, error: Error) {
         self.end.get_or_insert(error);
         self.wake_all();
@@ -485,7 +486,7 @@ impl Accumulator {
     pub(super) fn expire_unused(&mut self, now: Instant) -> bool {
         self.brokers
             .retain(|_, broker| broker.in_flight > 0 || broker.throttled_until.is_some_and(|at| now < at));
-        // Expiring a topic drops its sequence numbers, which needs a new producer epoch.
+        // Topics expire only if the producer epoch can change, because expiring a topic drops its sequence numbers.
         if self.transaction.as_ref().is_some_and(|transaction| !transaction.can_change_epoch()) {
             return false;
         }

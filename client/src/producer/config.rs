@@ -10,11 +10,12 @@ use crate::cluster::Backoff;
 use crate::config::{Value, at_least, millis, one_of, options};
 use crate::{ClientConfig, Codec, Error, Result};
 
-/// A broker recognizes a retry among a producer's last five batches in a partition.
+/// The most requests in flight for an idempotent producer, because a broker recognizes a retry only among the last five
+/// batches in a partition.
 const MAX_IDEMPOTENT_IN_FLIGHT: u32 = 5;
 /// The least memory for batches, apart from compression.
 const MIN_BATCH_MEMORY_BYTES: usize = 64 << 10;
-/// Leaves space for the framing in a request of 2 GiB.
+/// The upper limit on a request's size. It leaves space for the framing within the protocol's 2 GiB.
 const MAX_REQUEST_BYTES: usize = i32::MAX as usize - (1 << 20);
 /// Records up to this size are compressed in one pass if the memory allows.
 const ONE_PASS_BYTES: usize = 1 << 20;
@@ -170,7 +171,8 @@ impl ProducerConfig {
         InPlaceCompressor::new(Compression { codec: self.compression, level }, body_bytes)
     }
 
-    /// The `buffer.memory` that leaves `bytes` for batches. The compressor's share grows slowly with it.
+    /// The `buffer.memory` that leaves `bytes` for batches after the compressor's share, which itself grows slowly with
+    /// `buffer.memory`.
     pub(super) fn memory_for(&self, bytes: usize) -> usize {
         let mut config = self.clone().buffer_memory(bytes);
         loop {

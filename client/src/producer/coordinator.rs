@@ -129,7 +129,8 @@ impl Shared {
             (!matches!(phase, Phase::Ready | Phase::Committing)).then_some(Phase::Aborting)
         })?;
         self.state.lock().fail_all(&Error::TransactionAborted);
-        // A batch that arrived after the marker would become part of the next transaction.
+        // Wait until no batch is left, because one that arrived after the transaction marker would become part of the next
+        // transaction.
         loop {
             let emptied = self.signals.emptied.notified();
             self.state.lock().transaction()?;
@@ -141,7 +142,7 @@ impl Shared {
         let _requests = self.coordinator.requests.lock().await;
         self.end_aborted().await.map_err(|error| self.fail_unless_retriable(error))?;
         let mut state = self.state.lock();
-        // The application has given these records up.
+        // Discard the unreported record failures, because the application gave those records up when it aborted.
         let _ = state.tally.take_unobserved();
         state.transaction()?.finish();
         Ok(())
@@ -156,18 +157,19 @@ impl Shared {
             (transaction.is_started, transaction.supports_bump)
         };
         match self.end_transaction(false).await {
-            // The coordinator never started this transaction.
+            // INVALID_TXN_STATE is ignored on an abort: it means that the coordinator never started this transaction.
             Err(Error::Broker { code: ErrorCode::INVALID_TXN_STATE, .. }) => {}
             result => result?,
         }
         let needs_new_epoch = {
             let mut state = self.state.lock();
             let transaction = state.transaction()?;
-            // If the bump times out, a repeated abort must not send EndTxn with an epoch that may be outdated.
+            // If the epoch bump times out, a repeated abort must not send EndTxn with an epoch that may be outdated.
             transaction.is_started &= !supports_bump;
             transaction.needs_new_epoch
         };
-        // Without KIP-360, only the EndTxn above proves that a new epoch would not fence a newer producer.
+        // Without KIP-360, a new epoch is requested only after a successful EndTxn, because only that proves that it would
+        // not fence a newer producer.
         if needs_new_epoch && (supports_bump || is_started) {
             self.new_epoch().await?;
         }
@@ -273,7 +275,8 @@ impl Shared {
                 match check_partitions(results, keys.len(), |partition| {
                     format!("adding {partition} to the transaction")
                 }) {
-                    // An abort waits for this request, so its retries end.
+                    // Stop retrying once the transaction can no longer send records, because an abort waits for this
+                    // request.
                     Err(error) if error.is_retriable() && !self.is_live() => Err(Error::TransactionAborted),
                     result => result,
                 }
@@ -284,7 +287,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Precedes a request that may start the transaction at the coordinator, and returns the identity for it.
+    /// Call it before a request that may start the transaction at the coordinator. It returns the producer id and epoch for
+    /// that request.
     async fn start(&self) -> Result<Identity> {
         let can_renew = |open: &super::transaction::Transaction| {
             open.needs_new_epoch && open.supports_bump && !open.is_started
@@ -402,7 +406,7 @@ impl Shared {
         retry(self.cluster.config(), R::KEY.name(), attempt).await
     }
 
-    /// Moves to the phase that `next` returns, or fails if the current one does not allow the call.
+    /// Moves the transaction to the phase that `next` returns, or fails if its current phase does not allow the call.
     fn advance(&self, next: impl FnOnce(&Phase) -> Option<Phase>) -> Result<()> {
         let mut state = self.state.lock();
         let transaction = state.transaction()?;
@@ -412,10 +416,10 @@ impl Shared {
 
     fn fail_by_coordinator(&self, error: Error) -> Error {
         let mut state = self.state.lock();
-        // The failed request may still reach the coordinator.
+        // The next transaction needs a new producer epoch, because the failed request may still reach the coordinator.
         state.transaction.iter_mut().for_each(|transaction| transaction.needs_new_epoch = true);
         match error.code() {
-            // Brokers before Kafka 2.7 send this code instead of PRODUCER_FENCED.
+            // Brokers before Kafka 2.7 send INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED.
             Some(ErrorCode::INVALID_PRODUCER_EPOCH) => state.fail_producer(error),
             _ => state.fail_transaction(error),
         }

@@ -36,7 +36,7 @@ struct Part {
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) partition: TopicPartition,
-    /// The part that ends the batch. Reading it takes no lock.
+    /// The result of the batch's last records, which completes the batch. Reading it takes no lock.
     last: OnceLock<Part>,
     pending: Mutex<Pending>,
 }
@@ -53,7 +53,8 @@ impl Outcome {
         Arc::new(Self { partition, last: OnceLock::new(), pending: Mutex::default() })
     }
 
-    /// Gives the next `records` their result. Deliveries are woken by the last part.
+    /// Sets the result of the batch's next `records` records. Waiting deliveries are woken only when the batch's last
+    /// records get theirs.
     pub(super) fn settle(&self, records: u32, is_last: bool, result: Result<Ack>, tally: &mut Tally) {
         let result = match result {
             Ok(ack) => {
@@ -74,7 +75,7 @@ impl Outcome {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until all records have their result, without observing it.
+    /// Waits until all of the batch's records have a result, without marking a failure as reported to the application.
     pub(super) async fn settled(&self) {
         let mut slot = None;
         std::future::poll_fn(|cx| self.poll_last(&mut slot, cx).map(drop)).await;
@@ -135,7 +136,7 @@ impl Delivery {
         Self { outcome: Some(outcome), index, timestamp_ms, waker_slot: None }
     }
 
-    /// Whether awaiting it would return at once.
+    /// Whether the record has its result, so that awaiting this delivery would return at once.
     #[inline]
     pub fn is_ready(&self) -> bool {
         self.outcome.as_ref().is_some_and(|outcome| outcome.last.get().is_some())
@@ -222,7 +223,8 @@ pub(super) struct Tally {
     /// The first failure that has not been applied to the transaction yet.
     pub(super) new_failure: Option<Error>,
     listed: Vec<Arc<Failure>>,
-    /// The number of unobserved records that are no longer listed, and the first of their errors.
+    /// The number of failed records that are only counted and not yet reported to the application, with the first of their
+    /// errors.
     counted: Option<(u64, Error)>,
 }
 
@@ -247,7 +249,7 @@ impl Tally {
         }
     }
 
-    /// Reports the unobserved failures, once.
+    /// Returns an error for the failed records that the application has not been told about. Each failure is reported once.
     pub(super) fn take_unobserved(&mut self) -> Result<()> {
         self.count_oldest(self.listed.len());
         self.counted

@@ -97,7 +97,8 @@ async fn connect(
     Ok((address, connection, version))
 }
 
-/// A run of requests on one connection. It ends when none is left, so that an idle connection is checked before use.
+/// A sequence of pipelined requests on one connection. It ends when no request is left, so that an idle connection is
+/// checked before its next use.
 struct Pipeline<'a> {
     shared: &'a Shared,
     address: &'a Address,
@@ -110,7 +111,8 @@ struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// The request being written stays in `writing`, so that it survives the cancellation of this call.
+    /// Writes requests to the connection. The one being written stays in `writing`, so that it survives the cancellation of
+    /// this call.
     async fn write_all(
         &self,
         writer: &mut RequestWriter,
@@ -133,7 +135,8 @@ impl Pipeline<'_> {
             if self.written.lock().is_empty() {
                 return Ok(());
             }
-            // A session is renewed between runs, so this run takes no request once that is due.
+            // The SASL session can be renewed only while no request is in flight, so this pipeline takes no new request once
+            // renewal is due.
             let renew_at = writer.renew_at();
             let next = async {
                 match renew_at {
@@ -256,7 +259,8 @@ async fn write(
     Ok(sent)
 }
 
-/// Appends all of the request but the bodies of its batches, which it returns with their positions in `out`.
+/// Encodes a Produce request into `out` without the bodies of its batches. Returns those bodies, each with its position in
+/// `out`.
 fn encode<'a>(
     out: &mut Vec<u8>,
     request: &'a Request,

@@ -48,7 +48,7 @@ struct Ledger {
 
 /// A buffer that counts against `buffer.memory` until it is dropped.
 pub(super) struct Buffer {
-    /// The first `len` bytes are in use, and the others are arbitrary.
+    /// The buffer's storage. The first `len` bytes are in use, and the rest have arbitrary contents.
     pub(super) bytes: Storage,
     pub(super) len: usize,
     memory: Arc<Memory>,
@@ -79,7 +79,7 @@ impl Memory {
         Some(Buffer { bytes, len: 0, memory: self.clone() })
     }
 
-    /// Records what the compressor holds of its share.
+    /// Records how much of its share of `buffer.memory` the compressor is using.
     pub(super) fn set_compressor_bytes(&self, bytes: usize) {
         let mut ledger = self.ledger.lock();
         ledger.usage.compressor_bytes = bytes;
@@ -130,7 +130,7 @@ impl Ledger {
     }
 }
 
-/// The unused end of a buffer. What is put there must fit.
+/// A writer into the unused end of a buffer. What is written must fit.
 pub(super) struct Tail<'a>(&'a mut [u8]);
 
 impl Sink for Tail<'_> {

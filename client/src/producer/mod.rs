@@ -45,7 +45,7 @@ use self::transaction::Phase;
 use crate::cluster::{Cluster, deadline};
 use crate::{Error, ErrorCode, GroupMetadata, Offsets, Result, TopicPartition};
 
-/// How often a topic's metadata must lack a partition before `send` gives up. A new one reaches brokers one by one.
+/// How many metadata refreshes must lack a partition before `send` gives up. Brokers learn of a new partition one by one.
 const REFRESHES_FOR_MISSING_PARTITION: u64 = 10;
 
 /// Sends records to a cluster. Clones share batches, memory and connections.

@@ -10,7 +10,8 @@ use weir_protocol::wire::{DecodeError, Reader, Sink, put_varint, put_varlong};
 
 use super::memory::Buffer;
 
-/// A codec's framing may expand a few small records. As with Java, they still use the codec.
+/// A batch body up to this size gets extra space for the codec's framing, which may make it larger. It then still uses the
+/// codec, as in Java.
 const TINY_BODY_BYTES: usize = 512;
 const FRAMING_BYTES: usize = 64;
 
@@ -18,10 +19,10 @@ pub(super) struct Payload {
     buffer: Buffer,
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
-    /// The number of records that are not sealed, and where they start.
+    /// The number of records that have not been encoded into a batch for sending yet, and their start in the buffer.
     records: u32,
     start: usize,
-    /// The header of the sealed records, without producer and CRC.
+    /// The batch header of the records that are encoded for sending. It lacks the producer's fields and the CRC.
     sealed: Option<BatchHeader>,
     sealed_raw_bytes: usize,
 }
@@ -39,7 +40,7 @@ impl Payload {
         }
     }
 
-    /// The uncompressed size of the records that were sealed last.
+    /// The uncompressed size of the records that were last encoded for sending.
     pub(super) fn sealed_raw_bytes(&self) -> usize {
         self.sealed_raw_bytes
     }
@@ -60,7 +61,7 @@ impl Payload {
         self.buffer = larger;
     }
 
-    /// Appends a record. It must fit in the buffer, and no record may be sealed yet.
+    /// Appends a record. It must fit in the buffer, and the batch must not have been encoded for sending yet.
     #[inline]
     pub(super) fn append(&mut self, record: &NewRecord<'_>, timestamp_ms: i64) {
         self.buffer
@@ -73,18 +74,19 @@ impl Payload {
         self.sealed.is_some_and(|header| header.record_count as u32 == records)
     }
 
-    /// The header and the body of the sealed records.
+    /// The header and the body of the batch that is encoded for sending.
     pub(super) fn sealed(&self) -> (BatchHeader, &[u8]) {
         let header = self.sealed.expect("a batch is sealed before it is sent");
         (header, &self.buffer.bytes[..header.body_size_bytes()])
     }
 
-    /// Forgets the sealed records, which have their result.
+    /// Drops the records that were encoded for the last request, once they have their result.
     pub(super) fn discard_sealed(&mut self) {
         self.sealed = None;
     }
 
-    /// Makes a batch of the first `records`. If another number of them is sealed, that is undone first.
+    /// Encodes the first `records` records as a batch to send. If a different number of them is already encoded, that is
+    /// undone first.
     pub(super) fn seal(
         &mut self,
         records: u32,
@@ -127,7 +129,7 @@ impl Payload {
         Ok(())
     }
 
-    /// Puts the sealed records back in front of the others.
+    /// Undoes the encoding of a batch for sending, and puts its records back in front of the unsent ones.
     fn unseal(&mut self, compressor: &mut InPlaceCompressor) -> Result<(), BatchError> {
         let Some(header) = self.sealed.take() else { return Ok(()) };
         let front = &mut self.buffer.bytes[..self.start];
@@ -141,8 +143,8 @@ impl Payload {
         Ok(())
     }
 
-    /// Moves the next `records` to the start of the buffer and numbers them from 0, which never makes one longer.
-    /// Returns their size and their highest timestamp.
+    /// Moves the next `records` records to the start of the buffer and renumbers them from 0, which never makes a record
+    /// longer. Returns their size and their highest timestamp.
     fn move_to_front(&mut self, records: u32) -> Result<(usize, i64), DecodeError> {
         let bytes = &mut self.buffer.bytes[..self.buffer.len];
         let (mut written, mut max_delta, mut prefix) = (0, i64::MIN, Vec::new());

@@ -50,12 +50,13 @@ pub(super) struct Batch {
     pub(super) outcome: Arc<Outcome>,
     /// The batch's bytes, or `None` while the batch is in flight.
     pub(super) payload: Option<Payload>,
-    /// Records without a result. It is 0 if the batch failed while in flight.
+    /// The number of the batch's records that have no result yet. It is 0 if the batch failed while in flight.
     pub(super) records: u32,
     /// When the batch is sent even if it is not full.
     pub(super) due: Instant,
     expires: Instant,
-    /// The records per request: all of them, unless it is split. It is 0 until the first attempt.
+    /// How many of the batch's records are sent per request: all of them, unless the batch was split. It is 0 until the
+    /// first attempt.
     piece: u32,
     sequence: Option<i32>,
     failures: u32,
@@ -90,7 +91,7 @@ impl Batch {
     }
 }
 
-/// A batch on its way to a broker. It returns to [`Queue::resolve`] in any case.
+/// One attempt to send a batch to a broker. Whatever its outcome, it must be passed to [`Queue::resolve`].
 pub(super) struct Attempt {
     pub(super) outcome: Arc<Outcome>,
     pub(super) payload: Payload,
@@ -116,7 +117,8 @@ pub(super) struct Queue {
     next_sequence: i32,
     confirmed_at: Option<Instant>,
     gap: Gap,
-    /// The first batch is not in the log, so all get new sequence numbers once none is in flight.
+    /// Whether all batches get new sequence numbers once none is in flight, because the first one is known not to be in the
+    /// log.
     must_renumber: bool,
     backoff: Backoff,
     pub(super) retry_at: Option<Instant>,
@@ -156,8 +158,8 @@ impl Queue {
             .then_some(self.in_flight)
     }
 
-    /// Takes the candidate at `index` for a request, splitting it if its body exceeds `body_bytes`. Returns `None`
-    /// while it needs an `identity` that is missing.
+    /// Takes the batch at `index` for a request, splitting it if its body exceeds `body_bytes`. Returns `None` if it needs a
+    /// producer id and epoch that are not available yet.
     pub(super) fn dispatch(
         &mut self,
         index: usize,
@@ -292,7 +294,8 @@ impl Queue {
     fn renumber(&mut self, settings: &Settings) {
         self.must_renumber = false;
         match self.batches.front().and_then(|batch| batch.sequence) {
-            // Only the coordinator can give a transaction a new epoch.
+            // A transactional producer reuses the failed batch's sequence number, because only the coordinator can give it a
+            // new epoch.
             Some(sequence) if settings.is_transactional() => self.next_sequence = sequence,
             _ => self.gap = self.gap.max(Gap::Certain),
         }
@@ -341,7 +344,8 @@ impl Queue {
         self.fail_while(|batch| batch.expires <= now, &error, tally);
     }
 
-    /// Fails the first batches. Those in flight stay until their response shows whether they left a gap.
+    /// Fails the leading batches for which `applies` holds. Those in flight stay queued until their response shows whether
+    /// they left a gap in the sequence numbers.
     pub(super) fn fail_while(&mut self, applies: impl Fn(&Batch) -> bool, error: &Error, tally: &mut Tally) {
         let mut index = 0;
         while let Some(batch) = self.batches.get_mut(index).filter(|batch| applies(batch)) {
@@ -361,7 +365,7 @@ impl Queue {
         self.gap != Gap::None
     }
 
-    /// Starts again at sequence 0 with the producer's next identity. No batch may have a sequence number.
+    /// Restarts the partition at sequence 0 with the producer's next id and epoch. No batch may have a sequence number yet.
     pub(super) fn forget_identity(&mut self) {
         (self.identity, self.gap) = (None, Gap::None);
     }

@@ -38,7 +38,7 @@ pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> {
 
 struct Sender {
     shared: Arc<Shared>,
-    /// The link to each broker, by broker id, with the time of its last request.
+    /// The channel to each broker's connection task, by broker id, with the time of its last request.
     links: HashMap<i32, (UnboundedSender<Request>, Instant)>,
     tasks: JoinSet<()>,
     compressor: Option<InPlaceCompressor>,
@@ -97,7 +97,7 @@ impl Sender {
         request.batches.sort_unstable_by_key(|(key, _)| *key);
         let unsealed = request.batches.iter().filter(|(_, batch)| !batch.payload.is_sealed(batch.records));
         let work_bytes: usize = unsealed.map(|(_, batch)| batch.payload.size_bytes()).sum();
-        // What takes more than a few milliseconds does not run on the application's runtime.
+        // Compression that would take more than a few milliseconds runs off the application's async threads.
         let inline_bytes = match codec {
             Codec::None => usize::MAX,
             Codec::Snappy => 2 << 20,
@@ -132,7 +132,7 @@ impl Sender {
             (link, now)
         });
         *used_at = now;
-        // A link ends early only by a panic, which ends this task too.
+        // A send error is ignored: a broker's connection task ends early only by a panic, which ends this task too.
         let _ = link.send(request);
     }
 

@@ -13,7 +13,7 @@ use crate::{Error, ErrorCode, Result};
 
 const MAX_NAME_BYTES: usize = 249;
 
-/// Names a partition while its topic has batches or is part of a transaction.
+/// Identifies a partition by index. It is valid while its topic has batches or is part of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) topic: usize,
@@ -43,7 +43,7 @@ pub(super) struct Topic {
     pub(super) body_bytes: usize,
     pub(super) used_at: Instant,
     pub(super) is_stale: bool,
-    /// How often its metadata was requested, and why the last request failed.
+    /// How often the topic's metadata was requested, and why the last request failed.
     pub(super) refreshes: u64,
     pub(super) error: Option<Error>,
 }
@@ -162,7 +162,8 @@ impl Topic {
         best.1
     }
 
-    /// Takes the leaders from `metadata`. With an error, it keeps its partitions, which have no leaders.
+    /// Updates the topic's leaders from `metadata`. If the topic has an error there, it keeps its partitions, but without
+    /// leaders.
     pub(super) fn update(&mut self, metadata: &Metadata, settings: &Settings) {
         let found = metadata.topics.get(&self.name);
         let code = found.map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |topic| topic.error);

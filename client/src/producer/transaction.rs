@@ -28,7 +28,8 @@ pub(super) struct Transaction {
     added: BTreeSet<Key>,
     /// Whether the coordinator may know of this transaction.
     pub(super) is_started: bool,
-    /// Sequence numbers were lost, or a request of an aborted transaction may still arrive.
+    /// Whether the producer needs a new epoch, because sequence numbers were lost or a request of an aborted transaction may
+    /// still arrive.
     pub(super) needs_new_epoch: bool,
     /// Whether the coordinator can bump the epoch without taking the id back from a newer producer (KIP-360).
     pub(super) supports_bump: bool,
@@ -147,15 +148,16 @@ impl Accumulator {
     }
 }
 
-/// Whether aborting cannot help. INVALID_PRODUCER_EPOCH from a partition's leader is not fatal (KIP-588): the
-/// coordinator's response to the abort decides.
+/// Whether an error ends the producer, so that aborting the transaction cannot help. INVALID_PRODUCER_EPOCH from a
+/// partition's leader does not (KIP-588): the coordinator's response to the abort decides.
 fn is_fatal(error: &Error) -> bool {
     matches!(error, Error::Unsupported(_))
         || matches!(
             error.code(),
             Some(
                 ErrorCode::PRODUCER_FENCED
-                    // The id has expired. A new epoch could fence the producer that replaced this one (KAFKA-18019).
+                    // This code means that the producer id has expired. It is fatal, because a new epoch could fence the
+                    // producer that replaced this one (KAFKA-18019).
                     | ErrorCode::INVALID_PRODUCER_ID_MAPPING
                     | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
                     | ErrorCode::CLUSTER_AUTHORIZATION_FAILED

@@ -11,7 +11,7 @@ use weir_client::{
     Consumer, ConsumerConfig, ConsumerHandle, Error, RebalanceListener, Record, TopicPartition,
 };
 
-/// It only ends a hang.
+/// How long a test waits for a condition. The timeout only serves to end a test that hangs.
 const WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 

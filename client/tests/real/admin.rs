@@ -10,7 +10,7 @@ use weir_client::{
 
 use crate::support::{admin, bootstrap, create_topic, create_topic_with, produce, unique, wait_until};
 
-/// The code of an error that was not retried until the timeout.
+/// Returns the Kafka error code of a failed call, which must not have been retried until its timeout.
 #[track_caller]
 fn code<T: std::fmt::Debug>(outcome: Result<T>) -> ErrorCode {
     match outcome {
@@ -107,7 +107,7 @@ async fn changing_a_topic_config_keeps_the_others() {
     wait_for_config(&admin, &topic, "cleanup.policy", Some("compact")).await;
     wait_for_config(&admin, &topic, "max.message.bytes", None).await;
 
-    // More than one request holds, and an error concerns only its resource.
+    // These are more resources than fit in one request, and each error must affect only its own resource.
     let mut resources: Vec<_> = (0..150).map(|_| ConfigResource::topic(unique("absent"))).collect();
     resources.push(topic.clone());
     let mut described = admin.describe_configs(&resources).await.unwrap();
@@ -126,7 +126,7 @@ async fn changing_a_topic_config_keeps_the_others() {
 #[tokio::test]
 #[ignore = "run by tests/pytest.sh tests/client"]
 async fn broker_configs_and_defaults_are_changed_separately() {
-    // No other test depends on this config.
+    // This broker config is safe to change, because no other test depends on it.
     const NAME: &str = "log.segment.delete.delay.ms";
     let admin = admin().await;
     let broker = ConfigResource::Broker(admin.describe_cluster().await.unwrap().brokers[0].id);

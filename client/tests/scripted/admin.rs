@@ -177,7 +177,7 @@ async fn groups_are_listed_from_every_broker_or_not_at_all() {
 #[tokio::test]
 async fn a_group_is_described_by_its_new_coordinator_despite_malformed_assignments() {
     let mut random = weir_testkit::rng();
-    // A version from the future, with bytes after the known fields.
+    // This assignment has an unknown future version, with extra bytes after the known fields.
     let valid =
         [&[0, 9, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 5, 0, 0, 0, 3][..], &[0xff; 4], b"more"]
             .concat();

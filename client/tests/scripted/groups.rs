@@ -151,7 +151,8 @@ async fn a_coordinator_that_hangs_during_a_join_is_replaced() {
             if request.node == 0 { Action::Stall } else { Action::Pass }
         });
     }
-    // The JoinGroup alone would time out after five minutes.
+    // The member must notice the silent coordinator within its session timeout. The JoinGroup alone would time out only
+    // after five minutes.
     joined(&cluster, &[SHORT_SESSION]).await;
 }
 

@@ -17,7 +17,7 @@ use crate::member::Member;
 const KIP_848: &str = "group.protocol=consumer";
 const MANUAL: &str = "enable.auto.commit=false";
 
-/// What every heartbeat gets, until the test changes it.
+/// The response that the scripted coordinator gives to every heartbeat, until the test changes it.
 #[derive(Clone, Default)]
 struct Coordinator(Arc<Mutex<ConsumerGroupHeartbeatResponse>>);
 
@@ -221,7 +221,8 @@ async fn no_record_of_a_topic_that_is_created_again_is_skipped() {
         if is_paused {
             member.consumer.pause(&member.consumer.assignment()).unwrap();
         }
-        // The offsets stay, as after a commit that arrived between the creation and its discovery.
+        // The group's offsets survive the topic's recreation, as if a commit had arrived before the consumer noticed the new
+        // topic.
         create_again(&cluster, [(); 2].map(|()| batch(Codec::None, [b"new"; 5])));
         coordinator.assign(topic_id(&cluster, "t"), &[0, 1]);
         member.records.clear();

@@ -27,7 +27,7 @@ const BUDGET: usize = 16 * MIB;
 /// records' handles, stack pages and the allocator's slack.
 const SLACK: usize = 3 * MIB;
 
-/// Growth in bytes since before the consumer connected.
+/// The consumer process's memory growth in bytes, measured from before the consumer connected.
 #[derive(Debug)]
 struct Measured {
     heap_peak: usize,

@@ -161,7 +161,8 @@ async fn pipelined_batches_keep_their_order_after_any_failure_of_the_first() {
         let (cluster, config) = setup(1, 1);
         let producer = Producer::connect(config.batch_size(0)).await.unwrap();
         offset(send(&producer, 0).await).await;
-        // The others queue behind a held request, so the one that fails has successors in flight.
+        // The first request is held so that the other batches queue behind it. The batch that fails then has successors in
+        // flight.
         let gate = Gate::default();
         let held = gate.clone();
         cluster.intercept_once(ApiKey::Produce, move |_| Action::Hold(held.clone()));
@@ -320,7 +321,7 @@ async fn metadata_retry(cluster: &Cluster) {
 async fn the_delivery_timeout_applies_in_flight_and_without_a_leader() {
     let (cluster, config) = setup(1, 1);
     let gate = hold_produce(&cluster);
-    // Longer than `within` waits, so only `advance` can make it expire.
+    // This delivery timeout is longer than the test waits in real time, so it expires only when the test advances the clock.
     let timeout = Duration::from_secs(100);
     let mut config = config.batch_size(0).delivery_timeout(timeout);
     config.set("request.timeout.ms", "3600000").unwrap();
@@ -376,7 +377,7 @@ async fn a_full_buffer_blocks_send_and_all_memory_returns() {
         accepted > 300 && full.waiters == 0 && full.blocked > Duration::from_secs(1),
         "{accepted}, {full:?}"
     );
-    // A cancelled call sends nothing and does not keep its turn.
+    // A cancelled `send` sends nothing, and gives up its position in the queue for memory.
     assert!(tokio::time::timeout(Duration::from_millis(20), producer.send(record())).await.is_err());
     gate.open();
     within(producer.flush()).await.unwrap();

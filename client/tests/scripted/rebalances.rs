@@ -23,7 +23,7 @@ async fn joined(cluster: &Cluster, properties: &[&str]) -> Member {
     member
 }
 
-/// Gives the background tasks time to misbehave.
+/// Waits for more heartbeats, which gives the background tasks time to show any wrong behavior.
 async fn heartbeats(cluster: &Cluster) {
     let count = cluster.count(ApiKey::Heartbeat);
     wait_until("more heartbeats arrive", || cluster.count(ApiKey::Heartbeat) >= count + 5).await;

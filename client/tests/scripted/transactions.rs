@@ -14,7 +14,7 @@ use weir_protocol::messages::*;
 use crate::broker::{Action, Cluster, Gate, wait_until};
 use crate::producer::{numbers, offset, refuse, send, sequences, within};
 
-/// The error codes of the coordinator's next responses, by API. The last is used first.
+/// The error codes of the coordinator's next responses, by API key. Each list is used from its end.
 #[derive(Clone, Default)]
 struct Errors(Arc<Mutex<HashMap<i16, Vec<ErrorCode>>>>);
 

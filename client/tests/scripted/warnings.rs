@@ -12,7 +12,7 @@ use crate::broker::wait_until;
 use crate::groups::{cluster, config};
 use crate::member::Member;
 
-/// Those of all tests in the process.
+/// The warnings that all tests in this process have logged.
 static WARNINGS: Mutex<String> = Mutex::new(String::new());
 
 struct Recorder;

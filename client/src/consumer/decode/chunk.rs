@@ -14,12 +14,12 @@ pub(in crate::consumer) struct Position {
     pub(in crate::consumer) epoch: i32,
 }
 
-/// Whole batches of one partition whose CRCs have been checked. It has one span, or none if all batches were skipped. Only
-/// a large compressed batch has several, which are freed as they are read.
+/// Whole batches of one partition whose CRCs have been checked. They are in one buffer, or in none if all were skipped. Only
+/// a large compressed batch takes several buffers, which are freed as they are read.
 #[derive(Debug, Clone)]
 pub(in crate::consumer) struct Chunk {
     pub(in crate::consumer) spans: VecDeque<Span>,
-    /// The position after its batches and after those that were skipped.
+    /// The log position after the chunk's batches, including those that were skipped.
     pub(in crate::consumer) end: Position,
 }
 

@@ -5,7 +5,7 @@ use weir_protocol::records::{BatchError, BatchHeader, Codec, Decompressor, Infla
 use super::{Chunk, Failure};
 use crate::consumer::memory::{Account, Block, Charge, MemoryPool};
 
-/// The most bytes of small records in one buffer, which is what holding one of them costs.
+/// The most bytes of small records in one output buffer. An application that holds one record keeps its whole buffer.
 const MAX_OUTPUT_BYTES: usize = 128 << 10;
 /// Decompression state grows in these steps, so that batches of similar size share it.
 const STATE_GRAIN_BYTES: usize = 64 << 10;
@@ -26,16 +26,17 @@ pub(super) struct Workspace {
 /// The progress in one compressed batch.
 #[derive(Debug)]
 pub(super) struct Decompression {
-    /// Bytes of the body that are still in the chunk.
+    /// The bytes of the batch's compressed body that have not been read yet.
     pub(super) unread: usize,
-    /// What the codec would use without a limit; `None` before the first step.
+    /// The size of the state that the codec would use without a memory limit; `None` before decompression starts.
     wanted_state_bytes: Option<usize>,
-    /// The first bytes of a record that crosses pieces, until they tell its size and offset.
+    /// The first bytes of a record that spans several pieces of decompressed output. They are collected until they show its
+    /// size and offset.
     prefix: Vec<u8>,
     record: Option<PartialRecord>,
 }
 
-/// A record that crosses pieces.
+/// A record that spans several pieces of the codec's output.
 #[derive(Debug)]
 struct PartialRecord {
     offset: i64,
@@ -110,14 +111,16 @@ impl Decompression {
         let codec: Codec = header.compression()?;
         let limit = account.pool.limit();
         let wanted = chunk.with_body(self.unread, |body| body.working_memory_bytes(header, &LIMITS))?;
-        // A frame may declare far more history than it uses, so leave space for a record of a third of the pool.
-        // A batch that was received in parts is freed as it is read, so that record can take its place.
+        // A compressed frame may declare far more history than it uses, so the codec's state is limited to leave space for a
+        // record of a third of the pool. A batch that was received in parts is freed as it is read, so that record can reuse
+        // its memory.
         let input = chunk.charged_bytes();
         let is_replaced = chunk.spans.len() > 1 && input <= limit / 2;
         let reserved = if is_replaced { input.max(limit / 3) } else { input + limit / 3 };
         let most = limit.saturating_sub(reserved + MAX_OUTPUT_BYTES).max(limit / 8);
         let bytes = wanted.next_multiple_of(STATE_GRAIN_BYTES).min(most);
-        // Surplus state takes memory from a large record, so it must stay within the margin of `needed_bytes`.
+        // Codec state is reused only if it is not much larger than needed. Its surplus takes memory from a large record, and
+        // must fit in the margin of the `needed_bytes` that errors report.
         workspace.take_if(|kept| !(bytes..=bytes + limit / 20).contains(&kept.charge.bytes()));
         let workspace = match workspace {
             Some(workspace) => workspace,
@@ -155,7 +158,8 @@ impl Decompression {
         for (index, byte) in piece.iter().enumerate() {
             self.prefix.push(*byte);
             if let Some((size_bytes, offset_delta)) = RecordSpan::peek(&self.prefix)? {
-                // The last byte stays in the piece, so that the record always has a part to continue with.
+                // Leave the last byte unread in the decompressed output, so that the partial record always has more input to
+                // continue with.
                 self.prefix.pop();
                 let offset = header.base_offset.saturating_add(offset_delta.into());
                 self.record =
@@ -221,7 +225,7 @@ impl Decompression {
     }
 }
 
-/// Adds what the rounding of buffers and other batches in the same chunk may take.
+/// Adds a margin to a size, for the rounding of buffers and for other batches that share its buffer.
 fn with_margin(bytes: usize) -> usize {
     bytes + bytes / 16 + (512 << 10)
 }

@@ -11,13 +11,14 @@ use super::memory::{Account, Shortage};
 use super::record::{Record, Span};
 use crate::{Error, TopicPartition};
 
-/// After decompressing this much of a chunk, the decoder offers the other partitions a turn between two batches.
+/// After decompressing this many bytes of one partition, the decoder lets other partitions deliver at the next batch
+/// boundary.
 const MAX_TURN_BYTES: usize = 1 << 20;
 
 /// Why decoding stopped before the end of the chunk.
 #[derive(Debug)]
 enum Failure {
-    /// This many more bytes are needed.
+    /// Decoding needs this many more bytes of memory.
     Memory(usize),
     /// One record does not fit in the pool. If `offset` is `None`, the rest of the batch does not fit.
     TooLarge {
@@ -49,9 +50,9 @@ impl From<RecordFault> for Failure {
 pub(super) enum Outcome {
     /// The chunk has been read.
     Finished,
-    /// The output has reached a limit.
+    /// The poll's output has reached one of its limits.
     Full,
-    /// The chunk has more batches, but its partition has had a long turn.
+    /// The chunk has more batches, but the partition has been decoded for long enough that others should deliver first.
     TurnEnded,
     /// Call again when this much memory is free.
     Short(Shortage),
@@ -66,7 +67,7 @@ pub(super) struct Sink<'a> {
     pub(super) max_records: usize,
     /// Bytes that may still be decompressed or parsed. It bounds how long the consumer's state stays locked.
     pub(super) work_bytes: usize,
-    /// The size of the records that were added since this was last reset.
+    /// The total size of the records that were added to the poll's result since this counter was last reset.
     pub(super) parsed_bytes: usize,
 }
 
@@ -80,7 +81,7 @@ impl Sink<'_> {
     }
 }
 
-/// Reads one chunk at a time.
+/// Decodes records from one chunk of received batches at a time.
 #[derive(Debug, Default)]
 pub(super) struct Decoder {
     cursor: Option<Cursor>,
@@ -100,7 +101,7 @@ struct Cursor {
 #[derive(Debug)]
 struct Batch {
     header: BatchHeader,
-    /// Where the batch starts in the chunk's first span.
+    /// The offset of the batch in the chunk's first buffer.
     start: usize,
     records_left: i32,
     decompression: Option<Decompression>,
@@ -111,12 +112,13 @@ impl Decoder {
         self.cursor = Some(Cursor { partition, chunk, batch: None, records: None, decompressed_bytes: 0 });
     }
 
-    /// The partition that is being read, and the position after its chunk.
+    /// The partition that is being decoded, and the log position after the batches that the decoder holds.
     pub(super) fn current(&self) -> Option<(&TopicPartition, Position)> {
         self.cursor.as_ref().map(|cursor| (&cursor.partition, cursor.chunk.end))
     }
 
-    /// Stops reading. Returns the chunk from the start of the current batch, unless part of that batch has been freed.
+    /// Stops decoding. Returns the undecoded batches, from the start of the current one, unless part of that batch has been
+    /// freed.
     pub(super) fn interrupt(&mut self) -> Option<Chunk> {
         let Cursor { mut chunk, batch, records, .. } = self.cursor.take()?;
         let Some(batch) = batch else { return Some(chunk) };
@@ -192,7 +194,8 @@ impl Decoder {
 }
 
 impl Cursor {
-    /// The end of the chunk is noticed even when `sink` is full, so that its memory is freed.
+    /// Decodes records into `sink`. It notices the end of the chunk even when `sink` is full, so that the chunk's memory is
+    /// freed.
     fn read(
         &mut self,
         position: &mut Position,

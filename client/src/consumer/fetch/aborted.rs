@@ -9,7 +9,8 @@ pub(super) const MAX_ABORTED: usize = 1 << 17;
 
 #[derive(Debug, Default)]
 pub(super) struct Aborted {
-    /// (first offset, producer id) of the transactions that have not begun, the next one last.
+    /// The first offset and producer id of each aborted transaction that reading has not reached yet. The next one is at the
+    /// end.
     upcoming: Vec<(i64, i64)>,
     open: HashSet<i64>,
 }

@@ -39,7 +39,7 @@ pub(super) struct BatchReader<'a, 'g> {
 /// Why the rest of a partition's records is not read.
 enum Halt {
     Frame(FrameError),
-    /// The partition was revoked, paused or moved.
+    /// Reading stops because the partition was revoked, paused or moved to another position.
     Unwanted,
     Unreadable {
         last_offset: i64,
@@ -79,8 +79,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         }
     }
 
-    /// Queues the whole batches in the next `size` bytes and returns whether there were any. It may leave bytes unread.
-    /// `is_first` says that they are the response's first records, which begin with a whole batch (KIP-74).
+    /// Queues the whole batches in the next `size` bytes, and returns whether there were any. It may leave bytes unread.
+    /// `is_first` marks the response's first records, which always begin with a whole batch (KIP-74).
     pub(super) async fn read(
         &mut self,
         frame: &mut Frame<'_>,
@@ -112,7 +112,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         Ok(is_wanted && self.end.offset > start)
     }
 
-    /// Reads until only `after` bytes of the frame, or a partial batch, are left.
+    /// Reads batches until only a partial batch is left, or only the `after` bytes of the response that follow this
+    /// partition's records.
     async fn read_batches(
         &mut self,
         frame: &mut Frame<'_>,
@@ -149,7 +150,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
             reason,
         };
         match bytes.get(MAGIC_POSITION).map(|magic| *magic as i8) {
-            // A broker that converts old messages pads its response with a partial one.
+            // A broker that converts old message formats pads its response with a partial message, which is ignored.
             _ if offset < 0 && bytes.len() >= LOG_OVERHEAD_BYTES => Ok(None),
             Some(magic @ 0..MAGIC_V2) => {
                 Err(unreadable(offset, format!("message format v{magic} is not supported, only v2")))
@@ -161,7 +162,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
     }
 
     async fn skip(&mut self, frame: &mut Frame<'_>, header: &BatchHeader) -> Result<(), Halt> {
-        // A corrupt header must not hide records, so the CRC is checked here too.
+        // The CRC is checked even for a batch that is skipped, because a corrupt header must not hide records.
         let mut crc = Crc32c::new();
         frame.skip(CRC_COVERED_START).await?;
         let mut left = header.size_bytes() - CRC_COVERED_START;
@@ -176,7 +177,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         self.complete(header, || crc.value())
     }
 
-    /// Appends a batch to the open buffer, or to a new one that later batches among the `left` bytes can share.
+    /// Receives a batch into the current buffer, or into a new one that is sized to also hold later batches from the
+    /// remaining `left` bytes.
     async fn receive(
         &mut self,
         frame: &mut Frame<'_>,
@@ -218,17 +220,17 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         self.queue(spans)
     }
 
-    /// Waits for memory. It first queues what it has, so that it holds nothing while it waits.
+    /// Waits for memory for a batch. It first queues the batches received so far, so that it holds no memory while it waits.
     async fn admit(&mut self, cost: usize, header: &BatchHeader) -> Result<Charge, Halt> {
         self.flush()?;
         let Self { shared, id, version, .. } = *self;
         if cost > shared.account.pool.limit() {
             return Err(Halt::TooLarge { header: *header });
         }
-        // A paused partition waits for memory too, unless that holds up others for long.
+        // A fetch for a paused partition waits for memory too, unless that delays other partitions for long.
         let is_wanted = |has_demand: bool| {
             let mut state = shared.state.lock();
-            // The driver wakes this wait periodically while `has_paused_data` is set.
+            // Set `has_paused_data`, which makes the consumer's background task wake this wait for memory periodically.
             state.assignment.has_paused_data |=
                 state.assignment.partitions.get(id).is_some_and(|partition| partition.paused_since.is_some());
             let current =
@@ -285,7 +287,7 @@ impl<'a, 'g> BatchReader<'a, 'g> {
         state.assignment.mark_ready(self.id);
         drop(state);
         self.shared.deliverable.notify_waiters();
-        // A decoder that waits for memory can evict this chunk.
+        // Wake the pool's waiters, because a decoder that waits for memory can evict the batches that were just queued.
         self.shared.account.pool.wake();
         Ok(())
     }

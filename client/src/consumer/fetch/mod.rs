@@ -28,8 +28,8 @@ use crate::{Error, Result, TopicPartition};
 
 /// After this many immediate responses without data, the fetcher backs off instead of spinning.
 const MAX_FRUITLESS_FETCHES: u32 = 3;
-/// A consumer that keeps one fetch of each partition does not count one this small, or it would need two requests for each record
-/// at the end of a log.
+/// When a consumer prefetches only one fetch per partition, a queued fetch this small does not hold back the next one.
+/// Otherwise each record at the end of a log would need two requests.
 const SMALL_FETCH_BYTES: usize = 32 << 10;
 
 struct Fetcher<'a> {
@@ -45,7 +45,8 @@ struct Fetcher<'a> {
 struct Plan {
     /// The partitions to fetch, the least recently served first.
     wanted: Vec<(TopicPartition, Wanted)>,
-    /// Whether a partition was left out that will soon be wanted: it has its share queued, or has just been paused.
+    /// Whether the fetch omits a partition that will soon need data, because it has its share of prefetched data or was just
+    /// paused.
     is_partial: bool,
     /// When a partition's backoff ends.
     retry_at: Option<Instant>,
@@ -72,7 +73,8 @@ pub(super) async fn run(shared: Arc<Shared>, broker: i32, address: Address) {
         if plan.wanted.is_empty() {
             continue;
         }
-        // A long poll on idle partitions would delay the ones that were left out, so the waiting is done here instead.
+        // If some partitions were left out of the fetch, wait here instead of at the broker. A long poll on idle partitions
+        // would delay those left out.
         let is_partial = plan.is_partial;
         let max_wait = match plan.retry_at {
             _ if is_partial => Duration::ZERO,

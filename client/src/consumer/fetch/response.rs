@@ -85,11 +85,12 @@ impl ResponseParser<'_, '_> {
         }
     }
 
-    /// Applies the header and returns whether the records are wanted.
+    /// Applies a partition's header from the Fetch response, and returns whether its records should be read.
     fn accept(&self, id: &TopicPartition, wanted: &Wanted, header: &PartitionHeader) -> bool {
         let shared = self.shared;
         let mut state = shared.state.lock();
-        // A partition that a response lists twice has moved on by the second time.
+        // If a response lists a partition twice, the second entry is ignored, because the partition's fetch offset has moved
+        // by then.
         let current = state
             .assignment
             .current(id, wanted.version)
@@ -119,7 +120,7 @@ impl ResponseParser<'_, '_> {
                 let until = crate::cluster::deadline(shared.config.client.metadata_max_age);
                 assignment.prefer(id, Some((header.preferred_replica, until)));
             }
-            // A follower may only be behind, so the leader decides.
+            // OFFSET_OUT_OF_RANGE counts only if it comes from the leader, because a follower may merely be lagging.
             ErrorCode::OFFSET_OUT_OF_RANGE if is_from_leader => assignment.stop(id, Stop::OutOfRange),
             code => {
                 let code = match code {

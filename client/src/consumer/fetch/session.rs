@@ -19,7 +19,8 @@ pub(in crate::consumer) struct Wanted {
     pub(in crate::consumer) topic_id: Uuid,
     pub(in crate::consumer) offset: i64,
     pub(in crate::consumer) leader_epoch: i32,
-    /// The partition's version, which is not sent.
+    /// The version of the consumer's state for this partition, which detects an outdated response. It is not sent to the
+    /// broker.
     pub(in crate::consumer) version: u64,
 }
 
@@ -28,12 +29,13 @@ pub(super) struct Session {
     pub(super) epoch: SessionEpoch,
     /// The partitions of the request in flight. Unless the next request is a full one, the broker has them too.
     pub(super) partitions: BTreeMap<TopicPartition, Wanted>,
-    /// Whether that request names its topics by id.
+    /// Whether the Fetch request in flight names its topics by id.
     pub(super) uses_ids: bool,
 }
 
 impl Session {
-    /// A request for `wanted`, in that order, without its limits. `supports_ids`: the broker has [`TOPIC_ID_VERSION`].
+    /// Builds a Fetch request for the `wanted` partitions, in that order, without setting its limits. `supports_ids` says
+    /// whether the broker has [`TOPIC_ID_VERSION`].
     pub(super) fn request(
         &mut self,
         wanted: Vec<(TopicPartition, Wanted)>,
@@ -45,7 +47,8 @@ impl Session {
         let has_new_id = |(id, new): &(TopicPartition, Wanted)| {
             known.get(id).is_some_and(|old| old.topic_id != new.topic_id)
         };
-        // A session cannot change how it names a topic.
+        // Start a new fetch session if the topic ids or their use have changed, because a session cannot change how it names
+        // a topic.
         if std::mem::replace(&mut self.uses_ids, uses_ids) != uses_ids || wanted.iter().any(has_new_id) {
             self.epoch.restart();
         }

@@ -23,13 +23,15 @@ pub(in crate::consumer) struct Shortage(pub(in crate::consumer) usize);
 /// How much a consumer is asked to give back. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::consumer) enum Urgency {
-    /// One paused partition's data, if its pause is not short and it keeps the consumer's other partitions from receiving any.
+    /// Give back one paused partition's data, if it has been paused for a while and keeps the consumer's other partitions
+    /// from receiving any.
     Paused,
     /// The data of all paused partitions, and decompression state that is not in use.
     Unused,
-    /// The state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit) asks for it.
+    /// Also give back the codec state of a batch that is being decompressed. Only a [`MemoryLimit`](super::MemoryLimit) asks
+    /// for this.
     Decoding,
-    /// Everything that can be fetched again.
+    /// Give back all prefetched data, which can be fetched again.
     Prefetched,
 }
 
@@ -37,7 +39,8 @@ pub(in crate::consumer) enum Urgency {
 pub(in crate::consumer) trait Reclaim: Send + Sync {
     fn reclaim(&self, urgency: Urgency);
 
-    /// Like `reclaim`, for another pool of the same limit, if a turn of this length is over.
+    /// Like `reclaim`, but for another pool that shares the memory limit. The consumer gives memory back only if it has had
+    /// it long enough; `turn` is how long it has.
     fn surrender(&self, urgency: Urgency, turn: Duration);
 }
 
@@ -45,13 +48,15 @@ pub(in crate::consumer) trait Reclaim: Send + Sync {
 pub(in crate::consumer) struct Account {
     pub(in crate::consumer) pool: MemoryPool,
     id: u64,
-    /// These queues are first in, first out, so that neither a broker nor a large batch is starved.
+    /// The queues of the fetches that wait for memory. They are first in, first out, so that neither a broker nor a large
+    /// batch is starved.
     grant_turn: Semaphore,
     admission_turn: Semaphore,
 }
 
-/// The `max_bytes` of one fetch. It keeps other fetches from asking for the same memory, so that a response is normally
-/// admitted without waiting. It does not block admission: a long poll must not delay a large batch from another broker.
+/// A soft reservation of one fetch's `max_bytes`. It keeps other fetches from asking for the same memory, so that a response
+/// normally gets memory without waiting. It does not keep received batches from using that memory, because a long poll must
+/// not delay a large batch from another broker.
 #[derive(Debug)]
 pub(in crate::consumer) struct Grant<'a> {
     account: &'a Account,
@@ -65,7 +70,7 @@ impl Drop for Grant<'_> {
     }
 }
 
-/// Counts a waiter, and withdraws the demand of a fetch that is cancelled.
+/// Counts a task as waiting for memory. If a waiting fetch is cancelled, it withdraws that fetch's request for memory.
 struct Waiter<'a> {
     account: &'a Account,
     has_demand: bool,
@@ -96,7 +101,8 @@ impl Account {
         Self { pool, id, grant_turn: Semaphore::new(1), admission_turn: Semaphore::new(1) }
     }
 
-    /// Gives the consumer's share to the others. Its charges stay valid.
+    /// Removes this consumer from the pool, so that the others get its share. Memory that is already charged to it stays
+    /// charged until it is freed.
     pub(in crate::consumer) fn close(&self) {
         self.set_decoder_shortage(None);
         self.pool.0.consumers.lock().retain(|(id, _)| *id != self.id);
@@ -117,7 +123,8 @@ impl Account {
         self.ledger().max_allowance = bytes;
     }
 
-    /// How many of `bytes` of small batches may share a buffer, which under a shared limit should fit in the reserve.
+    /// The size of a buffer that small batches share: `bytes`, reduced under a shared memory limit to fit in this consumer's
+    /// reserved part.
     pub(in crate::consumer) fn buffer_bytes(&self, bytes: usize) -> usize {
         self.pool.0.loan.as_ref().map_or(bytes, |loan| bytes.min(loan.reserve() / 2))
     }
@@ -127,7 +134,8 @@ impl Account {
         self.pool.0.loan.iter().for_each(|loan| loan.progressed());
     }
 
-    /// Takes what this consumer waits for from the other pools of its limit, and returns whether that was enough.
+    /// Takes the memory that this consumer waits for from other pools that share its limit, and returns whether that was
+    /// enough.
     pub(in crate::consumer) fn make_room(&self) -> bool {
         self.pool.0.loan.as_ref().is_some_and(|loan| loan.make_room())
     }
@@ -163,9 +171,9 @@ impl Account {
         }
     }
 
-    /// Waits until `bytes` can be charged for received batches. Returns `None` once `is_wanted` fails, which it is asked
-    /// after each [`MemoryPool::wake`]. Its argument says whether the wait has a claim on other memory than this
-    /// consumer's prefetch.
+    /// Waits until `bytes` can be charged for received batches. It calls `is_wanted` after each [`MemoryPool::wake`], and
+    /// returns `None` once that is false. The callback's argument says whether this wait needs memory beyond the consumer's
+    /// own prefetched data.
     pub(in crate::consumer) async fn admit(
         &self,
         bytes: usize,
@@ -204,7 +212,7 @@ impl Account {
                 }
                 waiter.has_demand.then(|| since.elapsed())
             };
-            // The partition may have been paused or revoked while this fetch waited for its turn.
+            // The partition may have been paused or revoked while this fetch was queued for memory.
             if !is_wanted(starved_for.is_some()) {
                 return None;
             }
@@ -237,14 +245,14 @@ impl Account {
         }
     }
 
-    /// Whether this consumer may evict other consumers' data. Only an active consumer with the oldest demand
+    /// Whether this consumer may evict other consumers' data. Only the polled consumer that has waited longest for memory
     /// may.
     fn may_evict(&self) -> bool {
         let ledger = self.ledger();
         self.balance(&ledger).is_active && self.demand(&ledger).is_some() && self.promised(&ledger) == 0
     }
 
-    /// The bytes that active consumers demanded before this consumer did.
+    /// The bytes that other polled consumers have been waiting for since before this consumer began to wait.
     fn promised(&self, ledger: &Ledger) -> usize {
         let is_active = |id: &u64| ledger.accounts.get(id).is_some_and(|balance| balance.is_active);
         let active = ledger.demands.iter().filter(|(id, _)| is_active(id));
@@ -303,12 +311,14 @@ impl Account {
     /// Whether evicting this consumer's prefetched data could end the shortage.
     pub(in crate::consumer) fn could_fit(&self, Shortage(bytes): Shortage) -> bool {
         let ledger = self.ledger();
-        // What a shared limit refuses comes from the other pools.
+        // If a shared limit refused the memory, it has to come from other pools, so evicting this consumer's data would not
+        // help.
         let is_own = self.pool.0.loan.is_none() || bytes > ledger.free();
         is_own && bytes <= ledger.free() + self.balance(&ledger).prefetched
     }
 
-    /// While the decoder waits, this consumer prefetches nothing and the others leave its bytes free.
+    /// Records how much memory the decoder waits for. Meanwhile this consumer prefetches nothing, and the others leave that
+    /// much free.
     pub(in crate::consumer) fn set_decoder_shortage(&self, shortage: Option<Shortage>) {
         let mut ledger = self.ledger();
         let Some(balance) = ledger.accounts.get_mut(&self.id) else { return };

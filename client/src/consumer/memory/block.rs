@@ -12,7 +12,7 @@ use crate::storage::{PAGE_BYTES, Storage};
 
 /// The bytes charged per buffer for the structs that refer to it: its `Arc`, queue entry and ledger entry.
 const OVERHEAD_BYTES: usize = 384;
-/// Larger buffers are not rounded to a size class and not kept for reuse.
+/// The size of the largest buffer that is rounded to a size class and kept for reuse.
 const MAX_REUSED_BYTES: usize = 8 << 20;
 
 /// A move-only claim on bytes of the pool; dropping it releases them.
@@ -22,12 +22,12 @@ pub(in crate::consumer) struct Charge {
     account: u64,
     usage: Mutex<Use>,
     bytes: usize,
-    /// A buffer to keep for reuse, which must become idle in the same step that releases its bytes.
+    /// A freed buffer to keep for reuse. It must join the pool's idle buffers in the same step that releases its charge.
     freed: Option<MmapMut>,
 }
 
 impl Charge {
-    /// Takes over `bytes` that have been added to the ledger.
+    /// Creates the charge for `bytes` that the pool's counters already include.
     pub(super) fn new(pool: &MemoryPool, account: u64, usage: Use, bytes: usize) -> Self {
         Self { pool: pool.clone(), account, usage: Mutex::new(usage), bytes, freed: None }
     }
@@ -36,7 +36,7 @@ impl Charge {
         self.bytes
     }
 
-    /// Pays for a buffer of at least `len` bytes with [`MemoryPool::cost`] of this charge.
+    /// Allocates a buffer of at least `len` bytes, and moves its [`MemoryPool::cost`] from this charge to that buffer.
     pub(in crate::consumer) fn allocate(&mut self, len: usize) -> Block {
         let cost = self.pool.cost(len);
         self.bytes -= cost;
@@ -65,13 +65,13 @@ impl Drop for Charge {
 /// A buffer with arbitrary initial contents, and its charge.
 #[derive(Debug)]
 pub(in crate::consumer) struct Block {
-    // Declared before its charge, so that it is freed first.
+    // The buffer is declared before its charge, so that it is freed before the charge is released.
     storage: Storage,
     charge: Charge,
 }
 
 impl Block {
-    /// A buffer that is charged only as far as [`Block::cover`] says.
+    /// A buffer that starts without a charge. [`Block::cover`] charges its bytes as they are needed.
     pub(super) fn uncharged(pool: &MemoryPool, account: u64, len: usize) -> Self {
         Self {
             storage: Storage::new(pool.capacity(len)),
@@ -79,7 +79,7 @@ impl Block {
         }
     }
 
-    /// Charges the first `len` bytes, which must precede writing them.
+    /// Charges the buffer's first `len` bytes to the pool. Call it before writing them.
     pub(in crate::consumer) fn cover(&mut self, len: usize) -> Result<(), Shortage> {
         let bytes = len.next_multiple_of(PAGE_BYTES).min(self.len()) + OVERHEAD_BYTES;
         let charge = &mut self.charge;
@@ -108,7 +108,7 @@ impl Block {
         }
     }
 
-    /// A copy of `bytes` outside the limit.
+    /// Copies `bytes` into a buffer that does not count toward `buffer.memory`.
     pub(in crate::consumer) fn detached(&self, bytes: &[u8]) -> Self {
         let Charge { pool, account, .. } = &self.charge;
         pool.0.ledger.lock().add(*account, Use::Detached, bytes.len());

@@ -30,7 +30,7 @@ pub(super) struct Ledger {
     peak: usize,
     pub(super) prefetched: usize,
     held_bytes: usize,
-    /// When each held buffer was first delivered from, oldest first.
+    /// For each buffer that the application holds records of, when its first record was delivered, oldest first.
     held: BTreeMap<u64, Instant>,
     detached: usize,
     next_id: u64,
@@ -39,21 +39,22 @@ pub(super) struct Ledger {
     idle_bytes: usize,
     /// The balance of each open consumer, by account id.
     pub(super) accounts: BTreeMap<u64, Balance>,
-    /// What consumers that cannot progress need, as (account, bytes), oldest first. Prefetch leaves it free.
+    /// The memory that blocked consumers wait for, as (account id, bytes), oldest first. Prefetching leaves that much free.
     pub(super) demands: Vec<(u64, usize)>,
     waiters: usize,
     depleted_since: Instant,
     depleted: Duration,
 }
 
-/// One consumer's share of the pool's counters.
+/// The counters of one consumer's memory use within the pool.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Balance {
     pub(super) prefetched: usize,
     /// The `max_bytes` of fetches in flight, less what they have received.
     pub(super) granted: usize,
     pub(super) is_decoder_waiting: bool,
-    /// Whether the application polls this consumer. Only then does its demand hold other consumers back.
+    /// Whether the application is polling this consumer. Only then do other consumers leave free the memory that it waits
+    /// for.
     pub(super) is_active: bool,
 }
 
@@ -96,10 +97,12 @@ impl Ledger {
             .min(self.max_allowance)
     }
 
-    /// Gets free `bytes` from the pool's limit, if it has one. [`Self::add`] must follow under the same lock.
+    /// Borrows `bytes`, which must be free in this pool, from the shared memory limit, if there is one. [`Self::add`] must
+    /// follow under the same lock.
     pub(super) fn borrow(&mut self, purpose: Purpose, bytes: usize) -> bool {
         let Some(loan) = self.loan.clone() else { return true };
-        // Idle buffers are part of the loan, and `add` frees those that would take it beyond the pool's own limit.
+        // Idle buffers already count as borrowed from the shared limit, and `add` frees those that would exceed the pool's
+        // own limit, so only the net growth is borrowed.
         let growth = |ledger: &Self| bytes.min(ledger.free() - ledger.idle_bytes);
         if loan.borrow(purpose, growth(self)) {
             return true;
@@ -111,7 +114,7 @@ impl Ledger {
         loan.borrow(purpose, growth(self))
     }
 
-    /// Tells the pool's limit what the pool has now.
+    /// Reports the pool's current usage to the shared memory limit, if there is one.
     pub(super) fn report(&self) {
         if let Some(loan) = &self.loan {
             loan.report(Usage {
@@ -189,7 +192,8 @@ impl Ledger {
         Some(map)
     }
 
-    /// Keeps a buffer whose charge has just been removed. Without a consumer, nobody would trim it.
+    /// Keeps a just-released buffer for reuse, unless a shared limit is contended or the pool has no consumer left to free
+    /// it later.
     pub(super) fn keep_idle(&mut self, map: MmapMut) {
         if !self.accounts.is_empty() && !self.loan.as_ref().is_some_and(|loan| loan.is_contended()) {
             self.idle_bytes += map.len();

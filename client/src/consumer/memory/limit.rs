@@ -1,12 +1,14 @@
-//! One limit over several pools: who may borrow from it, who waits, and who has to give memory back.
+//! One memory limit that several consumers' pools share: which pool may borrow from it, which waits, and which has to give
+//! memory back.
 //!
 //! Invariants:
-//! - A pool borrows before it charges, and reports after it has freed. All loans together never exceed the limit.
-//! - A member that is refused draws a ticket, and keeps it until it has delivered a record. Older tickets are served first,
-//!   and their holders lose nothing that they can use while they are polled. So the oldest always gets what it needs, and then everyone does.
-//! - Only a member that keeps asking has a place in the queue, so one that is not polled delays nobody.
+//! - A pool borrows before it charges, and reports after it has freed. All borrowed memory together never exceeds the limit.
+//! - A pool that is refused memory gets a ticket, its position in the wait queue, and keeps it until it has delivered a
+//!   record. Older tickets are served first, and a polled pool with an older ticket loses nothing that it can use. So the
+//!   oldest waiter always gets what it needs, and eventually all do.
+//! - Only a pool that keeps asking stays in the queue, so one that is not polled delays nobody.
 //!
-//! Lock order: a consumer's state, its pool's ledger, then the book.
+//! Lock order: a consumer's state, its pool's `Ledger`, then the limit's `Book`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,10 +22,11 @@ use super::{Inner, MIN_LIMIT_BYTES, MemoryPool, Urgency};
 use crate::Result;
 use crate::config::at_least;
 
-/// How often a waiter asks again: near the head of the queue, and behind it.
+/// How often a pool that waits for memory asks again: near the head of the wait queue, and further back.
 const NEAR_RETRY: Duration = Duration::from_millis(10);
 const FAR_RETRY: Duration = Duration::from_millis(100);
-/// A waiter that has not asked for this long leaves the queue. It keeps its ticket.
+/// A waiting pool that has not asked for memory for this long leaves the wait queue. It regains its position when it asks
+/// again.
 const STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// One hard limit for many consumers, each of which keeps a [`MemoryPool`] and a `buffer.memory` of its own.
@@ -46,7 +49,7 @@ pub struct MemoryLimit(Arc<Mutex<Book>>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LimitMetrics {
-    /// The limit.
+    /// The shared memory limit, in bytes.
     pub limit_bytes: usize,
     /// The used and idle bytes of all pools.
     pub used_bytes: usize,
@@ -58,12 +61,12 @@ pub struct LimitMetrics {
     pub waiters: usize,
 }
 
-/// What memory is borrowed for. Later stages free the memory of earlier ones, so they come first.
+/// What memory is borrowed for. Later stages of decoding free the memory of earlier ones, so they have priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
-    /// Batches of a consumer that has others to deliver. It never waits in the queue.
+    /// Received batches of a consumer that still has others to deliver. Such a request never waits in the queue.
     Prefetch,
-    /// Batches of a consumer that has none.
+    /// Received batches of a consumer that has nothing else to deliver.
     Batch,
     /// A codec's state.
     State,
@@ -71,10 +74,10 @@ pub(super) enum Purpose {
     Output,
 }
 
-/// What a pool has and does.
+/// One pool's memory use and activity, as it reports them to the shared limit.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Usage {
-    /// All of its bytes, including those of the next two fields.
+    /// All of the pool's bytes, including the prefetched ones and those that the application holds.
     pub(super) bytes: usize,
     pub(super) prefetched: usize,
     pub(super) held: usize,
@@ -93,7 +96,7 @@ struct Book {
     open: usize,
     next_number: u64,
     members: BTreeMap<u64, Member>,
-    /// The waiters by ticket.
+    /// The pools that wait for memory, keyed by their position in the queue.
     queue: BTreeMap<u64, Want>,
 }
 
@@ -103,7 +106,7 @@ struct Member {
     changed: Arc<Notify>,
     usage: Usage,
     ticket: Option<u64>,
-    /// When it last got a batch or a codec's state, or delivered its first record after a wait.
+    /// When the pool last got memory for a batch or a codec's state, or delivered its first record after a wait.
     served_at: Instant,
 }
 
@@ -118,16 +121,16 @@ struct Want {
 struct Victim {
     pool: Weak<Inner>,
     served_at: Instant,
-    /// It has an older ticket, so it gives up only what it cannot use.
+    /// Whether this pool has waited longer than the one that wants its memory. It then gives up only what it cannot use.
     is_protected: bool,
 }
 
-/// The demands that precede one request.
+/// The waiting requests for memory that have priority over a given request.
 #[derive(Default)]
 struct Ahead {
     bytes: usize,
     batch_bytes: usize,
-    /// Whether one of them needs so much that the reserves have to wait too.
+    /// Whether a request with higher priority needs so much memory that even pools within their reserved share have to wait.
     has_large: bool,
     has_older: bool,
 }
@@ -194,7 +197,8 @@ impl Book {
         }
     }
 
-    /// A member that holds more delivered records than it leaves to all others gets no more.
+    /// Whether a pool's application holds more delivered records than it leaves for all other pools. Such a pool gets no
+    /// more memory.
     fn is_hoarding(&self, id: u64) -> bool {
         self.open > 1 && self.members[&id].usage.held > self.limit - self.held
     }
@@ -230,21 +234,22 @@ impl Book {
         if own.bytes + bytes <= self.reserve() && !ahead.has_large {
             return true;
         }
-        // Decompression needs both its state and its output, so batches leave memory for the one and all leave some for the other.
+        // Decompression needs memory for both the codec's state and its output. So received batches are limited, to leave
+        // space for the state, and both must leave some for the output.
         let headroom = (self.limit / 4).min((self.limit - own.bytes - bytes) / 2);
         let is_only_batch = self.prefetched == own.prefetched && ahead.batch_bytes == 0;
         let may_receive = is_only_batch || self.prefetched + ahead.batch_bytes + bytes <= self.limit / 3;
         bytes + ahead.bytes + headroom <= free && (purpose == Purpose::State || may_receive)
     }
 
-    /// What the member waits for, if it is near enough to the head of the queue to take memory from others.
+    /// The memory that a pool waits for, if it is near enough to the head of the wait queue to take memory from other pools.
     fn claim(&self, id: u64) -> Option<Want> {
         let want = *self.queue.get(&self.members[&id].ticket?)?;
         let ahead = self.ahead(id, want.purpose);
         (!ahead.has_older || ahead.bytes + want.bytes <= self.limit / 4).then_some(want)
     }
 
-    /// Wakes the first waiter of each purpose. It wakes the next when it is served.
+    /// Wakes the first waiting pool for each kind of memory use. When that pool is served, it wakes the next.
     fn wake(&mut self) {
         self.prune();
         for purpose in [Purpose::Output, Purpose::State, Purpose::Batch] {
@@ -271,17 +276,17 @@ impl Book {
     }
 }
 
-/// One pool's membership of a limit.
+/// One pool's registration with a shared memory limit, through which it borrows memory.
 #[derive(Debug)]
 pub(super) struct Loan {
     limit: MemoryLimit,
     id: u64,
-    /// Saves most polls from locking the book.
+    /// Whether this pool has a position in the wait queue. It lets most polls skip the shared limit's lock.
     has_ticket: AtomicBool,
 }
 
 impl Loan {
-    /// Adds `bytes` to the loan, or else queues for them.
+    /// Borrows `bytes` from the shared limit and returns true, or else queues for them and returns false.
     pub(super) fn borrow(&self, purpose: Purpose, bytes: usize) -> bool {
         let mut guard = self.limit.0.lock();
         let book = &mut *guard;
@@ -307,7 +312,7 @@ impl Loan {
         fits
     }
 
-    /// Sets what the pool has, which is at most what it has borrowed.
+    /// Reports the pool's current usage, which is at most what it has borrowed from the shared limit.
     pub(super) fn report(&self, usage: Usage) {
         self.limit.0.lock().update(self.id, usage);
     }
@@ -330,7 +335,8 @@ impl Loan {
             let mut guard = self.limit.0.lock();
             let Book { members, queue, .. } = &mut *guard;
             let Some(member) = members.get_mut(&self.id) else { return };
-            // Records of the last batch do not cost it its place in the queue for the next.
+            // A pool that is already waiting for its next batch keeps its position in the queue, even if it delivers records
+            // from the previous batch.
             if member.ticket.take_if(|ticket| !queue.contains_key(ticket)).is_some() {
                 member.served_at = Instant::now();
                 self.has_ticket.store(false, Ordering::Relaxed);
@@ -338,13 +344,14 @@ impl Loan {
         }
     }
 
-    /// When to ask again without being woken, because other members' turns end with time.
+    /// How long to wait before asking for memory again without a wakeup. Other pools' memory becomes reclaimable as time
+    /// passes.
     pub(super) fn retry_after(&self) -> Duration {
         if self.limit.0.lock().claim(self.id).is_some() { NEAR_RETRY } else { FAR_RETRY }
     }
 
-    /// Takes from other members what this one waits for, beginning with what costs them least. Returns whether that has made
-    /// it fit. The caller must hold no lock.
+    /// Takes the memory that this pool waits for from other pools, starting with what costs them least. Returns whether that
+    /// was enough. The caller must hold no lock.
     pub(super) fn make_room(&self) -> bool {
         let Some((want, victims)) = self.victims() else { return false };
         for urgency in [Urgency::Unused, Urgency::Decoding, Urgency::Prefetched] {
@@ -360,7 +367,8 @@ impl Loan {
         false
     }
 
-    /// The members that this one may take from, the least recently served first. Those within their reserves come last.
+    /// The pools that this one may take memory from, the least recently served first. Those within their reserved share come
+    /// last.
     fn victims(&self) -> Option<(Want, Vec<Victim>)> {
         let book = self.limit.0.lock();
         let want = book.claim(self.id).filter(|want| !book.fits(self.id, want.purpose, want.bytes))?;
@@ -388,7 +396,8 @@ impl Drop for Loan {
 }
 
 impl MemoryPool {
-    /// Gives back what its consumers can spare, after a turn of `turn` so far. Returns whether there was anything.
+    /// Frees the memory that this pool's consumers can spare for another pool, given that they have had it for `turn`.
+    /// Returns whether anything was freed.
     fn surrender(&self, urgency: Urgency, turn: Duration) -> bool {
         let before = self.metrics();
         let consumers: Vec<_> = self.0.consumers.lock().iter().filter_map(|(_, it)| it.upgrade()).collect();

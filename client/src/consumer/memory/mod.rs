@@ -28,7 +28,7 @@ pub use self::limit::{LimitMetrics, MemoryLimit};
 use crate::Result;
 use crate::config::at_least;
 
-/// Enough for a few batches of a default Java producer and any codec's state for them.
+/// The smallest `buffer.memory`. It is enough for a few batches of a default Java producer and any codec's state for them.
 const MIN_LIMIT_BYTES: usize = 1 << 20;
 
 /// The `buffer.memory` of one or more consumers. Clones refer to the same pool, which outlives its consumers while records
@@ -101,7 +101,7 @@ impl MemoryPool {
         self.0.limit
     }
 
-    /// Completes at the next change, counted from this call.
+    /// Completes at the first change of the pool's state after this call.
     pub(super) fn changed(&self) -> impl Future<Output = ()> {
         self.0.changed.notified()
     }

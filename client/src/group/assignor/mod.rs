@@ -41,7 +41,7 @@ pub(super) struct Subscriber {
 struct Topic<'a> {
     name: &'a Arc<str>,
     count: usize,
-    /// Indexes into the members, in the order of [`Subscriber::rank`].
+    /// The topic's subscribers, as indexes into the member list, in the order of [`Subscriber::rank`].
     subscribers: Vec<usize>,
 }
 

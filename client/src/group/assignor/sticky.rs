@@ -14,7 +14,8 @@ use crate::group::shared::Partitions;
 /// The members that list a partition as theirs.
 struct Claim {
     generation: i32,
-    /// The claimant with the newest generation. `None` if several have it; then all must revoke the partition.
+    /// The member with the newest generation among those that claim the partition. It is `None` if several tie, and then all
+    /// must revoke the partition.
     owner: Option<usize>,
 }
 
@@ -25,12 +26,13 @@ type Holdings = BTreeMap<usize, Vec<i32>>;
 struct Share {
     /// Partitions that the member owns already.
     kept: Holdings,
-    /// Partitions that can still move at no cost.
+    /// Partitions that this member was given in the current assignment, which can still move to another member without a
+    /// revocation.
     new: Holdings,
     load: usize,
 }
 
-/// A partition of `topic` can move from member `from` to the member that this step leads to.
+/// One link in a chain of moves: the member `from` can pass a partition of `topic` to the next member.
 #[derive(Clone, Copy)]
 struct Step {
     from: usize,
@@ -97,7 +99,7 @@ fn claims(members: &[Subscriber]) -> BTreeMap<&TopicPartition, Claim> {
     claims
 }
 
-/// Unloads the most loaded member until no member can be unloaded.
+/// Moves partitions away from the most loaded member until no such move improves the balance.
 fn balance(shares: &mut [Share], topics: &[Topic<'_>], may_revoke: bool) {
     let mut unsettled: BTreeSet<_> = shares.iter().map(|share| share.load).zip(0..).collect();
     // Successive moves start their search at successive topics, so that a new member gets a part of each.
@@ -133,7 +135,8 @@ fn balance(shares: &mut [Share], topics: &[Topic<'_>], may_revoke: bool) {
         let fewest = shares[sink].load;
         unsettled.remove(&(most, source));
         if most < fewest + 2 {
-            // The members that were reached are within one of each other, and no chain leads from them to any other.
+            // The members that this search reached are balanced: their loads differ by at most one, and they cannot pass a
+            // partition to any other member.
             unsettled.retain(|(_, member)| steps[*member].is_none());
             continue;
         }

@@ -28,7 +28,7 @@ fn random_counts(rng: &mut Rng) -> PartitionCounts {
     (0..rng.usize(1..7)).map(|topic| (format!("t{topic}").into(), rng.usize(1..14))).collect()
 }
 
-/// Every member also subscribes to a topic that does not exist.
+/// A member with a random subscription, which always includes a topic that does not exist.
 fn random_member(rng: &mut Rng, counts: &PartitionCounts, is_uniform: bool) -> Subscriber {
     let topics =
         counts.keys().filter(|_| is_uniform || rng.bool()).cloned().chain(["missing".into()]).collect();

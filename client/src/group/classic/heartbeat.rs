@@ -33,7 +33,8 @@ pub(super) async fn run(
     loop {
         let beat = async {
             sleep(pause).await;
-            // The coordinator's session timer restarts no earlier than now.
+            // Compute the session's expiry before sending the heartbeat, because the coordinator restarts its timer no
+            // earlier than now.
             (deadline(settings.session_timeout), send(&shared, request.clone()).await)
         };
         let Ok((next_expiry, result)) = timeout_at(expiry, beat).await else { return shared.expired() };
@@ -68,7 +69,8 @@ pub(super) async fn probe(shared: &Shared, contact: &Mutex<Instant>) -> Error {
         };
         match send(shared, request).await {
             Err(error) if error.is_retriable() => {
-                // The first join is allowed a whole session timeout each time, as it has no partitions to lose.
+                // A member that has not joined yet waits a whole session timeout in each attempt, because it has no
+                // partitions to lose.
                 let since = if shared.generation().is_some() {
                     *contact.lock()
                 } else {

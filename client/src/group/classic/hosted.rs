@@ -23,14 +23,15 @@ pub(super) async fn protocols(
         .collect())
 }
 
-/// Has the host compute the members' assignments, and starts watching their topics.
+/// Lets the language binding compute the members' assignments, and starts watching their topics.
 pub(super) async fn lead(
     shared: &Shared,
     hosting: &Hosting,
     topics: &mut TopicWatch,
     joined: &JoinGroupResponse,
 ) -> Result<Vec<SyncGroupRequestAssignment>> {
-    // The host decodes the subscriptions again, and decides about a malformed one.
+    // A malformed subscription is skipped here. The language binding decodes the subscriptions again and decides what to do
+    // with it.
     topics.watched = (joined.members.iter())
         .filter_map(|member| wire::decode_subscription(Assignor::Range, &member.metadata).ok())
         .flat_map(|subscriber| subscriber.topics)

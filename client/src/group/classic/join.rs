@@ -25,7 +25,7 @@ pub(super) struct Joined {
     pub(super) assignment: Partitions,
     /// The topics that the member joined with.
     pub(super) subscribed: Topics,
-    /// What the assignment was computed from, if this member is the leader.
+    /// The partition counts that the assignment was computed from, if this member is the leader.
     pub(super) counts: Option<PartitionCounts>,
     /// The assignor that the coordinator chose, and the assignment as the leader sent it.
     pub(super) assignor: String,
@@ -147,7 +147,7 @@ async fn lead(
         Subscriber {
         member_id: member.member_id.clone(),
         instance_id: member.group_instance_id.clone(),
-        // One broken member must not stop the others.
+        // A member with a malformed subscription gets no partitions, but must not prevent the assignment of the others.
         ..wire::decode_subscription(*assignor, &member.metadata).unwrap_or_else(|error| {
             tracing::warn!(member = ?member.member_id, %error, "a member with a malformed subscription gets no partitions");
             Subscriber::default()
@@ -170,7 +170,8 @@ async fn lead(
         .collect()
 }
 
-/// The coordinator waits for the slowest member, whose `max.poll.interval.ms` may be longer; the request is then repeated.
+/// The timeout of a request that waits for a rebalance. The coordinator waits for the slowest member, whose
+/// `max.poll.interval.ms` may be longer; the request then times out and is repeated.
 fn rebalance_timeout(shared: &Shared) -> Duration {
     shared.settings.max_poll_interval.saturating_add(JOIN_MARGIN).max(shared.cluster.config().request_timeout)
 }

@@ -46,7 +46,8 @@ pub(super) async fn participate(
         let is_outdated = assignment.len() < assigned;
         let mut must_rejoin = (is_outdated && !was_outdated) || topics.subscribed != subscribed;
         was_outdated = is_outdated;
-        // Java and librdkafka tell the application of every rebalance.
+        // For a language binding, even an unchanged assignment is applied, because Java and librdkafka tell the application
+        // of every rebalance.
         if assignment.is_empty() || assignment != *shared.owned() || shared.settings.hosting.is_some() {
             let suspended = rebalance::suspend(shared).await;
             // The leader hands revoked partitions to their new owners in a second rebalance.

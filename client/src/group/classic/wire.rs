@@ -14,7 +14,8 @@ use crate::group::subscription::Topics;
 use crate::partition::by_topic;
 use crate::{Error, Result, TopicPartition};
 
-/// Later versions only append fields, so members read a version that they lack as their newest.
+/// The newest supported version of the consumer protocol's subscription and assignment. Later versions only append fields,
+/// so they are read as this one.
 const VERSION: i16 = 3;
 
 pub(super) fn encode_subscription(
@@ -59,7 +60,8 @@ pub(super) fn decode_subscription(assignor: Assignor, bytes: &[u8]) -> Result<Su
     })
 }
 
-/// Java's user data is the generation. librdkafka and franz-go write their previous assignment before it.
+/// Reads the generation from the sticky assignor's user data. Java writes only the generation; librdkafka and franz-go write
+/// their previous assignment before it.
 fn sticky_generation(user_data: &[u8]) -> Result<i32, DecodeError> {
     let mut reader = reader(user_data);
     if user_data.len() > 4 {
@@ -89,7 +91,7 @@ pub(crate) fn decode_assignment(bytes: &[u8]) -> Result<Partitions, DecodeError>
     Ok(flattened(topics.into_iter().map(|entry| (entry.topic, entry.partitions))))
 }
 
-/// The input is within `control.memory`, and decoding expands it by a constant factor.
+/// A reader whose allocations are limited to a constant multiple of the input, which is itself within `control.memory`.
 fn reader(bytes: &[u8]) -> Reader<'_> {
     Reader::new(bytes, bytes.len().saturating_mul(64).max(4096))
 }
@@ -136,7 +138,7 @@ mod tests {
 
     const STICKY: Assignor = Assignor::CooperativeSticky;
     const TOPICS: &[u8] = b"\0\0\0\x01\0\x01t";
-    /// Partition 2 of `t`.
+    /// An encoded list of owned partitions that has only partition 2 of the topic `t`.
     const OWNED: &[u8] = b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02";
     const SEVEN: &[u8] = b"\0\0\0\x07";
     const NULL: &[u8] = b"\xff\xff\xff\xff";

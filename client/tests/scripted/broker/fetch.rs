@@ -15,7 +15,7 @@ pub(super) struct Session {
 
 #[derive(Clone)]
 struct Wanted {
-    /// Fetches from version 13 on have only the id, and earlier ones only the name.
+    /// The topic's name and id. Fetch requests from version 13 on have only the id, and earlier ones only the name.
     topic: (String, Uuid),
     fetch: FetchPartition,
     /// The high watermark and log start offset that the client last received.
@@ -174,8 +174,8 @@ fn read_one(
     Ok(result)
 }
 
-/// The response's topics and the session's next order. An incremental response omits unchanged partitions, and moves
-/// those that returned data to the session's end.
+/// Builds the Fetch response's topics, and the session's next order of partitions. An incremental response omits unchanged
+/// partitions, and those that returned data move to the end of the order.
 fn respond(
     wanted: Vec<Wanted>,
     results: Vec<FetchResponsePartitionData>,

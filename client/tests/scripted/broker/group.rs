@@ -9,9 +9,9 @@ use super::{Request, State};
 #[derive(Default)]
 pub(crate) struct Group {
     pub(crate) generation: i32,
-    /// Clear it to expel the member.
+    /// The id of the group's only member. A test clears it to expel that member.
     pub(crate) member_id: Option<String>,
-    /// Set it to make the member join again.
+    /// Whether the group is rebalancing. A test sets it to make the member join again.
     pub(crate) is_rebalancing: bool,
     /// The committed offsets by topic and partition.
     pub(crate) offsets: BTreeMap<(String, i32), OffsetCommitRequestPartition>,
@@ -150,7 +150,7 @@ pub(super) fn committed(
     from: &Request,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    // Version 8 moved the same fields into a list of groups.
+    // OffsetFetch version 8 moved the same fields into a list of groups, so a macro handles both forms.
     macro_rules! lookup {
         ($request:expr, $topic:ident, $partition:ident) => {{
             let group = group(state, from, &$request.group_id);

@@ -13,7 +13,7 @@ use super::Handle;
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) node: i32,
-    /// Unique in the cluster.
+    /// The id of the connection that the request arrived on, which is unique in the cluster.
     pub(crate) connection: i32,
     pub(crate) key: ApiKey,
     pub(crate) version: i16,

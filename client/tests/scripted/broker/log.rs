@@ -52,7 +52,7 @@ pub(super) fn header_of(batch: &[u8]) -> BatchHeader {
 }
 
 pub(crate) struct Partition {
-    /// A node id, or -1.
+    /// The node id of the partition's leader, or -1 if it has none.
     pub(crate) leader: i32,
     pub(crate) epoch: i32,
     /// The other replicas. The leader refers a consumer to the one in its rack.
@@ -60,21 +60,21 @@ pub(crate) struct Partition {
     pub(crate) start_offset: i64,
     /// The next batch's base offset. Raise it to leave a gap, as compaction does.
     pub(crate) end_offset: i64,
-    /// The response to every request for the partition, while it is set.
+    /// While this is set, every request for the partition gets this error.
     pub(crate) error: Option<ErrorCode>,
-    /// Partition 0's is the topic id, so a topic that is created again has a new one.
+    /// A unique id of this partition. That of partition 0 serves as the topic id, so a recreated topic gets a new one.
     pub(crate) id: u64,
     pub(super) producers: HashMap<i64, ProducerState>,
     batches: Vec<StoredBatch>,
-    /// Each epoch with its first offset.
+    /// Each leader epoch with its first offset.
     epochs: Vec<(i32, i64)>,
-    /// The first offset by producer id.
+    /// The first offset of each open transaction, by producer id.
     open_transactions: HashMap<i64, i64>,
-    /// Each with the offset of its marker.
+    /// The aborted transactions, each with the offset of its abort marker.
     aborted: Vec<(AbortedTransaction, i64)>,
 }
 
-/// The offset and epoch are written when the batch is read, so one allocation can fill many logs.
+/// A batch in the log. Its offset and epoch are filled in when it is read, so that many logs can share one allocation.
 struct StoredBatch {
     base_offset: i64,
     last_offset: i64,

@@ -86,12 +86,12 @@ pub(crate) struct State {
 pub(crate) struct Broker {
     pub(crate) address: SocketAddr,
     pub(crate) rack: Option<String>,
-    /// Change it to make the broker claim another cluster.
+    /// The cluster id that this broker reports. A test changes it to make the broker claim another cluster.
     pub(crate) cluster_id: String,
     /// A broker that is down closes every connection and is absent from metadata. It keeps its port.
     pub(crate) is_down: bool,
     pub(crate) open_connections: usize,
-    /// Connections accepted under an earlier value close.
+    /// A counter that is incremented to close all of the broker's current connections.
     incarnation: u32,
 }
 

@@ -171,7 +171,8 @@ async fn waiting_for_memory_is_measured_and_is_not_a_request_timeout() {
     let mut consumer = assigned(&cluster, config).await;
     let mut progress = Progress::default();
     let (held, _) = progress.hold_all(&mut consumer).await;
-    // A late response can spoil one window. A consumer that reconnects or fetches again while it waits spoils all.
+    // Traffic must stop for at least one observation interval. A late response can disturb one interval, but a consumer that
+    // reconnects or fetches again while it waits disturbs all.
     let traffic = || (cluster.count(ApiKey::ApiVersions), fetched_bytes(&cluster));
     for windows in 1.. {
         prefetch(&cluster, &consumer).await;

@@ -131,7 +131,7 @@ async fn a_batch_with_a_wrong_checksum_is_reported_and_none_of_it_is_delivered()
 async fn a_message_format_before_v2_is_reported() {
     for (magic, value_bytes) in [(0, 1), (1, 1), (1, 200)] {
         let reason = reason_for(|_| {
-            // Checksum, magic, attributes, the timestamp of v1, a null key and the value.
+            // Build a message in the old format: checksum, magic, attributes, the timestamp of v1, a null key and the value.
             let mut message = vec![0, 0, 0, 0, magic, 0];
             message.extend(vec![0; 8 * usize::from(magic)]);
             message.extend([-1, value_bytes].into_iter().flat_map(i32::to_be_bytes));

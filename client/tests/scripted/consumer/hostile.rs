@@ -121,7 +121,7 @@ fn varints(values: &[i32]) -> Vec<u8> {
 
 #[tokio::test]
 async fn sizes_declared_inside_a_batch_are_never_allocated() {
-    // Size, attributes, timestamp, offset, key size, value size, header count.
+    // The fields of each forged record are its size, attributes, timestamp, offset, key size, value size and header count.
     let huge_record = varints(&[i32::MAX, 0, 0, 0, -1, 0, 0]);
     let huge_value = varints(&[10, 0, 0, 0, -1, i32::MAX, 0]);
     let many_headers = varints(&[10, 0, 0, 0, -1, 0, i32::MAX]);
@@ -133,10 +133,10 @@ async fn sizes_declared_inside_a_batch_are_never_allocated() {
     }
     let xerial_header = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
     batches.extend([
-        // A content size of 1 TiB, and a window of 2 GiB.
+        // These zstd frames declare a content size of 1 TiB and a window of 2 GiB.
         forged(Codec::Zstd, &zstd_frame(&[b"\xe0".as_slice(), &(1u64 << 40).to_le_bytes()].concat(), b"")),
         forged(Codec::Zstd, &zstd_frame(b"\x00\xa8", b"\x7e")),
-        // 4 GiB, raw and in Java's framing, and a block of 2 GiB.
+        // These Snappy bodies declare 4 GiB, raw and in Java's framing, and a block of 2 GiB.
         forged(Codec::Snappy, b"\xff\xff\xff\xff\x0f\x00\x7e"),
         forged(
             Codec::Snappy,
@@ -207,7 +207,7 @@ async fn a_small_batch_that_declares_a_large_window_is_read_in_a_small_budget() 
     for window in [b"\x00\x58", b"\x00\x88"] {
         cluster.append(TOPIC, 0, forged(Codec::Zstd, &zstd_frame(window, &body(&cluster))));
     }
-    // Blocks of up to 4 MiB, as franz-go writes them.
+    // This LZ4 frame declares blocks of up to 4 MiB, as franz-go writes them.
     let records = body(&cluster);
     let stored_size = (records.len() as u32 | (1 << 31)).to_le_bytes();
     let frame = [b"\x04\x22\x4d\x18\x60\x70\x73".as_slice(), &stored_size, &records, &[0; 4]].concat();

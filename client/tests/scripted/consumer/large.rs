@@ -45,7 +45,7 @@ async fn a_random_record_of_79_mib_is_delivered_at_the_default_in_every_codec() 
 async fn a_batch_that_expands_far_beyond_the_budget_is_delivered_record_by_record() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let cluster = cluster(1, 2);
-        // Snappy compresses at most 21 times.
+        // Snappy gets fewer records, because it compresses by a factor of at most 21.
         Data::new(if codec == Codec::Snappy { 400 } else { 640 }, 100 * KIB)
             .codec(codec)
             .append(&cluster, 0, 1);

@@ -122,7 +122,8 @@ async fn truncation_of_records_that_were_only_prefetched_is_not_an_error() {
     finish(consumer).await;
 }
 
-/// A consumer in the rack of broker 1, which follows broker 0, after it has read the log from there.
+/// Sets up a consumer in the rack of the follower, broker 1, that has read the log from that follower. Broker 0 is the
+/// leader.
 async fn following() -> (Cluster, Consumer, Progress) {
     let cluster = cluster(2, 1);
     cluster.state(|state| state.brokers[1].rack = Some("near".to_owned()));

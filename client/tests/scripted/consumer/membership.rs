@@ -38,7 +38,7 @@ async fn heartbeats_commits_and_metadata_continue_while_the_application_holds_al
     let requests = cluster.take_requests();
     let fetching: HashSet<_> =
         requests.iter().filter(|r| r.key == ApiKey::Fetch).map(|r| r.connection).collect();
-    // The check of the cluster id, which follows ApiVersions.
+    // Recognizes the Metadata request that checks the cluster id on a new connection, right after ApiVersions.
     let is_handshake =
         |request: &crate::broker::Request| request.key == ApiKey::Metadata && request.correlation_id == 2;
     for request in requests.iter().filter(|request| fetching.contains(&request.connection)) {

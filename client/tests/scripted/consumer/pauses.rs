@@ -36,7 +36,7 @@ async fn a_resumed_partition_does_not_wait_for_the_long_poll_of_an_idle_one() {
             .map(|request| request.decode::<FetchRequest>().max_wait_ms)
             .collect()
     };
-    // Each round is a new, short pause. A slow machine may stretch one.
+    // Each attempt starts a new, short pause. It is repeated because a slow machine may make one pause too long.
     poll_until(&mut consumer, "a fetch does not wait", |consumer| {
         consumer.resume(&[tp(0)]).unwrap();
         consumer.pause(&[tp(0)]).unwrap();

@@ -14,7 +14,7 @@ pub(super) use crate::broker::{Action, Cluster, Gate, TIMEOUT, batch, builder, r
 pub(super) const KIB: usize = 1 << 10;
 pub(super) const MIB: usize = 1 << 20;
 pub(super) const TOPIC: &str = "t";
-/// A poll that is expected to time out, or whose result does not matter.
+/// The timeout for a poll that is expected to time out, or whose result does not matter.
 pub(super) const BRIEF: Duration = Duration::from_millis(50);
 
 pub(super) fn tp(partition: i32) -> TopicPartition {
@@ -45,7 +45,7 @@ pub(super) fn fetched_bytes(cluster: &Cluster) -> usize {
 pub(super) struct Data {
     pub(super) codec: Codec,
     pub(super) records: usize,
-    /// At least 16.
+    /// The size of each record's value, which must be at least 16 bytes.
     pub(super) value_bytes: usize,
     pub(super) is_random: bool,
 }
@@ -93,7 +93,7 @@ impl Data {
         }
     }
 
-    /// Appends to every partition.
+    /// Appends `batches` batches of this shape to every partition.
     pub(super) fn fill(self, cluster: &Cluster, batches: usize) {
         (0..end_offsets(cluster).len()).for_each(|partition| self.append(cluster, partition as i32, batches));
     }
@@ -111,7 +111,7 @@ pub(super) fn verify(record: &Record) {
     assert_eq!(written, place, "the value belongs to another record");
 }
 
-/// Reads from the beginning, with short waits.
+/// A consumer configuration that reads from the beginning and has short waits.
 pub(super) fn config(cluster: &Cluster, buffer_bytes: usize) -> ConsumerConfig {
     let config = ConsumerConfig::new(cluster.bootstrap())
         .buffer_memory(buffer_bytes)
