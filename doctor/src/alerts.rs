@@ -8,16 +8,16 @@ use std::fmt::Write as _;
 use crate::evidence::Metric;
 use crate::findings::{Facts, Language, LimitReason, Text, exact, human, text};
 
-/// The JMX exporter's own name of the pool's bytes.
+/// The JMX exporter's default selector for the bytes used in the direct buffer pool.
 const USED: &str = "jvm_buffer_pool_used_bytes{pool=\"direct\"}";
 /// The JMX exporter's own name of the heap's limit.
 const HEAP_MAX: &str = "jvm_memory_max_bytes{area=\"heap\"}";
 /// First JDK whose temporary buffers are in no pool.
 const UNCOUNTED_FROM_JDK: u32 = 24;
 
-/// Where the limit in the rules comes from.
+/// Where the direct memory limit in the alert rules comes from.
 enum Limit {
-    /// A number of bytes, and the words for its source.
+    /// A known limit in bytes, with a description of its source.
     Bytes(u64, Text),
     /// A metric, used if no number is known: without a flag the limit equals the maximum heap size.
     Metric(String),
@@ -129,8 +129,8 @@ fn limit(facts: &Facts<'_>, given: Option<u64>) -> Limit {
     }
 }
 
-/// The metric's selector from the last exporter if that is valid PromQL, or else `otherwise`. The flag is true for
-/// `otherwise`.
+/// The PromQL selector of a metric as the last exporter spells it, or `otherwise` if that is missing or invalid. Also
+/// returns whether `otherwise` was used.
 fn selector(facts: &Facts<'_>, metric: Metric, otherwise: &str) -> (String, bool) {
     let spelt = facts.evidence.metrics.iter().rev().find_map(|found| found.value.selectors.get(&metric));
     match spelt.filter(|spelt| is_promql(spelt)) {
@@ -139,7 +139,7 @@ fn selector(facts: &Facts<'_>, metric: Metric, otherwise: &str) -> (String, bool
     }
 }
 
-/// Whether a selector is a name of the classic character set, with labels that need no escapes, in printable characters.
+/// Whether a selector is safe to copy into PromQL: a classic metric name, and printable labels that need no escapes.
 fn is_promql(selector: &str) -> bool {
     let (name, labels) = selector.split_once('{').unwrap_or((selector, ""));
     let is_name = |text: &str| {

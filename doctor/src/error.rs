@@ -19,7 +19,7 @@ pub enum DoctorError {
     NotAHeapDump {
         /// The path of the file.
         path: PathBuf,
-        /// The first bytes, made printable.
+        /// The first bytes of the file that is not a heap dump, made printable.
         found: String,
     },
     /// A heap dump of a kind that is not analysed.
@@ -37,7 +37,7 @@ pub enum DoctorError {
     Header {
         /// The path of the file.
         path: PathBuf,
-        /// What is wrong, with the value.
+        /// What is wrong with the heap dump's header, including the offending value.
         reason: String,
     },
 }

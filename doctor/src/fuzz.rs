@@ -59,7 +59,8 @@ entries! {
     fuzz_gc_log: GcLogParser;
 }
 
-/// A file of any kind: recognised, read, and judged by every rule; what is shown cannot command a terminal.
+/// Fuzzes a file of any kind through recognition, parsing and all rules, and checks that the output has no terminal control
+/// characters.
 pub fn fuzz_evidence(data: &[u8]) {
     let mut evidence = Evidence::default();
     evidence.read(Path::new("fuzz"), data);
@@ -70,7 +71,7 @@ pub fn fuzz_evidence(data: &[u8]) {
     let found = findings::diagnose(&evidence, &[]);
     let facts = Facts::of(&evidence, &[]);
     let verification = verify::verify(&facts, &verify::Options { since_ms: Some(0), ..Default::default() });
-    // Nothing differs from itself.
+    // Comparing the evidence with itself must show no difference.
     let comparison = compare::compare(&compare::Side::of(&evidence, &[]), &compare::Side::of(&evidence, &[]));
     assert!(
         comparison.figures.iter().all(|figure| figure.pair.change() == 0) && comparison.settings.is_empty()
@@ -112,7 +113,7 @@ fn check_page(page: &str) {
     }
 }
 
-/// No byte counts for two holders, and the report of them is harmless.
+/// Checks that no byte of the heap is attributed to two holders, and that the report of the holders is safe to display.
 fn check_holders(origin: &Origin, heap: &Heap) {
     let mut bundle = evidence::Bundle::default();
     bundle.heaps.extend(crate::graph::analyze(origin, heap, true, &Progress::default(), &|_| ()));

@@ -1,4 +1,4 @@
-//! The table from the fields that hold a heap to their fixes, for Kafka 3.x and 4.x.
+//! A table of the fields that are known to hold much of a heap in Kafka 3.x and 4.x, with their fixes.
 //!
 //! The first row that matches a field wins. In the texts, `{field}` is the holder, `{eighth}` is an eighth of the heap,
 //! `{fetch}` a fetch size that fits in it, and `{requests}` the settings that bound requests in it.
@@ -7,7 +7,7 @@ use crate::graph::{Holder, short};
 
 /// This many network clients without a consumer, producer or admin client indicate clients that were never closed.
 const MANY_ORPHANS: u64 = 10;
-/// More clients than a healthy process has.
+/// A number of Kafka clients that is higher than a healthy process has.
 const MANY_CLIENTS: u64 = 200;
 
 /// What kind of process a dump is of. The network classes mean something different in each.
@@ -19,7 +19,7 @@ pub(crate) enum Process {
 }
 
 impl Process {
-    /// `count` gives the live instances of a class of Kafka.
+    /// Determines the kind of process. `count` gives the number of live instances of a Kafka class.
     pub(crate) fn of(count: impl Fn(&str) -> u64) -> Self {
         // An unclosed consumer is collected, but its metrics keep its `Selector` alive.
         let open = ["KafkaConsumer", "KafkaShareConsumer", "KafkaProducer", "KafkaAdminClient"].map(&count);
@@ -37,10 +37,11 @@ impl Process {
 pub(crate) struct KnownHolder {
     /// The holder's identifier in JSON.
     pub(crate) id: &'static str,
-    /// `Class.field` without the package, which differs between releases; `Class.*`; or a package with its final dot.
+    /// The fields that this row matches. Each is `Class.field` without the package, which differs between releases; or
+    /// `Class.*`; or a package with its final dot.
     fields: &'static [&'static str],
     process: Option<Process>,
-    /// If not empty, the name of a class on the path must contain one of these.
+    /// If this list is not empty, the row matches only if a class name on the reference path contains one of these strings.
     under: &'static [&'static str],
     /// The cause, as a sentence in English and in Chinese.
     pub(crate) cause: [&'static str; 2],
@@ -54,7 +55,7 @@ pub(crate) fn is_kafka(class: &str) -> bool {
 }
 
 impl KnownHolder {
-    /// `above` are the classes on the path to the field.
+    /// Whether this row of the table matches a field. `above` are the classes on the reference path to the field.
     pub(crate) fn matches(
         &self,
         process: Process,

@@ -14,7 +14,7 @@ use crate::evidence::Gauge;
 pub(crate) enum Area {
     Heap,
     Direct,
-    /// Outside all of the JVM's limits.
+    /// Native memory that is outside all of the JVM's limits.
     Native,
     Metaspace,
     Threads,
@@ -23,11 +23,12 @@ pub(crate) enum Area {
 /// A buffer that an owner allocates once for each open file or transfer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Buffer {
-    /// The end of the setting's name, under which the evidence keeps its value.
+    /// The suffix of the name of the setting that sizes this buffer. The evidence stores the setting's value under that
+    /// suffix.
     pub(crate) key: &'static str,
     pub(crate) setting: &'static str,
     pub(crate) default_bytes: u64,
-    /// The size to recommend.
+    /// The buffer size that the fix recommends, in bytes.
     pub(crate) small_bytes: u64,
     /// The broker setting that bounds the number of buffers.
     pub(crate) count_setting: Option<&'static str>,
@@ -39,13 +40,14 @@ pub(crate) struct Population {
     /// Class names without their package, or the beginnings of thread names.
     pub(crate) names: &'static [&'static str],
     pub(crate) gauge: Option<Gauge>,
-    /// More than a healthy process has.
+    /// An object count that is higher than a healthy process has.
     pub(crate) many: u64,
-    /// A generous estimate of what each one retains, or [`RECORD_BYTES`].
+    /// A generous estimate of the bytes that each object retains, or [`RECORD_BYTES`].
     pub(crate) each_bytes: u64,
 }
 
-/// As [`Population::each_bytes`]: the size of a record, which only the histogram's byte arrays show.
+/// A special value of [`Population::each_bytes`] for records, whose size has to be estimated from the class histogram's byte
+/// arrays.
 pub(crate) const RECORD_BYTES: u64 = 0;
 
 #[derive(Debug)]
@@ -100,7 +102,7 @@ const PURGATORY: KnownOwner = KnownOwner {
 };
 const DELAYED: Population = Population { names: &[], gauge: None, many: 100_000, each_bytes: 16 << 10 };
 
-/// Ten times what one poll returns by default.
+/// Consumer records count as too many from 5,000, which is ten times what one poll returns by default.
 const RECORDS: Population =
     Population { names: &["ConsumerRecord"], gauge: None, many: 5_000, each_bytes: RECORD_BYTES };
 
@@ -344,7 +346,7 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 30] = [
                 "KafkaProducer",
                 "KafkaConsumer",
                 "KafkaAdminClient",
-                // An unclosed consumer is collected, but its metrics keep these alive.
+                // An unclosed consumer is garbage collected, but its metrics keep instances of these classes alive.
                 "Selector",
                 "JmxReporter",
                 "kafka-producer-network-thread",
@@ -598,7 +600,7 @@ pub(crate) static KNOWN_OWNERS: [KnownOwner; 30] = [
     },
 ];
 
-/// Each owner that is known by its frames, with their expression.
+/// The owners that can be recognized by stack frames, each with its compiled regular expression.
 pub(crate) fn by_frames() -> &'static [(&'static KnownOwner, Regex)] {
     static FRAMES: LazyLock<Vec<(&KnownOwner, Regex)>> = LazyLock::new(|| {
         let owners = KNOWN_OWNERS.iter().filter(|owner| !owner.frames.is_empty());
@@ -607,7 +609,7 @@ pub(crate) fn by_frames() -> &'static [(&'static KnownOwner, Regex)] {
     &FRAMES
 }
 
-/// Matches the traces of all owners.
+/// A regular expression for the words that show the presence of any known owner in the evidence.
 pub(crate) fn traces() -> &'static Regex {
     static TRACES: LazyLock<Regex> = LazyLock::new(|| {
         let words = KNOWN_OWNERS.iter().flat_map(|owner| owner.traces).map(|word| regex::escape(word));

@@ -14,7 +14,7 @@ pub enum Language {
 }
 
 impl Language {
-    /// `en` or `zh`.
+    /// The language's code, `en` or `zh`.
     pub fn code(self) -> &'static str {
         match self {
             Self::English => "en",
@@ -78,7 +78,7 @@ impl From<&str> for Text {
     }
 }
 
-/// English, for logs and errors.
+/// Displays the English text, for logs and errors.
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.en)

@@ -15,7 +15,7 @@ pub(crate) fn directory() -> PathBuf {
 }
 
 fn prefer_disk(usual: PathBuf, other: &Path) -> PathBuf {
-    // A container's root file system may be read-only.
+    // Check that `/var/tmp` is writable, because a container's root file system may be read-only.
     let is_better = is_in_memory(&usual) && !is_in_memory(other) && tempfile::tempfile_in(other).is_ok();
     if is_better { other.to_path_buf() } else { usual }
 }

@@ -1,5 +1,5 @@
-//! The doctor's memory follows the buffers of a dump, and each costs little; a hostile dump costs no more than a fixed sum.
-//! Alone in this process and one after the other, since it counts all bytes.
+//! Checks the doctor's own memory use: it grows only slightly with each buffer in a dump, and stays below a fixed limit for
+//! a hostile dump. These tests have their own process and run one at a time, because they count all allocations.
 
 #[path = "doctor/dumps/writer.rs"]
 #[allow(dead_code, reason = "other shapes are for other tests")]
@@ -21,11 +21,11 @@ use writer::{CACHED, GARBAGE, IN_FLIGHT, LEAKED, Shape, Value, Writer, broker};
 static ALLOCATOR: CountingAllocator<System> = CountingAllocator::new(System);
 
 const BUFFERS: usize = 40_000;
-/// Windows and tables of two threads, chunks, classes.
+/// The doctor's fixed memory allowance: the read buffers and tables of two threads, the chunk index and the classes.
 const FIXED_BYTES: u64 = 8 << 20;
 const BYTES_EACH: u64 = 400;
 
-/// The broker, and buffers that hang on a list and in an array, half on each.
+/// A dump of the synthetic broker with many extra buffers, half of them in a list and half in an array.
 fn with_many() -> Vec<u8> {
     use Value::{Int, Long, Ref};
     let mut w = broker(8);
@@ -56,10 +56,10 @@ fn with_many() -> Vec<u8> {
     w.finish(Shape { segment: Some(1_000), ..Shape::JDK_17 })
 }
 
-/// Most of what tables of classes may cost.
+/// The most memory that the class tables of a hostile dump may take.
 const HOSTILE_BYTES: u64 = 64 << 20;
 
-/// Classes that inherit a million fields each, symbols and static fields that seem to be of interest, without end.
+/// A hostile dump: classes that inherit a million fields each, and very many symbols and static fields that look relevant.
 fn hostile() -> Vec<u8> {
     let mut w = Writer::new(4);
     let names: Vec<String> = (0..65_535).map(|number| format!("f{}", number % 100)).collect();
@@ -73,7 +73,7 @@ fn hostile() -> Vec<u8> {
     for number in 0..8 {
         w.class(&format!("wide/W{number}"), "java/lang/Object", &[], &statics);
     }
-    // Each is 4 MiB of references for whoever lists them.
+    // Listing the inherited references of each of these classes would take 4 MiB.
     for number in 0..2_000 {
         w.class(&format!("leaf/L{number}"), "deep/C14", &[], &[]);
     }
@@ -146,11 +146,11 @@ fn the_graph_of_a_long_chain_costs_no_memory() {
             && holder["retained_bytes"] == 16 * links,
         "{heap:#}"
     );
-    // Reading text evidence compiles regular expressions, which the other tests here do not.
+    // Allow 4 MiB more, because reading text evidence compiles regular expressions, which the other tests here do not.
     assert!(peak < FIXED_BYTES + (4 << 20), "{peak} bytes for {links} links");
 }
 
-/// A dump with so many classes of three fields, whose objects form a tree in which every path is different.
+/// A dump with `count` classes of three fields each, whose objects form a tree in which every path is different.
 fn with_classes(count: u64) -> Vec<u8> {
     let address = |number: u64| if number < 2 * count { 0x1000_0000 + 32 * number } else { 0 };
     let mut w = Writer::new(4);

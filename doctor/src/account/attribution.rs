@@ -11,7 +11,7 @@ use super::Class;
 /// What one thread has in temporary buffers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThreadUse {
-    /// Index of the thread in the heap; `None` if the cache was found but its thread was not.
+    /// The index of the thread in the dump's thread list; `None` if a buffer cache was found but its thread was not.
     pub thread: Option<usize>,
     /// Index of the thread's group.
     pub group: usize,
@@ -25,7 +25,7 @@ pub struct ThreadUse {
     pub in_flight_buffers: Vec<u64>,
     /// The cached and in-flight bytes that count against the `direct` pool.
     pub counted_bytes: u64,
-    /// The class and method in which a call is under way.
+    /// The class and method in which the thread has an I/O call in progress.
     pub frame: Option<String>,
 }
 
@@ -78,10 +78,10 @@ impl Spread {
 pub struct Group {
     /// The role of the threads.
     pub role: ThreadRole,
-    /// The listener of network threads.
+    /// For a group of network threads, the listener that they serve.
     pub listener: Option<String>,
-    /// For threads of no known role that hold buffers: their name with each number replaced, or their class if they have
-    /// no name.
+    /// The key that groups threads which hold buffers but have no known role: their name with each number replaced, or their
+    /// class if they have no name.
     pub pattern: Option<String>,
     /// Number of threads in the group.
     pub threads: u64,
@@ -89,11 +89,11 @@ pub struct Group {
     pub with_cache: u64,
     /// Number of temporary buffers that the group holds.
     pub buffers: u64,
-    /// Bytes by thread.
+    /// The distribution of buffer bytes over the group's threads.
     pub spread: Spread,
     /// The group's bytes that count against the `direct` pool.
     pub counted_bytes: u64,
-    /// Share of all that threads and objects hold, 0 to 1.
+    /// The group's share of all native memory that threads and objects hold, from 0 to 1.
     pub share: f64,
 }
 

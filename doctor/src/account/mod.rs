@@ -20,15 +20,15 @@ pub enum Class {
     Cached,
     /// A temporary buffer of an I/O call that is under way.
     InFlight,
-    /// A buffer that objects hold.
+    /// A direct buffer that application or JDK objects hold.
     Held,
     /// An unreachable buffer. Its memory is freed when its cleaner runs, which needs a garbage collection.
     Garbage,
-    /// No holder was found, in a dump that cannot prove there is none.
+    /// A buffer for which no holder was found, in a dump that cannot prove that it is unreachable.
     Unknown,
     /// A mapped file.
     Mapped,
-    /// The JDK's own image of its classes.
+    /// The JDK's class image, which the JVM maps into memory.
     Image,
     /// Memory that code other than the JDK allocated or will free, and segments of `java.lang.foreign`.
     Foreign,
@@ -70,7 +70,7 @@ impl Class {
             (Held::Objects(holder), Books::None) if holder.owner.starts_with("jdk.internal.jimage.") => {
                 Self::Image
             }
-            // An arena frees it, so it is there whether a holder was found or not.
+            // An arena frees a memory segment, so the segment's memory is in use whether or not a holder was found.
             (Held::Unknown, Books::None) if !is_segment(allocation) => Self::Unknown,
             (_, Books::None) => Self::Foreign,
             (Held::Objects(_), Books::Direct) if is_segment(allocation) => Self::Foreign,
@@ -104,7 +104,7 @@ impl Sum {
     }
 }
 
-/// A line of the account.
+/// The total of one category of native allocations in one JVM pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Line {
     /// The category of the allocations.
@@ -118,7 +118,7 @@ pub struct Line {
 /// What the dump's objects add up to, beside what the JVM counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reconciled {
-    /// The sum of the objects.
+    /// The sum of the pool's buffers that were found in the dump.
     pub found: Sum,
     /// The JVM's own counters, if the dump has them.
     pub counted: Option<Pool>,
@@ -189,7 +189,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Makes the account of a heap.
+    /// Sums up the native allocations of a heap dump.
     pub fn of(heap: &Heap) -> Self {
         let mut sums: HashMap<(Class, Books), Sum> = HashMap::new();
         let mut owners: HashMap<(&str, Class), Owner> = HashMap::new();

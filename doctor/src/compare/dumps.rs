@@ -123,7 +123,8 @@ fn owners(dumps: [&Dump<'_>; 2], comparison: &mut Comparison) {
     comparison.owners = holders(owners);
 }
 
-/// The last two parts of a path: partition and file, which stay when a log directory moves.
+/// The last two components of a mapped file's path, the partition directory and the file name, which stay the same when a
+/// log directory moves.
 fn tail(path: &str) -> &str {
     let cut = path.rmatch_indices(['/', '\\']).nth(1).map(|(at, _)| at + 1);
     cut.and_then(|at| path.get(at..)).unwrap_or(path)
@@ -140,7 +141,7 @@ fn file_names<'h>(dump: &Dump<'h>) -> Vec<(&'h str, &'h Allocation)> {
     named.collect()
 }
 
-/// Whether some file has the same tail as another one.
+/// Whether two mapped files have the same partition directory and file name, so that only whole paths tell them apart.
 fn is_ambiguous(files: &[(&str, &Allocation)]) -> bool {
     let paths: BTreeSet<&str> = files.iter().map(|(path, _)| *path).collect();
     let tails: BTreeSet<&str> = paths.iter().map(|path| tail(path)).collect();

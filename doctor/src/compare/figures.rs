@@ -1,4 +1,5 @@
-//! Figures that dumps, metrics, native memory tracking and histograms have, each from the best source of its side.
+//! The memory figures that two captures are compared by. Each comes from its capture's best source: a dump, metrics, Native
+//! Memory Tracking or a histogram.
 
 use super::{Comparison, Figure, Gap, Pair, Side, lacking};
 use crate::evidence::{MemoryKind, Metric};

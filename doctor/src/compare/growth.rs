@@ -26,7 +26,7 @@ fn last_holders(bundle: &Bundle) -> Option<&Holders> {
 }
 
 impl Growth {
-    /// `None` unless both captures have a dump whose holders were found.
+    /// Computes the heap's growth between two captures. Returns `None` unless both have a dump whose holders were found.
     pub fn of(before: &Bundle, after: &Bundle) -> Option<Self> {
         let (before, after) = (last_holders(before)?, last_holders(after)?);
         let (mut keys, mut holders) = (Vec::new(), Vec::new());

@@ -47,7 +47,7 @@ impl<'e> Side<'e> {
     }
 }
 
-/// A number in both captures.
+/// One figure's values in the two captures that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pair {
     /// The value in the first capture.
@@ -93,7 +93,7 @@ pub struct Figure {
     pub after_from: Vec<Proof>,
 }
 
-/// A line of the accounts.
+/// One category of native allocations in one JVM pool, compared between the two captures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
     /// The category of the allocations.
@@ -149,7 +149,7 @@ impl Thread {
 /// What one field of one class holds, or one mapped file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// `class.field`, or the file.
+    /// The holder's name: `class.field`, or the mapped file's name.
     pub name: String,
     /// The category of the allocations that are held.
     pub class: Class,
@@ -179,7 +179,7 @@ pub enum Place {
     Flag,
     /// A system property.
     SystemProperty,
-    /// `server.properties`.
+    /// The setting is in the broker's `server.properties`.
     Server,
 }
 
@@ -241,10 +241,10 @@ pub struct Gap {
     pub why: Text,
 }
 
-/// What changed, each list by the size of the change.
+/// The differences between two captures. Each list is ordered by the size of the change.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Comparison {
-    /// Pools, limit, headroom, memory of the process: in the order of the documentation.
+    /// The changes in pools, limit, headroom and process memory, in the order of the documentation.
     pub figures: Vec<Figure>,
     /// Changes by category of allocation.
     pub kinds: Vec<Kind>,
@@ -254,13 +254,13 @@ pub struct Comparison {
     pub threads: Vec<Thread>,
     /// Changes in native memory for each owner that holds buffers, excluding mapped files and the threads' buffer caches.
     pub owners: Vec<Holder>,
-    /// Mapped files.
+    /// The changes in mapped files.
     pub mapped_files: Vec<Holder>,
     /// Settings that differ.
     pub settings: Vec<Setting>,
-    /// Findings by rule.
+    /// The changes in the findings, by rule.
     pub findings: Vec<RuleChange>,
-    /// What cannot be compared.
+    /// The items that cannot be compared between the captures, with the reasons.
     pub gaps: Vec<Gap>,
 }
 
@@ -274,7 +274,7 @@ pub fn compare(before: &Side<'_>, after: &Side<'_>) -> Comparison {
     comparison
 }
 
-/// `BEFORE` or `AFTER`, for the side that lacks something.
+/// Names the capture that lacks some evidence, as `BEFORE` or `AFTER`.
 fn lacking(before: bool, after: bool) -> Option<Text> {
     use crate::findings::text;
     match (before, after) {

@@ -89,7 +89,7 @@ fn differ(
     }
 }
 
-/// The JVM's table of flags, or what its command line sets; and whether the table has the defaults too.
+/// A capture's JVM flags from its `VM.flags` output, in the form that lists the defaults too if `all` is set.
 fn table(side: &Side<'_>, all: bool) -> Option<Values> {
     let evidence = side.facts.evidence;
     let found = evidence.vm_flags.iter().rev().find(|found| found.value.all == all)?;

@@ -186,7 +186,7 @@ fn settings_that_differ_are_named_and_secrets_are_not_shown() {
     assert_eq!(find("num.io.threads"), None);
     let shown = english(&comparison) + &comparison_json(&comparison, Language::English).to_string();
     assert!(!shown.contains("geheim"), "{shown}");
-    // The relevant setting is listed before those that merely differ.
+    // A memory setting is listed before the other settings that differ.
     assert!(shown.find("MaxDirectMemorySize: (not set) -> 7") < shown.find("ssl.key.password"), "{shown}");
 }
 

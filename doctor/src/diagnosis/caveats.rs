@@ -48,7 +48,7 @@ impl Caveats {
         }
     }
 
-    /// Each list with its JSON key and its label.
+    /// Each list of caveats, with its JSON key and its label.
     pub(super) fn lists(&self) -> [(&'static str, Text, &[Text]); 5] {
         [
             ("assumed", text!("assumed", "假定"), &self.assumed),
@@ -102,7 +102,7 @@ fn assumed(facts: &Facts<'_>, details: &Details, findings: &[Finding]) -> Vec<Te
     assumed
 }
 
-/// Sizes in the JVM's options that differ from the ones used.
+/// Describes the sizes in the JVM's options that conflict with the values that the diagnosis used.
 fn jvm_conflicts(facts: &Facts<'_>) -> Vec<Text> {
     let evidence = facts.evidence;
     let cap = "-Djdk.nio.maxCachedBufferSize=";
@@ -125,7 +125,7 @@ fn jvm_conflicts(facts: &Facts<'_>) -> Vec<Text> {
                 }));
             }
         }
-        // The JVM rounds the heap up to its alignment.
+        // Differences up to 1 % are no conflict, because the JVM rounds the heap size up to its alignment.
         for (other, (file, line)) in
             others.into_iter().filter(|(other, _)| *other > 0 && other.abs_diff(used) > used / 100)
         {

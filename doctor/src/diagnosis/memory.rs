@@ -1,17 +1,17 @@
-//! The memory model as rows, with what makes each grow.
+//! The summary's memory table: one row for each memory area, with what makes that area grow.
 
 use crate::evidence::{Metric, as_bytes};
 use crate::findings::{Cited, Facts, Model, Proof};
 use crate::language::{Text, text};
 
-/// One row; a figure that the evidence lacks is `None`.
+/// One memory area's row in the table. A figure that the evidence lacks is `None`.
 #[derive(Debug)]
 pub(super) struct Area {
     pub(super) id: &'static str,
     pub(super) label: Text,
     pub(super) used_bytes: Option<u64>,
     pub(super) limit_bytes: Option<u64>,
-    /// Last sample minus first sample, in the order given.
+    /// The change in this area's use: the last sample minus the first, in the order in which they were given.
     pub(super) change_bytes: Option<i64>,
     pub(super) grows_with: Text,
     /// The sources of the figures.

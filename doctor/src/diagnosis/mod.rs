@@ -68,7 +68,7 @@ fn complains(bundle: &Bundle) -> bool {
     bundle.details.signs.contains(&Sign::Complaint)
 }
 
-/// Whether the text is about memory use that no measurement of the whole process can confirm or refute.
+/// Whether the user's text describes memory use, but no measurement of the whole process can confirm or refute it.
 fn is_unmeasured(bundle: &Bundle, model: &Model<'_>) -> bool {
     bundle.details.signs.contains(&Sign::Usage) && model.resident.is_none()
 }
@@ -80,7 +80,8 @@ fn lacks_margin(finding: &Finding) -> bool {
 
 fn fixes(findings: &[Finding]) -> Vec<Remedy> {
     let mut fixes: Vec<Remedy> = Vec::new();
-    // The explanation comes first: it has the best figure for a fix that several findings share.
+    // The fixes of the finding that explains the failure are collected first, because it has the best figure for a fix that
+    // several findings share.
     let urgent = findings.iter().filter(|finding| finding.severity != Severity::Note);
     for remedy in
         Headline::explanation(findings).into_iter().chain(urgent).flat_map(|finding| &finding.remedies)
@@ -89,14 +90,14 @@ fn fixes(findings: &[Finding]) -> Vec<Remedy> {
             fixes.push(remedy.clone());
         }
     }
-    // Collecting evidence has its own line, unless it is all there is to do.
+    // Advice to collect evidence has its own line in the summary, so it is removed from the fixes unless it is the only one.
     if fixes.len() > 1 {
         fixes.retain(|remedy| {
             !remedy.action.en.contains("weir doctor capture")
                 || findings.first().is_some_and(|first| first.remedies.contains(remedy))
         });
     }
-    // The explanation's own fix stays first even if its effect has no figure.
+    // Sort the fixes by the bytes that they free. The headline's fix stays first, even if its effect has no figure.
     fixes.get_mut(1..).unwrap_or_default().sort_by_key(|remedy| Reverse(remedy.frees_bytes));
     fixes.truncate(MAX_FIXES);
     fixes

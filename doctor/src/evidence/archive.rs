@@ -24,7 +24,7 @@ impl Format {
     }
 }
 
-/// A number of bytes that several readers share.
+/// A limit on the bytes that may be read, which several readers share.
 #[derive(Debug, Clone)]
 pub(super) struct Allowance {
     left: Rc<Cell<u64>>,
@@ -83,7 +83,7 @@ pub(super) fn read_tar(input: &mut dyn Read, expanded: &Allowance, visit: &mut V
         io::copy(&mut content, &mut io::sink())?;
         headers.left.set(MAX_INDEX_BYTES);
     }
-    // The gzip checksum comes after the end of the archive.
+    // Read the input to its end, because the gzip checksum comes after the end of the tar archive.
     io::copy(&mut expanded.limit(input), &mut io::sink()).map(drop)
 }
 

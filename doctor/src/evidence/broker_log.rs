@@ -27,7 +27,7 @@ const MAX_PEERS: usize = 8;
 pub enum MemoryKind {
     /// Direct memory: `Cannot reserve N bytes of direct buffer memory`, before JDK 17 `Direct buffer memory`.
     Direct,
-    /// Netty's own count of direct memory.
+    /// Netty's own direct memory counter reached Netty's limit.
     NettyDirect,
     /// `Java heap space`, `GC overhead limit exceeded` or an array that is too large.
     Heap,
@@ -41,7 +41,7 @@ pub enum MemoryKind {
     Native,
 }
 
-/// Failures of one kind, size and place.
+/// A group of out-of-memory failures with the same kind, requested size and stack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutOfMemory {
     /// The kind of memory that ran out.
@@ -50,7 +50,7 @@ pub struct OutOfMemory {
     pub requested: Option<u64>,
     /// Bytes in use at the failure: the highest figure among the group's messages.
     pub allocated: Option<u64>,
-    /// The limit in force.
+    /// The memory limit in force at the failure, if the message gives it.
     pub limit: Option<u64>,
     /// The role of the failing thread, judged by thread name, stack or logger.
     pub role: ThreadRole,
@@ -73,7 +73,7 @@ impl OutOfMemory {
     }
 }
 
-/// Receives that were refused because of their size.
+/// Requests that the broker refused to receive because of their size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RefusedReceive {
     /// The size limit that the receives exceeded.
@@ -89,7 +89,7 @@ pub struct RefusedReceive {
 pub struct BrokerLog {
     /// Out-of-memory failures, grouped by kind, requested size, thread role, date, limit and top stack frames.
     pub out_of_memory: Vec<OutOfMemory>,
-    /// Receives refused, by their size as the broker read it.
+    /// The refused requests, by the size that the broker read from their first bytes.
     pub refused: BTreeMap<i64, RefusedReceive>,
     /// Occurrences of `Processor got uncaught exception`.
     pub processor_errors: Repeats,
@@ -111,25 +111,26 @@ pub(crate) struct BrokerLogParser {
     found: BrokerLog,
     /// First line of the present entry.
     head: String,
-    /// The container runtime's timestamp of the present line, and of the entry.
+    /// The container runtime's timestamps of the current line and of the current log entry's first line.
     pub(super) runtime_ms: Option<i64>,
     head_ms: Option<i64>,
-    /// Other text came after the entry, so the next error does not belong to it.
+    /// Whether text that is not part of the log followed the current log entry, so that the next error does not belong to
+    /// that entry.
     interrupted: bool,
     pending: Option<PendingFailure>,
     /// Kafka's frames of the present exception, in case a failure follows as its cause.
     enclosing_frames: Vec<String>,
-    /// The pending failure is quoted in a message; the exception itself may follow.
+    /// Whether the failure being parsed is only quoted in a log message, so that the exception itself may still follow.
     pending_is_quoted: bool,
-    /// The pending failure is quoted in a title or sentence.
+    /// Whether the failure being parsed is only mentioned in a title or a sentence.
     pending_is_mention: bool,
     /// Failures quoted in prose, with their lines. They count only if the text does not show the failure itself.
     mentions: Vec<(OutOfMemory, String)>,
-    /// An entry logged a Fetch request with its failure.
+    /// Whether a log entry showed a Fetch request together with its failure.
     pub(super) failed_in_fetch: bool,
     /// Lines and messages of errors of no known kind.
     pub(super) unknown: Vec<(u64, String)>,
-    /// The dates of a report by line; failures under different dates are different observations.
+    /// The dates that a user's report gives, by line number. Failures under different dates are separate observations.
     pub(super) dates: BTreeMap<u64, u32>,
     config: Option<(ServerProperties, u64)>,
     capacity: Capacity,
@@ -237,7 +238,7 @@ impl Parser for BrokerLogParser {
                 .zip(failure.as_ref())
                 .is_some_and(|(pending, next)| pending.kind().is_none() || pending.kind() == next.kind());
         if !repeats {
-            // An entry has one exception; a second one comes from elsewhere.
+            // A log entry has at most one exception, so a second one is treated as not belonging to it.
             self.interrupted |= belongs && self.pending.is_some() && !self.pending_is_quoted && !is_cause;
             self.flush(problems);
         }
@@ -329,7 +330,8 @@ fn between(text: &str, start: &str, end: &str) -> Option<String> {
     Some(rest.rsplit_once(end).map_or(rest, |(name, _)| name).chars().take(256).collect())
 }
 
-/// `[data-plane-kafka-network-thread-...] ERROR ...`: a bracket before the level that holds no date and no level.
+/// Extracts the thread name from a line such as `[data-plane-kafka-network-thread-...] ERROR ...`: a bracket before the
+/// level that holds no date and no level.
 fn bracketed_thread(text: &str) -> Option<String> {
     let (level_at, _) = level(text)?;
     text.get(..level_at)?
@@ -348,7 +350,8 @@ impl BrokerLogParser {
             .is_some_and(|pending| pending.continues_with(text) || pending.prefixed_frame(text).is_some())
     }
 
-    /// Takes any line that is not a frame, so that the frames around it go to the right exception.
+    /// Handles a line that is not a stack frame, so that the frames before and after it are assigned to the right
+    /// exceptions.
     pub(super) fn end_frames(&mut self, text: &str, problems: &mut Problems) {
         if !self.enclosing_frames.is_empty() && !failure::is_cause(text) && !text.starts_with("...") {
             self.enclosing_frames.clear();
@@ -362,7 +365,8 @@ impl BrokerLogParser {
     /// Notes text that is not part of the log. An error without a stack stays open: reports often quote the stack apart.
     pub(super) fn interrupt(&mut self, problems: &mut Problems) {
         self.interrupted = true;
-        // The first frames only allocate; a wrapped line among them must not hide the caller.
+        // A stack of up to three frames stays open. Those frames only allocate, and a wrapped line among them must not hide
+        // the caller.
         if self.pending.as_ref().is_some_and(|pending| pending.stack.len() > 3) {
             self.flush(problems);
         }
@@ -441,7 +445,7 @@ impl BrokerLogParser {
                 && group.requested == failure.requested
                 && group.role == failure.role
                 && date(group.repeats.first_line).zip(date(line)).is_none_or(|(one, other)| one == other)
-                // A different limit means a different run of the JVM.
+                // Failures with different limits are not grouped, because they come from different runs of the JVM.
                 && group.limit.zip(failure.limit).is_none_or(|(one, other)| one == other)
                 && group.stack.iter().zip(&failure.stack).take(5).all(|(one, other)| one == other)
         });

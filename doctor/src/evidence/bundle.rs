@@ -47,7 +47,7 @@ pub struct Bundle {
     pub(crate) heaps: Vec<HeapUse>,
 }
 
-/// What is left of the limits for one argument.
+/// How many more files and expanded bytes may be read for one command-line argument.
 struct Limits {
     files: usize,
     expanded: Allowance,
@@ -101,7 +101,8 @@ impl Bundle {
         &self.errors
     }
 
-    /// Conflicting values with the one that was used, and settings that were ignored as proposals.
+    /// Remarks on the settings: conflicting values with the one that was used, and settings that were ignored because the
+    /// evidence only proposes them.
     pub fn remarks_on_settings(&self) -> Vec<Text> {
         let proposed = self.details.proposed.iter().map(|found| {
             text!(

@@ -43,7 +43,7 @@ impl ClassHistogram {
 pub(crate) struct ClassHistogramParser {
     found: ClassHistogram,
     rows: u64,
-    /// Without its header the text is an excerpt, and no total is expected.
+    /// Whether the histogram's header was seen. Without it, the text is an excerpt and no total row is expected.
     has_header: bool,
 }
 

@@ -73,7 +73,8 @@ pub struct Repeats {
 }
 
 impl Repeats {
-    /// A pause longer than this ends a run. A failing reservation takes half a second; several threads fail in turn.
+    /// A longer pause than this ends a run of repeated events. A failing direct memory reservation takes half a second, and
+    /// several threads may fail in turn.
     pub const RUN_GAP_MS: i64 = 3000;
 
     /// A single occurrence at `line`, at an unknown time.

@@ -31,7 +31,7 @@ pub const CAPTURE_FAILED: &str = "weir doctor capture: failed: ";
 /// Most lines that are searched for the reason of a capture failure.
 const MAX_REASON_LINES: usize = 200;
 
-/// A file that was looked at.
+/// An input file, with what was recognized in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileNote {
     /// The path of the file as it was given.
@@ -49,7 +49,7 @@ pub struct FileNote {
 pub struct Found<T> {
     /// Index of the file in [`Evidence::files`].
     pub file: usize,
-    /// The process that `jcmd` names.
+    /// The process id that `jcmd` printed before this output.
     pub process_id: Option<u32>,
     /// The parsed value.
     pub value: T,
@@ -176,7 +176,8 @@ fn is_binary(head: &[u8]) -> bool {
     head.contains(&0) && head.iter().any(|byte| matches!(byte, 1..=6 | 0x7f))
 }
 
-/// An earlier report in the folder quotes errors and recommends settings; neither is evidence.
+/// Whether a file is an earlier report of the doctor. Such a report quotes errors and recommends settings, and neither is
+/// evidence.
 fn is_own_report(head: &[u8]) -> bool {
     pattern!(
         r"^(?:(?:critical|warning|fine|none|unknown|严重|警告|正常|无|未知) {4,}\S",

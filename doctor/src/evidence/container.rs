@@ -4,31 +4,31 @@ use super::kernel::Kernel;
 use super::lines::Line;
 use crate::pattern::{groups, pattern};
 
-/// Picks its lines out of any text.
+/// Finds the lines about OOM kills and container limits in any text.
 #[derive(Debug, Default)]
 pub(super) struct ContainerParser {
     found: Kernel,
     in_limits: bool,
     awaits_number: bool,
-    /// The last command prints whether a container was OOM-killed.
+    /// Whether the last shell command asked if a container was OOM-killed, so that its result follows.
     awaits_flag: bool,
-    /// `kubectl describe` prints a container's limit after its state.
+    /// Whether a killed container's limit is expected next; `kubectl describe` prints it after the container's state.
     awaits_limit: bool,
-    /// The limit is that of the killed container, not of a sidecar.
+    /// Whether the memory limit that was found is known to be the killed container's, and not a sidecar's.
     limit_is_final: bool,
-    /// dmesg prints the cgroup's limit before it names the victim.
+    /// The cgroup limit from dmesg and its line. It is kept because dmesg prints it before it names the killed process.
     logged_limit: Option<(u64, u64)>,
-    /// The kernel may log one kill on two lines.
+    /// The last process that the kernel killed. It avoids counting a kill twice, because the kernel may log it on two lines.
     last_victim: String,
     /// The number of the kernel log line that says that the JVM invoked the OOM killer. It is cleared when a line names the killed
     /// process.
     invoked: Option<u64>,
-    /// Line of a sentence that reports a kill; it counts if no output shows one.
+    /// The line number of a sentence that reports an OOM kill. It counts only if no program output shows a kill.
     told: Option<u64>,
 }
 
 impl ContainerParser {
-    /// Takes a line; returns whether it was one of these formats.
+    /// Parses a line, and returns whether it is in one of the known formats for OOM kills and container limits.
     pub(super) fn scan(&mut self, line: Line<'_>) -> bool {
         let text = line.text;
         let at = |bytes: Option<u64>| {

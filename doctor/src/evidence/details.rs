@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::language::Text;
 
-/// Most entries of each list here.
+/// The most entries that are kept in each list of details.
 pub(super) const MAX_DETAILS: usize = 32;
 
 /// A value with its file index and line.
@@ -23,11 +23,12 @@ pub(crate) enum Gauge {
     AssignedPartitions,
     Brokers,
     ProducerIds,
-    /// The highest number in a generated client id.
+    /// The highest number in a generated client id, which shows how many clients were created.
     Clients,
 }
 
-/// What the evidence shows of the process. `of_task`: the client belongs to a Connect task.
+/// A fact that the evidence reveals about the process. In the variants, `of_task` means that the client belongs to a Connect
+/// task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Sign {
     Tls {
@@ -65,7 +66,7 @@ pub(crate) struct Details {
     pub(crate) conflicts: Vec<Text>,
     pub(crate) gauges: BTreeMap<Gauge, Located<u64>>,
     pub(crate) signs: BTreeSet<Sign>,
-    /// Where each trace of a known owner first appears.
+    /// For each word that reveals a known owner of memory, where it first appears in the evidence.
     pub(crate) traces: BTreeMap<String, Located<()>>,
     /// JVM options of which a text says that they are not set.
     pub(crate) unset: BTreeMap<&'static str, Located<()>>,
@@ -76,7 +77,7 @@ pub(crate) struct Details {
 }
 
 impl Details {
-    /// The date under which a report gives a line.
+    /// The date that applies to a line of a user's report: the last one given at or before that line.
     pub(crate) fn date(&self, file: usize, line: u64) -> Option<u32> {
         self.dates.range((file, 0)..=(file, line)).next_back().map(|(_, day)| *day)
     }

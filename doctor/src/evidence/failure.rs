@@ -9,14 +9,15 @@ use super::thread_role::ThreadRole;
 use crate::pattern::{groups, pattern};
 
 const MAX_FRAMES: usize = 24;
-/// Kafka's frames that are kept beyond [`MAX_FRAMES`], or of an enclosing exception: they identify the component.
+/// The most stack frames of Kafka that are kept beyond [`MAX_FRAMES`], or from an enclosing exception. They identify the
+/// component that failed.
 const MAX_KAFKA_FRAMES: usize = 8;
 const MAX_FRAME_CHARS: usize = 200;
 /// Longest line prefix that the frames of a failure may repeat.
 const MAX_PREFIX_BYTES: usize = 160;
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// How known messages begin, reduced by [`letters`].
+/// The beginnings of known out-of-memory messages, normalized by [`letters`], each with the kind of memory.
 const REASONS: [(&str, MemoryKind); 11] = [
     ("cannotreservebytesofdirectbuffermemoryallocatedlimit", MemoryKind::Direct),
     ("directbuffermemory", MemoryKind::Direct),
@@ -59,7 +60,7 @@ pub(super) fn push_kafka_frame(frames: &mut Vec<String>, method: &str) {
     }
 }
 
-/// A line prefix without what changes from line to line.
+/// A line's prefix without digits and whitespace, which change from line to line.
 fn shape(prefix: &str) -> String {
     prefix.chars().filter(|c| !c.is_ascii_digit() && !c.is_whitespace()).collect()
 }
@@ -74,7 +75,8 @@ pub(super) fn is_cause(text: &str) -> bool {
     text.starts_with("Caused by:") || (text.starts_with("at ") && text.contains(" Caused by:"))
 }
 
-/// Where the failure that a line reports begins. A class name in a histogram, a flag or a denial is no failure.
+/// The position in a line at which an out-of-memory report begins. A class name in a histogram, a JVM flag or a denial does
+/// not count as one.
 pub(super) fn start(text: &str) -> Option<usize> {
     let message = pattern!(
         r"\b(?:java\.lang\.)?OutOf(?:Direct)?MemoryError\b|Cannot reserve \d[\d,._' ]* bytes of direct|IOException: Map failed",
@@ -115,7 +117,7 @@ pub(super) struct PendingFailure {
     pub(super) line: u64,
     pub(super) stack: Vec<String>,
     role: Option<ThreadRole>,
-    /// The [`shape`] of the text before the message.
+    /// The text before the error message, normalized by [`shape`], to recognize stack frames with the same prefix.
     prefix: String,
     /// Kafka's frames beyond [`MAX_FRAMES`].
     deep_frames: Vec<String>,

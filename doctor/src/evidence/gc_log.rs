@@ -40,7 +40,8 @@ pub(crate) fn is_gc_line(text: &str) -> bool {
         || (uptime_or_date(text) && (text.contains(": [GC (") || text.contains(": [Full GC (")))
 }
 
-/// `[0.886s][info][gc,start ] ...`: decorations without a blank between them, one of them a tag of the collector.
+/// Whether a line is in the unified GC log format, such as `[0.886s][info][gc,start ] ...`: adjacent decorations, one of
+/// which is a GC tag.
 fn is_unified(text: &str) -> bool {
     let Some((_, rest)) = text.strip_prefix('[').and_then(|text| text.split_once(']')) else { return false };
     rest.starts_with('[') && (rest.contains("[gc") || rest.contains("[safepoint"))

@@ -7,7 +7,7 @@ use crate::language::text;
 /// The heap as the JVM describes it, sizes in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HeapInfo {
-    /// `G1`, `Parallel`, `Serial`, `ZGC` or `Shenandoah`.
+    /// The garbage collector (`G1`, `Parallel`, `Serial`, `ZGC` or `Shenandoah`), and the line that names it.
     pub collector: Option<(&'static str, u64)>,
     /// The committed heap size, and its line.
     pub committed: Option<(u64, u64)>,
@@ -71,7 +71,7 @@ impl Parser for HeapInfoParser {
                 }
                 return;
             };
-            // Generations add up to the heap.
+            // The heap's size is the sum of its generations' sizes.
             let add = |sum: &mut Option<(u64, u64)>, bytes: u64| {
                 let (before, at) = sum.unwrap_or((0, line.number));
                 *sum = Some((before.saturating_add(bytes), at));
@@ -83,7 +83,7 @@ impl Parser for HeapInfoParser {
             }
         } else if self.found.collector.is_some_and(|(name, _)| name == "Shenandoah") && text.contains(" max")
         {
-            // `8192M max, 8192M soft max, 516M committed, 45M used`
+            // Parse Shenandoah's sizes, such as `8192M max, 8192M soft max, 516M committed, 45M used`.
             for part in text.split(',') {
                 let Some((bytes, _)) = nmt_size(part.trim()) else { continue };
                 let slot = match part.trim().split_once(' ').map(|(_, what)| what) {

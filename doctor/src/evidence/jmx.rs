@@ -52,7 +52,7 @@ fn attribute(text: &str) -> Option<(&str, &str)> {
 /// Maps an MBean attribute to its metric and label.
 fn meaning(bean_attribute: &str) -> Option<(Metric, String)> {
     let (bean, _) = bean_attribute.rsplit_once(':')?;
-    // Listener and processor tell beans of one kind apart.
+    // The listener and processor keys distinguish MBeans of the same metric.
     let part = |key: &str| {
         bean.split([',', ':'])
             .find_map(|pair| pair.split_once('=').filter(|(known, _)| *known == key))
@@ -62,7 +62,7 @@ fn meaning(bean_attribute: &str) -> Option<(Metric, String)> {
     classify(&squash(&without_parts(bean_attribute)), |key| if key == "name" { name } else { part(key) })
 }
 
-/// The bean without the keys that only tell beans apart.
+/// An MBean attribute's name without the keys that only distinguish MBeans of the same metric.
 fn without_parts(bean_attribute: &str) -> String {
     let Some((bean, attribute)) = bean_attribute.rsplit_once(':') else { return bean_attribute.to_owned() };
     let kept: Vec<_> = bean

@@ -42,7 +42,7 @@ impl Document {
                 _ => {}
             }
         }
-        // A string never spans lines: this one is truncated.
+        // A JSON string never spans lines, so a string that is still open here means that the document is truncated.
         self.depth <= 0 || quoted
     }
 

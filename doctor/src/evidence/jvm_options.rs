@@ -25,7 +25,7 @@ pub(super) fn parse(text: &str, line: u64) -> Option<VmCommandLine> {
     for parts in option.captures_iter(text).take(MAX_OPTIONS) {
         let argument = match parts.get(2).map(|size| size.as_str()) {
             None if parts[0].starts_with("Max") => format!("-XX:{}", &parts[0]),
-            // A sentence may end after the option.
+            // Strip a trailing period, because a sentence may end right after the option.
             None => parts[0].trim_end_matches('.').to_owned(),
             Some(size) => {
                 let size = size.to_ascii_uppercase().replace(['I', 'B'], "");

@@ -6,7 +6,7 @@ use super::Parser;
 use super::lines::{Line, Problems, excerpt};
 use crate::language::text;
 
-/// A figure and its line.
+/// An optional value with the number of the line that it was read from.
 type At<T> = Option<(T, u64)>;
 
 /// Figures of the kernel, sizes in bytes.
@@ -80,14 +80,14 @@ fn group_of(text: &str) -> Option<&str> {
     (is_number && path.starts_with('/') && controllers.chars().all(legal)).then_some(path)
 }
 
-/// `vm.max_map_count = 65530` or `/proc/sys/vm/max_map_count:65530`: the value.
+/// Extracts the value from `vm.max_map_count = 65530` or `/proc/sys/vm/max_map_count:65530`.
 fn max_maps(text: &str) -> Option<&str> {
     text.strip_prefix("/proc/sys/vm/max_map_count:")
         .or_else(|| text.strip_prefix("vm.max_map_count")?.trim_start().strip_prefix('='))
         .map(str::trim)
 }
 
-/// `1234 /proc/7/maps`: the number.
+/// Extracts the number of mappings from `wc -l` output such as `1234 /proc/7/maps`.
 fn maps(text: &str) -> Option<&str> {
     let (number, path) = text.split_once(" /proc/")?;
     (path.ends_with("/maps") && !number.contains(' ')).then_some(number)
@@ -153,7 +153,7 @@ impl KernelParser {
         }
     }
 
-    /// `Max open files            1024                 524288               files`
+    /// Parses a line of `/proc/N/limits`, such as `Max open files 1024 524288 files`.
     fn limit(&mut self, text: &str, line: Line<'_>, problems: &mut Problems) {
         for (label, slot) in [
             ("Max open files ", &mut self.found.open_files_limit),

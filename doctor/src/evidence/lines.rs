@@ -23,11 +23,11 @@ pub const MAX_PROBLEMS: usize = 50;
 pub struct Problem {
     /// The line, from 1; 0 for the file as a whole.
     pub line: u64,
-    /// What is wrong, with the wrong value.
+    /// A description of the problem in the file, including the offending value.
     pub text: Text,
 }
 
-/// The problems of one file, bounded by [`MAX_PROBLEMS`] and two more.
+/// The problems found in one file: at most [`MAX_PROBLEMS`], plus the error that ended reading and a count of those dropped.
 #[derive(Debug, Clone, Default)]
 pub struct Problems {
     kept: Vec<Problem>,
@@ -87,7 +87,8 @@ pub struct Lines<'a> {
 
 pub(super) const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Up to `bytes` first bytes of an input, and a reader of all of it. An error is returned where it occurred.
+/// Returns up to `bytes` bytes from the start of an input, and a reader of the whole input. That reader returns any read
+/// error at the position where it occurred.
 pub(super) fn peek<R: Read>(mut input: R, bytes: u64) -> (Vec<u8>, impl Read) {
     struct Deferred(Option<io::Error>);
     impl Read for Deferred {
@@ -100,7 +101,7 @@ pub(super) fn peek<R: Read>(mut input: R, bytes: u64) -> (Vec<u8>, impl Read) {
     (head.clone(), io::Cursor::new(head).chain(Deferred(error)).chain(input))
 }
 
-/// UTF-16, by its byte order mark or by the zero bytes of ASCII text.
+/// Detects UTF-16 by its byte order mark, or by the zero bytes that ASCII text has in it.
 fn utf16(start: &[u8]) -> Option<&'static Encoding> {
     match start {
         [0xff, 0xfe, ..] | [9..=126, 0, 9..=126, 0, 9..=126, 0, ..] => Some(UTF_16LE),

@@ -1,5 +1,5 @@
-//! The figures that matter, under one name each, whatever exporter spelt them: direct and mapped pools, heap, Kafka's
-//! request memory pool, queues, idle ratios.
+//! The metrics that the doctor uses, each under one name whatever the exporter calls it: direct and mapped pools, heap,
+//! Kafka's request memory pool, queues and idle ratios.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub struct Point {
     pub value: f64,
     /// The line number in the evidence file.
     pub line: u64,
-    /// Its time in milliseconds since 1970, where the scrape says it.
+    /// The sample's time in milliseconds since 1970, if the scrape gives it.
     pub at_ms: Option<i64>,
     /// The labels that name neither metric nor pool. They distinguish processes within one file, and are usually empty.
     pub target: String,
@@ -172,7 +172,7 @@ impl Metrics {
 
 /// Converts a value to bytes; `None` if it is negative, infinite or NaN.
 pub fn as_bytes(value: f64) -> Option<u64> {
-    // The cast saturates; 2^63 and more stand for "no limit" and keep being huge.
+    // The cast saturates, so values of 2^63 and more, which stand for "no limit", stay huge.
     (value.is_finite() && value >= 0.0).then_some(value as u64)
 }
 
@@ -181,8 +181,8 @@ pub(crate) fn squash(text: &str) -> String {
     text.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// Maps an exporter's name to a metric and label. `name` is the squashed metric name with the labels that name a metric;
-/// `label` looks up others.
+/// Maps an exporter's metric name to a known metric and its label. `name` is the metric's name and identifying labels,
+/// reduced to lower-case letters and digits. `label` looks up the other labels.
 pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) -> Option<(Metric, String)> {
     // Before they were stable, OpenTelemetry's names had a different prefix.
     let name = name.strip_prefix("processruntime").unwrap_or(name);
@@ -193,7 +193,7 @@ pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) 
             .find_map(|key| label(key));
         let pool = match pool {
             Some(pool) => pool.trim().to_owned(),
-            // `mapped - 'non-volatile memory'` is a pool beside `mapped`.
+            // `mapped - 'non-volatile memory'` is a separate buffer pool, and must not be taken for `mapped`.
             None if name.contains("nonvolatile") => return None,
             None => ["direct", "mapped"]
                 .iter()
@@ -239,7 +239,8 @@ pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) 
                     .iter()
                     .filter_map(|key| label(key))
                     .collect();
-            // From Kafka 4.0 on broker and controller have handlers of their own beside the figure for all.
+            // From Kafka 4.0 on, the broker and the controller each report their request handlers' idle share, in addition
+            // to the combined figure.
             if metric == Metric::RequestHandlerIdle {
                 parts.extend(["broker", "controller"].iter().filter(|pool| head.ends_with(*pool)));
             }
@@ -247,7 +248,7 @@ pub(crate) fn classify<'l>(name: &str, label: impl Fn(&str) -> Option<&'l str>) 
         }
     }
     let heap_only = label("area").is_none_or(|area| area == "heap") && !name.contains("nonheap");
-    // Micrometer and others split the heap by pool; parts are no total.
+    // Micrometer and other exporters report the heap by memory pool. Such a part must not be taken for the heap's total.
     let whole = label("id").is_none() && label("pool").is_none() && label("jvm_memory_pool_name").is_none();
     match name {
         "processresidentmemorybytes" => plain(Metric::ResidentMemory),

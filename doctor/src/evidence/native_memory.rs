@@ -28,7 +28,7 @@ pub struct Category {
 /// The parsed output of Native Memory Tracking.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NativeMemory {
-    /// The line that says tracking is off; then there is nothing else.
+    /// The number of the line that says that Native Memory Tracking is off. The output then has no figures.
     pub disabled: Option<u64>,
     /// The total over all categories.
     pub total: Option<Category>,
@@ -95,7 +95,7 @@ impl NativeMemoryParser {
         category.malloc_count = start.split_once('#').and_then(|(_, digits)| number(digits));
         category.malloc_peak = match rest {
             Some(rest) if rest.starts_with('=') => figure(rest, "=").map(|(bytes, _)| bytes),
-            // `(at peak)`
+            // For `(at peak)`, the peak equals the current size.
             Some(_) => Some(bytes),
             None => None,
         };
@@ -108,14 +108,15 @@ impl Parser for NativeMemoryParser {
     fn line(&mut self, line: Line<'_>, problems: &mut Problems) {
         let text = line.text.trim();
         if text.starts_with("Native memory tracking is not enabled")
-            // The response to a request for details when only the summary is tracked.
+            // This is what `jcmd` prints if details are requested while only the summary is tracked.
             || text.starts_with("Detail tracking is not enabled")
         {
             self.found.disabled = Some(line.number);
         } else if text.starts_with("Details:") || text.starts_with("Virtual memory map:") {
             self.in_details = true;
         } else if self.in_details {
-            // Call sites and maps of the detail mode: thousands of lines, and nothing that the summary does not sum up.
+            // Skip the call sites and mappings of the detail mode. They take thousands of lines and add nothing to the
+            // summary.
         } else if let Some(rest) = text.strip_prefix("Total:") {
             self.head("Total", rest, line, problems);
         } else if let Some((name, rest)) = text.strip_prefix('-').and_then(|rest| rest.split_once('(')) {

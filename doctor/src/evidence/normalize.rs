@@ -26,7 +26,7 @@ pub(super) fn without_prefixes(mut text: &str) -> (&str, Option<i64>) {
     (text.trim(), at_ms)
 }
 
-/// Kubernetes, Compose, the journal and syslog.
+/// Returns the text after a line prefix from Kubernetes, Docker Compose, the systemd journal or syslog.
 fn after_runtime(text: &str) -> Option<&str> {
     let prefix = pattern!(
         r"^(?:(?:\w{3} +\d+ [\d:.]{8,}|\d{4}-\d\d-\d\dT\S+) [\w.-]+ [\w./-]+(?:\[\d+\]|\.sh|ernel):(?: |$)",
@@ -36,7 +36,8 @@ fn after_runtime(text: &str) -> Option<&str> {
     Some(&text[prefix.find(text)?.end()..])
 }
 
-/// `logs/server.log:12:`, `server.log-13-`, `12:`, and the numbers of `cat -n`.
+/// Returns the text after a file or line-number prefix, such as `logs/server.log:12:`, `server.log-13-`, `12:`, or a number
+/// from `cat -n`.
 fn after_grep(text: &str) -> Option<&str> {
     let file = pattern!(
         r"^[\w./~@-]+\.(?:log|out|txt|properties|prom|conf|ya?ml|sh|env|service)(?:\.\d{4}(?:-\d\d){2,3}|\.\d+)?(?:\.gz)?",
@@ -44,10 +45,10 @@ fn after_grep(text: &str) -> Option<&str> {
     );
     if let Some(prefix) = file.find(text) {
         let rest = &text[prefix.end()..];
-        // `kafka.log:type=Log` is an MBean.
+        // `kafka.log:type=Log` is an MBean name, not a file name that grep has put before the line.
         return (!rest.starts_with("type=") && !rest.starts_with("name=")).then_some(rest);
     }
-    // An editor's or viewer's line number has no separator of its own, so only what follows it tells.
+    // A line number from an editor or viewer has no distinctive separator, so it is recognized by the text that follows it.
     let numbered = pattern!(
         r"^((?:L?\d{1,9}[ |│)]|\[\d{1,9}\])\s*)(?:at\s+[\w$]+\.|\[\w[^\]]*\]|\d{4}-\d\d-|\d\d:\d\d:|Caused by|\.\.\. \d|Exception[ :]",
         r"|(?:INFO|WARN|ERROR|FATAL)\b|(?:\w+\.)+\w*(?:Exception|Error)\b[^(]*$|java\.lang\.\w+:|[a-z]+(?:\.\w+)+=)",
@@ -108,7 +109,7 @@ pub(super) fn quantity(text: &str) -> Option<(u64, &str)> {
     let unit = super::jvm_size(&format!("1{unit}"))?;
     let fraction = (fraction.parse::<f64>().unwrap_or(0.0) * unit as f64) as u64;
     let rest = &text[all.len()..];
-    // `1.5` and `1,5` are not 1.
+    // Reject a number with a leftover fraction, so that `1.5` and `1,5` are not read as 1.
     let is_whole = !pattern!(r"^[.,]\d").is_match(rest);
     Some((whole.checked_mul(unit)?.checked_add(fraction)?, rest)).filter(|_| is_whole)
 }

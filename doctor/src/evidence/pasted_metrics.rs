@@ -20,7 +20,8 @@ pub(super) fn as_sample(text: &str, pool: Option<&str>) -> Option<String> {
         return Some(format!("java_nio_{}_{name} {value}", pool?));
     }
     let is_metric = !labels.is_empty() || classify(&squash(name), |_| None).is_some();
-    // `name 1 234 567` has separators; `name 5 1772511129000` has a timestamp.
+    // Digit groups are ambiguous: `name 1 234 567` has thousands separators, whereas `name 5 1772511129000` is a value and a
+    // timestamp.
     let is_exported = name.contains('_')
         && prometheus::sample(text).is_some()
         && !pattern!(r" \d{1,3}(?: \d{3})+$").is_match(text);
@@ -33,7 +34,7 @@ pub(super) fn gauge(text: &str) -> Option<(Gauge, u64)> {
         r#"(?i)(purgatory_?size|NumDelayedOperations)|(assigned.partitions)|(ActiveBrokerCount)|(Producer_?Id_?Count)|NonHeapMemoryUsage.?used|^jvm_memory_(?:bytes_used|used_bytes)\{[^}]*"nonheap""#
     );
     let gauge = match groups(names, text)? {
-        // With an `id` it is one pool, not the total.
+        // A sample with an `id` label is one memory pool, not the non-heap total.
         ["", "", "", ""] if text.contains("id=\"") => return None,
         ["", "", "", ""] => Gauge::NonHeapUsed,
         ["", "", "", _] => Gauge::ProducerIds,

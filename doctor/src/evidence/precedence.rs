@@ -27,7 +27,8 @@ fn main_class(found: &Found<VmCommandLine>) -> Option<&str> {
     found.value.java_command.as_ref().map(|(command, _)| command.as_str())
 }
 
-/// Drops what only prose says of an option if a statement or a whole command line shows that it is not set.
+/// Discards a JVM option's value that appears only in prose, if a statement or a complete command line shows that the option
+/// is not set.
 fn drop_prose(bundle: &mut Bundle, name: &str) {
     let (evidence, details) = (&mut bundle.evidence, &mut bundle.details);
     let whole = evidence.command_lines.first().and_then(|found| {
@@ -42,7 +43,8 @@ fn drop_prose(bundle: &mut Bundle, name: &str) {
         if !option.contains(name) || option.starts_with("-XX:-") {
             return true;
         }
-        // A value under another date is another observation.
+        // A value under a later date in the report is a separate observation, so an earlier statement that the option is
+        // unset does not cancel it.
         let is_later = details.date(file, line) > details.date(denial.0, denial.1) && file == denial.0;
         let wins = (file, line) != denial && (is_later || !details.in_prose.contains(&(file, line)));
         if (file, line) != denial && (stated.is_some() || !wins) {
@@ -77,7 +79,8 @@ fn drop_prose(bundle: &mut Bundle, name: &str) {
     }
 }
 
-/// `ps` lists other JVMs too. A whole command line outranks configuration, which outranks prose; then the later date wins.
+/// Chooses the JVM command line in force; `ps` lists other JVMs too. A complete command line outranks configuration, which
+/// outranks prose. After that, the later date wins.
 fn command_lines(all: &mut Vec<Found<VmCommandLine>>, details: &Details) {
     let is_broker = |command: &str| command.starts_with("kafka.Kafka");
     if all.iter().filter_map(main_class).any(is_broker) {
@@ -147,7 +150,8 @@ fn broker_settings(bundle: &mut Bundle) -> Option<Found<ServerProperties>> {
         let (source, winner, value) = candidates.min_by_key(|(source, found, value)| {
             (rank(*source, found.file), Reverse(value.parse::<i64>().ok()))
         })?;
-        // A log lists every default. Beside a whole file they add nothing, except that tiered storage is off.
+        // A broker's log lists every default. If a complete properties file is given too, logged defaults add nothing,
+        // except that tiered storage is off.
         let is_default = lookup(Scope::Broker, name).is_some_and(|row| row.default == Some(value));
         if source == Source::Logged
             && chosen.is_some()

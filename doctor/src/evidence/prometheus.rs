@@ -20,7 +20,7 @@ pub(crate) struct Sample<'a> {
     pub(crate) name: &'a str,
     pub(crate) labels: Vec<(&'a str, String)>,
     pub(crate) value: f64,
-    /// Milliseconds since 1970.
+    /// The sample's timestamp, in milliseconds since 1970.
     pub(crate) at_ms: Option<i64>,
 }
 
@@ -29,7 +29,8 @@ const TELLING_LABELS: [&str; 8] =
     ["pool", "id", "name", "attribute", "type", "area", "jvm_buffer_pool_name", "jvm.buffer.pool.name"];
 
 impl Sample<'_> {
-    /// The labels that tell figures apart, or those that tell processes apart, as Prometheus writes them.
+    /// Formats in Prometheus syntax either the labels that identify the metric (if `telling`) or those that identify the
+    /// process.
     fn labels(&self, telling: bool) -> String {
         let mut text = String::new();
         for (key, value) in self.labels.iter().filter(|(key, _)| TELLING_LABELS.contains(key) == telling) {
@@ -108,7 +109,7 @@ pub(crate) fn sample(text: &str) -> Option<Sample<'_>> {
         _ if value.starts_with(|c: char| c.is_ascii_digit() || "+-.N".contains(c)) => value.parse().ok()?,
         _ => return None,
     };
-    // What follows may be a timestamp or an exemplar, nothing else.
+    // Only a timestamp or an exemplar may follow a sample's value.
     let at_ms = match words.next() {
         None | Some("#") => None,
         Some(word) => time_ms(word.parse().ok()?),

@@ -4,7 +4,7 @@
 use super::lines::{Line, Problems};
 use crate::language::text;
 
-/// One `name = value`.
+/// One `name = value` entry of a properties file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
@@ -38,7 +38,8 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    /// Takes capacity for a property, or says once that there is none left.
+    /// Reserves space for a property within the limits on entries and bytes. If none is left, it returns false and reports
+    /// that once.
     pub(crate) fn take(&mut self, name: &str, value: &str, line: u64, problems: &mut Problems) -> bool {
         let size = name.len() + value.len();
         if self.entries == 0 || self.bytes < size {
@@ -65,7 +66,7 @@ impl PropertiesText {
         self.pending_line != 0
     }
 
-    /// Takes a line; gives the entry that ends with it.
+    /// Parses a line, and returns the property entry that ends on it, if any.
     pub(crate) fn line(&mut self, line: Line<'_>, problems: &mut Problems) -> Option<Entry> {
         let text = line.text.trim_start_matches([' ', '\t']);
         if self.pending_line == 0 {
@@ -91,7 +92,7 @@ impl PropertiesText {
         if continued { None } else { self.finish(problems) }
     }
 
-    /// Gives the entry that the last line left open.
+    /// Ends parsing, and returns the entry that was left open if the last line ended with a backslash.
     pub(crate) fn finish(&mut self, problems: &mut Problems) -> Option<Entry> {
         if self.pending_line == 0 {
             return None;

@@ -49,20 +49,22 @@ enum Numbering {
     Chinese,
 }
 
-/// Where in a report the reader is.
+/// Tracks the current position in a user's report, to decide whether the settings there are only proposed.
 #[derive(Debug, Default)]
 pub(super) struct Outline {
     /// Level of the enclosing heading that proposes changes.
     proposing_level: Option<usize>,
-    /// Intent of the sentence that introduces the next excerpt.
+    /// Whether the sentence that introduces the next excerpt proposes something (true) or describes the current state
+    /// (false).
     introduction: Option<bool>,
-    /// The introduction is a title such as "Proposed fix", which outlasts the sentences below it.
+    /// Whether the excerpt was introduced by a title such as "Proposed fix", which stays in effect across the sentences
+    /// below it.
     is_titled: bool,
-    /// How the title after a proposing section of a plain-text report is numbered.
+    /// The number of the title that will end the current proposal section of a plain-text report.
     proposing_until: Option<Numbering>,
-    /// The last sentence introduced a proposal, so "and also:" does too.
+    /// Whether the last sentence introduced a proposal, so that a following "and also:" does too.
     follows_proposal: bool,
-    /// Table column with the values, and its intent.
+    /// The index of the table column that has the settings' values, and whether those are proposed or current.
     column: Option<(usize, Option<bool>)>,
     /// The present line is a command's output, which is never a proposal.
     is_output: bool,
@@ -85,8 +87,8 @@ impl Outline {
         self.is_example && !self.is_output
     }
 
-    /// Takes every line. Output starts at a command that only reads, or at a key that only a program writes, and lasts
-    /// while the lines are keys, options and single words.
+    /// Tracks whether a line is part of a command's output; call it for every line. Output starts at a read-only command, or
+    /// at a key that only a program writes, and continues while the lines are keys, options and single words.
     pub(super) fn follow_output(&mut self, text: &str) {
         let starts = pattern!(
             r"^(?:(?:Containers|Last State|Restart Count|Container ID|Limits|VM Flags|containerStatuses|resourceVersion|creationTimestamp|HostConfig|\d+):$",
@@ -113,7 +115,7 @@ impl Outline {
         if self.proposing_until == Some(numbering(0)) {
             (self.proposing_until, self.introduction) = (None, None);
         }
-        // "2. Set the flag" is a step, not a section.
+        // Only a title of at most two words starts a proposal section. "2. Set the flag" is a step, not a section.
         if intent(title) == Some(true) && title.split_whitespace().count() <= 2 {
             self.proposing_until.get_or_insert(numbering(1));
         }
@@ -129,7 +131,8 @@ impl Outline {
         }
     }
 
-    /// Takes a comment or top-level heading. Only titles count: Kafka's sample files recommend things in long comments.
+    /// Handles a comment or a top-level heading. Only short titles can mark a proposal, because Kafka's sample files
+    /// recommend things in long comments.
     pub(super) fn comment(&mut self, text: &str) {
         if is_title(text) {
             self.is_titled = is_proposal_title(text);

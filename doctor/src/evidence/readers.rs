@@ -21,7 +21,7 @@ pub(super) trait Reader {
     /// Takes the next line.
     fn line(&mut self, line: Line<'_>, problems: &mut Problems);
 
-    /// Puts what was found into the evidence; `at` says of which file and process it is.
+    /// Stores the parser's result in the evidence. `at` identifies the file and the process that it belongs to.
     fn keep(self: Box<Self>, at: Found<()>, evidence: &mut Evidence, problems: &mut Problems);
 }
 

@@ -56,7 +56,7 @@ impl FileKind {
         }
     }
 
-    /// The kind as a user knows it.
+    /// The name by which a user knows this kind of evidence.
     pub fn name(self) -> &'static str {
         match self {
             Self::VmFlags => "VM.flags",
@@ -135,8 +135,8 @@ pub(crate) fn recognise(text: &str) -> Option<FileKind> {
     None
 }
 
-/// Whether a line that says nothing by itself can be the next one of an output, possibly truncated. Prose cannot, so it is
-/// never quoted as a syntax error.
+/// Whether a line that cannot be recognized by itself may continue a program's output of this kind, even if truncated. Prose
+/// cannot, so it is never reported as a syntax error.
 pub(super) fn continues(kind: FileKind, text: &str) -> bool {
     let shape = match kind {
         FileKind::VmFlags => pattern!(r"^(?:bool|u?intx?|uint64_t|size_t|double|ccstr(?:list)?) "),

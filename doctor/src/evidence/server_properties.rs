@@ -20,7 +20,7 @@ pub struct Number {
     pub value: i64,
     /// The line that sets the value; `None` for a default or an override.
     pub line: Option<u64>,
-    /// Whether it is the default.
+    /// Whether the value is Kafka's default for the setting.
     pub is_default: bool,
 }
 
@@ -50,7 +50,7 @@ impl ServerProperties {
         super::parse_text::<ServerPropertiesParser>(bytes)
     }
 
-    /// The line of a setting.
+    /// The number of the line that sets the property `name`.
     pub fn line(&self, name: &str) -> Option<u64> {
         match self.settings.get(name)?.origin {
             Origin::File(line) => Some(line as u64),

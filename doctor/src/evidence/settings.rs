@@ -16,7 +16,7 @@ use crate::pattern::{groups, pattern};
 /// Where broker settings come from; an earlier variant overrides a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// `kafka-configs.sh --describe`.
+    /// The settings come from the output of `kafka-configs.sh --describe`.
     Described,
     /// `--override` on the command line.
     Override,
@@ -26,7 +26,7 @@ pub(super) enum Source {
     File,
     /// `KafkaConfig values:` in a log, possibly from an earlier startup.
     Logged,
-    /// A sentence.
+    /// The settings come from a sentence in a user's report.
     Prose,
 }
 
@@ -66,13 +66,13 @@ pub(super) fn of_variable(variable: &str) -> Option<String> {
         .then_some(name)
 }
 
-/// A number or switch without quotes, separators, unit and trailing remark.
+/// Extracts a setting's plain number or boolean, without quotes, separators, unit and trailing remark.
 fn plain_value(value: &str) -> Option<String> {
     let value = value.trim().trim_start_matches(['"', '\'']);
     let (plain, rest) = match groups(pattern!(r"^(true|false|-1)\b(.*)"), value) {
         Some([word, rest]) => (word.to_owned(), rest),
         None => {
-            // Source code writes `55 * 1024 * 1024`.
+            // Multiply the factors of a value that was copied from source code, such as `55 * 1024 * 1024`.
             let (mut number, mut rest) = quantity(value)?;
             while let Some(times) = pattern!(r"^L?\s*[*×]\s*").find(rest) {
                 let (factor, after) = quantity(&rest[times.end()..])?;
@@ -89,13 +89,15 @@ fn plain_value(value: &str) -> Option<String> {
 /// The settings of one file.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// Kafka would read this text as it is, so a value that needs interpreting is reported.
+    /// Whether the text is a file that Kafka would read as it is. A value that needs interpreting is then reported as a
+    /// problem.
     pub(super) is_verbatim: bool,
     pub(super) broker: BTreeMap<Source, ServerProperties>,
     pub(super) system: SystemProperties,
     /// Whether a setting of a client or plugin was found.
     pub(super) has_foreign: bool,
-    /// Consecutive pairs; `fetch.max.bytes` belongs to whoever owns its neighbours.
+    /// The current run of consecutive `name=value` pairs. They are classified together, because an ambiguous name such as
+    /// `fetch.max.bytes` has the same owner as its neighbours.
     block: Vec<(Source, Entry)>,
     capacity: Capacity,
 }

@@ -1,4 +1,5 @@
-//! Facts that any line can give away: a known owner, a working connection, a client's number, an unset option, a date.
+//! Collects facts that any line of evidence can reveal: a known owner of memory, a working connection, the number of
+//! clients, an unset JVM option, or a date.
 
 use super::broker_log::is_entry;
 use super::details::{Details, Gauge, Located, Sign};
@@ -14,11 +15,11 @@ const MAX_DATES: usize = 1024;
 /// Reads the lines of one file.
 #[derive(Debug, Default)]
 pub(super) struct Signs {
-    /// The previous line said "not set:", so this one names the option.
+    /// Whether the previous line said "not set:", so that the current line names an unset JVM option.
     announces_unset: bool,
     /// The previous line opened YAML's `security:`.
     in_security: bool,
-    /// The last client id that ended in a number, split before it.
+    /// The last client id that ended in a number, as its prefix and that number.
     last_client: Option<(String, u64)>,
 }
 
@@ -58,8 +59,9 @@ impl Signs {
         }
     }
 
-    /// Kafka numbers the clients that have no `client.id`. The number in another id may be a port or a process id: it is a
-    /// count only if the next client continues it, or if that client's thread could not be started.
+    /// Infers the number of clients from their ids, because Kafka numbers those that have no `client.id`. A number in any
+    /// other id may be a port or a process id, so it is a count only if the next client continues it, or if that client's
+    /// thread could not be started.
     fn count_clients(&mut self, text: &str, at: &Located<()>, details: &mut Details) {
         let numbered = pattern!(
             r"(?:thread \| |(?:Producer|Consumer|AdminClient) clientId=)([\w.-]*[^\d\s,\]])(\d{3,7})(?:[^\w.-]|$)"

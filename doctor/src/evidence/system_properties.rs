@@ -6,7 +6,7 @@ use super::Parser;
 use super::lines::{Line, Problems};
 use super::properties_text::{Capacity, Entry, PropertiesText};
 
-/// Longer values, such as class paths, are cut.
+/// The maximum length of a system property's value. Longer ones, such as class paths, are truncated.
 const MAX_VALUE_CHARACTERS: usize = 1024;
 
 /// System properties by name, with value and line.

@@ -18,16 +18,16 @@ pub enum NativeUse {
     Reserving,
 }
 
-/// One thread.
+/// One thread in a thread dump.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrintedThread {
     /// The thread's name.
     pub name: String,
-    /// `RUNNABLE` and so on; VM threads have none.
+    /// The thread's state, such as `RUNNABLE`. The JVM's own threads have none.
     pub state: Option<String>,
     /// Whether it is a Java thread, as opposed to one of the JVM's own.
     pub is_java: bool,
-    /// See [`NativeUse`].
+    /// What the thread was doing with direct memory; see [`NativeUse`].
     pub native_use: NativeUse,
     /// The line number in the evidence file.
     pub line: u64,

@@ -50,7 +50,7 @@ impl VmCommandLine {
         })
     }
 
-    /// Whether `-XX:+name` or `-XX:-name` came last, and its line.
+    /// Whether the boolean flag `name` is on, judged by the last `-XX:+name` or `-XX:-name`, and the line of that argument.
     pub fn switch(&self, name: &str) -> Option<(bool, u64)> {
         self.arguments.iter().rev().find_map(|(text, line)| {
             let option = text.strip_prefix("-XX:")?;
@@ -84,8 +84,8 @@ impl Parser for VmCommandLineParser {
                     );
                     break;
                 }
-                // The JVM joins its arguments with blanks: a word that is no option belongs to the one before it.
-                // A dash and a digit is an argument of that word's own, as in `kill -9`.
+                // The JVM prints its arguments joined by spaces, so a word that is not an option belongs to the previous
+                // argument. So does a dash followed by a digit, as in `kill -9`.
                 if (!word.starts_with('-') || word.as_bytes().get(1).is_some_and(u8::is_ascii_digit))
                     && let Some((last, _)) = self.found.arguments.last_mut()
                 {

@@ -43,7 +43,7 @@ impl VmFlags {
         Some((jvm_size(&flag.value)?, flag.line))
     }
 
-    /// The line of a switch that is on.
+    /// The line number of the boolean flag `name`, if that flag is on.
     pub fn is_on(&self, name: &str) -> Option<u64> {
         self.get(name).filter(|flag| flag.value == "true").map(|flag| flag.line)
     }
@@ -81,7 +81,7 @@ impl VmFlagsParser {
         self.found.flags.insert(name.to_owned(), Flag { value, origin, line });
     }
 
-    /// `-XX:+A -XX:B=1 ...`; a word that is no option belongs to the value before it.
+    /// Parses a line of options such as `-XX:+A -XX:B=1 ...`. A word that is not an option belongs to the value before it.
     fn options(&mut self, line: Line<'_>, problems: &mut Problems) {
         let mut last: Option<String> = None;
         for word in line.text.split_whitespace() {
@@ -118,7 +118,8 @@ impl VmFlagsParser {
         }
     }
 
-    /// `bool UseG1GC = true {product} {command line}`; JDK 8 writes `:=` for a value that was changed, and one brace.
+    /// Parses a table row such as `bool UseG1GC = true {product} {command line}`. JDK 8 writes `:=` for a changed value, and
+    /// only one pair of braces.
     fn row(&mut self, line: Line<'_>, problems: &mut Problems) {
         let Some((left, right)) = line.text.split_once('=') else {
             if !line.text.trim().is_empty() {

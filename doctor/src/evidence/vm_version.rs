@@ -42,7 +42,7 @@ impl Parser for VmVersionParser {
         let text = line.text.trim();
         if let Some((_, version)) = text.split_once(" VM version ") {
             self.found.vm = Some((excerpt(text), line.number));
-            // JDK 8 has no second line in some builds.
+            // Take the Java version from the first line too, because some builds of JDK 8 print no second line.
             self.found.java_version.get_or_insert_with(|| (excerpt(version), line.number));
         } else if let Some(version) = stated(text).or_else(|| text.strip_prefix("JDK ")) {
             self.found.java_version = Some((excerpt(version), line.number));

@@ -1,4 +1,5 @@
-//! `jdk.nio.maxCachedBufferSize` that has no effect: a value that is no plain number, or a name that is not this one.
+//! Reports a `jdk.nio.maxCachedBufferSize` setting that has no effect, because its value is not a plain number or its name
+//! is misspelt.
 
 use super::{Facts, Finding, Proof, Remedy, Severity, text};
 use crate::evidence::excerpt;
@@ -52,8 +53,8 @@ fn misspelt(name: &str, value: &str, proof: &Proof) -> Finding {
     }
 }
 
-/// Attempts to set the property that have no effect: a value that is not a plain number or, if the property is not set,
-/// similar names.
+/// Finds ineffective attempts to set `jdk.nio.maxCachedBufferSize`: a value that is not a plain number or, if the property
+/// is not set, similar names.
 pub(crate) fn traps(facts: &Facts<'_>) -> Vec<(String, String, Proof)> {
     let mut candidates = facts.system_properties(|name| name == NAME || is_misspelt(name));
     let has_right = candidates.iter().any(|(name, _, _)| name == NAME);
@@ -63,7 +64,7 @@ pub(crate) fn traps(facts: &Facts<'_>) -> Vec<(String, String, Proof)> {
     candidates
 }
 
-/// Whether a name was meant to be [`NAME`]: the words are there, or few letters are wrong.
+/// Whether a property name is a misspelling of [`NAME`]: it has the same words, or only a few wrong letters.
 fn is_misspelt(name: &str) -> bool {
     if name == NAME || name.len() > 64 {
         return false;

@@ -17,7 +17,7 @@ pub(super) enum Response {
     WrongProtocol,
     /// The size was that of a real response.
     Fetched,
-    /// The evidence does not decide.
+    /// The evidence does not show whether the size came from a TLS alert or from a real response.
     Either,
 }
 
@@ -38,10 +38,12 @@ fn is_task(failure: &OutOfMemory) -> bool {
     )
 }
 
-/// `None` unless a client failed at a response that can have caused the failure.
+/// Classifies the response that a client could not allocate. Returns `None` if the failure was not at a response that can
+/// have caused it.
 pub(super) fn response(model: &Model<'_>, failure: &OutOfMemory) -> Option<Response> {
     let is_small = has_small_responses(failure);
-    // Without a stack, only a wrong size explains why such a thread runs out of direct memory too.
+    // If the failure has no stack, only a bogus response size explains why a producer's or admin client's thread also runs
+    // out of direct memory.
     let is_reading = match failure.stack.is_empty() {
         true if is_small => {
             involves(failure, pattern!("admin-client"))
@@ -100,7 +102,8 @@ pub(super) fn wrong_protocol(model: &Model<'_>, failure: &OutOfMemory) -> Explan
         "客户端在接收本应很小的响应时失败，Broker 的配置无济于事。常见原因是用明文连接 TLS 监听器：客户端把 TLS 告警当成 336 MiB 的长度（KAFKA-4090）。"
     );
     let found = Explanation::new(cause, vec![check_protocol(failure)]);
-    // The alert is the cause if the message gives its size, or if it alone takes half of the heap.
+    // A TLS alert misread as a size is the cause if the error message gives that size, or if that size alone is half of the
+    // heap.
     let is_sized = failure.kind == MemoryKind::Heap && !failure.stack.is_empty();
     let is_shown = failure.requested.is_some()
         || (is_sized && model.sizes.heap.is_some_and(|heap| heap <= 2 * TLS_ALERT_BYTES));

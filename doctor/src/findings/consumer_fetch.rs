@@ -30,7 +30,7 @@ pub(super) struct Fetches {
     pub(super) worst: u64,
     pub(super) fetch: u64,
     brokers: u64,
-    /// Whether `fetch` comes from the evidence.
+    /// Whether the value of `fetch.max.bytes` comes from the evidence and not from the default.
     is_given: bool,
     /// Whether a setting is above its default.
     is_raised: bool,
@@ -91,7 +91,8 @@ impl Fetches {
         Self { worst, fetch, brokers, is_given, is_raised, formula, evidence }
     }
 
-    /// Whether the fetches alone can explain a full heap. Assumed settings must do so beyond doubt.
+    /// Whether a consumer's fetches alone can explain a full heap. If the settings are only assumed, they must do so beyond
+    /// doubt.
     pub(super) fn fill_the_heap(&self, model: &Model<'_>) -> bool {
         let is_raised = self.is_raised;
         model.sizes.heap.map_or(is_raised, |heap| self.worst >= if is_raised { heap / 2 } else { heap })
@@ -121,7 +122,8 @@ impl Fetches {
         )))
     }
 
-    /// weir's Java consumer, unless it saves little or the `failed` response would not fit in its buffer.
+    /// Recommends weir's Java consumer, unless that saves little memory or the response that failed would not fit in its
+    /// buffer.
     pub(super) fn bound(&self, failed: Option<u64>) -> Option<Remedy> {
         let fits = !self.is_one_batch(failed) || failed < Some(BOUNDED_BYTES / 2);
         (fits && self.worst > 2 * BOUNDED_BYTES).then(|| {
@@ -136,13 +138,15 @@ impl Fetches {
         })
     }
 
-    /// A response above the setting is one batch, which the broker returns whole.
+    /// Whether the failed response is over twice `fetch.max.bytes`. It is then a single batch, which the broker returns
+    /// whole.
     fn is_one_batch(&self, failed: Option<u64>) -> bool {
         self.is_given && failed.is_some_and(|size| size / 2 > self.fetch)
     }
 }
 
-/// `blame` is that of a heap failure. The finding is a warning only if the fetches can be the cause.
+/// Reports how much memory a consumer's fetches can hold. It is a warning only if they can be the cause, given what a heap
+/// failure is attributed to (`blame`).
 pub(super) fn find(model: &Model<'_>, blame: Option<Blame>) -> Option<Finding> {
     let Model { facts, details, .. } = *model;
     let is_broker = facts.has_broker();

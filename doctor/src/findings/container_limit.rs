@@ -20,7 +20,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
         .heap
         .zip(sizes.direct)
         .map(|(heap, direct)| heap.saturating_add(direct).saturating_add(sizes.tracked.unwrap_or(0)));
-    // The default direct memory limit is seldom used up, so it does not count against the margin.
+    // The default direct memory limit is seldom used up, so it is left out when checking whether the container has a safety
+    // margin.
     let chosen = Sizes { direct: sizes.direct.filter(|_| !has_default_limit(model)), ..*sizes };
     let too_much = exceeds(stated).or_else(|| exceeds(chosen.claimed()));
     let failed = !refused.is_empty() || killed.is_some();
@@ -100,7 +101,7 @@ fn heap_is_too_large(model: &Model<'_>) -> bool {
     by_size.unwrap_or_else(|| model.facts.heap_percentage().is_some_and(|percent| percent.value >= 90.0))
 }
 
-/// The JVM had at most `used` bytes, which do not explain why the memory ran out.
+/// Explains memory that ran out although the JVM had at most `used` bytes, which is too little to be the cause.
 fn elsewhere(model: &Model<'_>, used: Option<u64>) -> Explanation {
     let (used, memory) = (used.unwrap_or(0), model.sizes.container.unwrap_or(0));
     let (rest, used, memory) = (human(memory.saturating_sub(used)), human(used), human(memory));
@@ -137,7 +138,8 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
             );
             Explanation::new(cause, vec![fixes::cap_thread_cache()])
         });
-        // Without the kernel's figure, only the container is known to have been full.
+        // If the kernel did not log the process's resident memory at the OOM kill, only the container is known to have been
+        // full.
         let doubt = model.resident_at_kill.is_none().then(|| {
             let cause = text!(
                 "That assumes that these options were in effect and that no other process shares the container.",
@@ -152,7 +154,8 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
         };
     }
     match owner {
-        // A default limit is no evidence that direct memory was used, whereas this owner certainly uses some.
+        // A default direct memory limit is no evidence that direct memory was used, so the owner of native memory, which
+        // certainly uses some, is named first.
         Some(owner) if !heap_is_too_large(model) && has_native_room(sizes) && has_default_limit(model) => {
             owner.and(Some(within_limits(model)))
         }
@@ -164,7 +167,8 @@ fn explain_kill(model: &Model<'_>) -> Explanation {
     }
 }
 
-/// The JVM's own limits allow too much, or the evidence lacks them.
+/// The explanation for when the JVM's own memory limits allow more than the container has, or the evidence lacks those
+/// limits.
 fn within_limits(model: &Model<'_>) -> Explanation {
     let (facts, sizes) = (model.facts, model.sizes);
     let percent = facts.heap_percentage().map(|percent| percent.value);
@@ -201,7 +205,7 @@ fn within_limits(model: &Model<'_>) -> Explanation {
          or the kernel kills the process and nothing is logged.",
         "堆、直接内存、线程栈、代码与元数据都要计入。超出可用内存时分配会失败，或进程被内核直接杀死而不留日志。"
     );
-    // A process that was killed at an unknown limit may already have had more.
+    // No container size is recommended after an OOM kill at an unknown limit, because the process may already have had more.
     let needed = sizes.container_needed().filter(|_| sizes.container.is_some() || model.kills.is_none());
     let more = match needed.filter(|needed| Some(*needed) > sizes.container).map(human) {
         Some(size) => text!("give the container or machine at least {size}", "给容器或机器至少 {size} 内存"),

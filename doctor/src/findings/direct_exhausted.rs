@@ -19,7 +19,7 @@ use crate::report::holders::percent;
 
 /// Network threads per listener that suffice for most brokers; this is Kafka's default.
 const FEW_THREADS: u64 = 3;
-/// The threads that make large transfers in a large broker, and in a client's process.
+/// The assumed number of threads that make large transfers: in a large broker, and in a client's process.
 const MANY_BROKER_THREADS: u64 = 256;
 const MANY_CLIENT_THREADS: u64 = 32;
 
@@ -43,7 +43,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     });
     let mut found = explain(model, telling, shortage, usage);
     if let Some(framework) = known_owner::by_trace(model, Area::Direct) {
-        // This framework's own limit overrides the JVM's flag.
+        // The failing framework has its own direct memory limit, which overrides `-XX:MaxDirectMemorySize`, so raising that
+        // flag is not recommended.
         found.remedies.retain(|remedy| fixes::subject(remedy) != "-XX:MaxDirectMemorySize");
         let first = if response(model, telling) == Some(Response::WrongProtocol) {
             0
@@ -75,7 +76,8 @@ fn explain(
     if response(model, failure) == Some(Response::WrongProtocol) {
         return wrong_protocol(model, failure);
     }
-    // The best that any change of the holders can do is to leave one small buffer.
+    // No fix can do better than leave one small buffer in use. If the allocation would fail even then, it is too large by
+    // itself.
     if let Some(shortage) = shortage.filter(|it| Shortage { held: it.held.min(CAP_BYTES), ..*it }.fails()) {
         return too_large(model, failure, shortage);
     }
@@ -140,7 +142,7 @@ fn explain(
             model.weigh(MemoryKind::Direct, thread_cache(model, failure, None, usage), cached(model, failure))
         }
     };
-    // Elsewhere a higher limit only postpones the failure.
+    // A higher limit is recommended only for a request of more than half the limit. Otherwise it only postpones the failure.
     let tight = shortage.filter(|it| it.requested > it.limit / 2 && decode_size(it.requested).is_none());
     if let Some(shortage) = tight {
         let place = found.remedies.iter().take_while(|fix| **fix != fixes::take_dump()).count();
@@ -160,7 +162,7 @@ fn explain(
     found
 }
 
-/// The limit under which every thread that can make the failed transfer has room for it, with a quarter to spare.
+/// The direct memory limit that lets every thread that can make the failed transfer do so at once, with a quarter to spare.
 fn needed(facts: &Facts<'_>, failure: &OutOfMemory, shortage: Shortage) -> u64 {
     let threads = match failure.role {
         // A request is read by a network thread, and its batch is written by a handler.
@@ -175,7 +177,7 @@ fn needed(facts: &Facts<'_>, failure: &OutOfMemory, shortage: Shortage) -> u64 {
     bytes.saturating_add(bytes / 4)
 }
 
-/// One transfer cannot fit, whatever the pool holds.
+/// Explains a transfer that cannot fit in the direct memory limit, whatever else the pool holds.
 fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Explanation {
     let facts = model.facts;
     let (size, limit) = (human(shortage.requested), human(shortage.limit));
@@ -211,7 +213,8 @@ fn too_large(model: &Model<'_>, failure: &OutOfMemory, shortage: Shortage) -> Ex
     Explanation::new(cause, remedies)
 }
 
-/// Before JDK 17 the message has no sizes, but the settings show that a consumer's response may not fit.
+/// Explains a failure by settings which show that a consumer's response may not fit in direct memory. Before JDK 17 the
+/// error message has no sizes.
 fn below_one_fetch(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let is_reading =
         is_consumer(failure) && failure.requested.is_none() && Owner::of(failure) == Owner::ThreadCache;
@@ -235,7 +238,8 @@ fn lower(setting: &str) -> Remedy {
 /// What the threads' caches can hold, by the broker's settings or by the size of the failed transfer.
 fn cached(model: &Model<'_>, failure: &OutOfMemory) -> Share {
     let facts = model.facts;
-    // A transfer that the plan does not allow shows that other settings are in force.
+    // If the failed transfer is larger than the known settings allow, other settings are in force, so the estimate from them
+    // is not used.
     let plan = facts
         .plan(None)
         .filter(|plan| plan.terms.iter().any(|term| Some(term.each_bytes) >= failure.requested));
@@ -298,7 +302,8 @@ fn title(requested: Option<u64>, usage: Option<(u64, u64)>) -> Text {
     }
 }
 
-/// Cause and fixes when the JDK's per-thread buffers are the owner. `dump` proves that they are.
+/// The cause and the fixes for when the JDK's per-thread buffer caches hold the direct memory. `dump` is a heap dump that
+/// proves it.
 fn thread_cache(
     model: &Model<'_>,
     failure: &OutOfMemory,
@@ -428,12 +433,12 @@ mod tests {
         );
         assert!(found.cause.en.contains("network threads"), "{found:?}");
         assert_eq!(found.evidence[0].line, 2);
-        // 80 network threads, 8 handlers and a cleaner keep at most 1 MiB each.
+        // The fix frees all but 1 MiB for each of 80 network threads, 8 handlers and a log cleaner.
         assert_eq!(found.remedies[0].frees_bytes, Some(2_146_611_245 - 89 * 1_048_576));
         let smaller =
             "find the client that sends requests of 78.70 MiB, then set socket.request.max.bytes=18672515";
         assert!(found.remedies.iter().any(|remedy| remedy.action.en.contains(smaller)), "{found:?}");
-        // 77 threads × the request are more than was ever taken.
+        // An estimate of 77 threads times the request size would exceed the memory that was ever in use.
         let fewer = found
             .remedies
             .iter()

@@ -1,4 +1,4 @@
-//! A cause with its fixes, and the one test of whether the figures let the doctor state it.
+//! A cause of a failure with its fixes, and the check of whether the figures support stating that cause.
 
 use super::{Proof, Remedy, Text, human, text};
 
@@ -7,9 +7,9 @@ const UNCONFIRMED: &str = "Unconfirmed";
 /// How much of the memory that ran out a cause can hold, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Share {
-    /// Only a symptom points at it: a stack frame, a thread's name, its presence.
+    /// The cause's size is unknown. Only a symptom points at it: a stack frame, a thread's name, or its mere presence.
     Unknown,
-    /// Computed with an assumed count, so it may be more.
+    /// An estimate of the cause's size from an assumed count, so the real size may be larger.
     About(u64),
     AtMost(u64),
 }
@@ -43,8 +43,10 @@ impl Explanation {
         Self::new(cause, Vec::new()).and(Some(self))
     }
 
-    /// States the cause if it can hold half of `size`, and otherwise says how much is unexplained. Below a tenth,
-    /// `collect` comes first. With a bound below a quarter no fix for the cause can save enough, so `collect` stands alone.
+    /// Weighs a cause against the `size` of the memory that ran out. The cause is stated if it can hold half of that;
+    /// otherwise the text says how much is unexplained. If it holds less than a tenth, the advice to collect more evidence
+    /// (`collect`) comes first. If its upper bound is below a quarter, no fix for it can save enough, so only that advice is
+    /// given.
     pub(super) fn weighed(mut self, share: Share, size: Option<u64>, collect: Remedy) -> Self {
         let cause = match (share, size) {
             (Share::About(bytes) | Share::AtMost(bytes), Some(size)) if bytes >= size / 2 => return self,
@@ -79,7 +81,7 @@ impl Explanation {
     }
 }
 
-/// Whether a cause names only candidates.
+/// Whether the text of a cause is marked as unconfirmed, because it names only candidates.
 pub(super) fn is_unconfirmed(cause: &Text) -> bool {
     cause.en.contains(UNCONFIRMED)
 }

@@ -18,7 +18,7 @@ use super::{Proof, Text, exact, text};
 /// A heap dump and its account.
 #[derive(Debug, Clone, Copy)]
 pub struct Dump<'e> {
-    /// The file as it was given.
+    /// The path of the heap dump, as the user gave it.
     pub path: &'e Path,
     /// The parsed dump.
     pub heap: &'e Heap,
@@ -58,7 +58,7 @@ pub enum LimitReason {
 pub struct Facts<'e> {
     /// All text evidence.
     pub evidence: &'e Evidence,
-    /// The dumps.
+    /// The heap dumps in the evidence.
     pub dumps: Vec<Dump<'e>>,
     /// Major version of the JDK.
     pub java: Option<Cited<u32>>,
@@ -71,7 +71,7 @@ pub struct Facts<'e> {
 }
 
 impl<'e> Facts<'e> {
-    /// Puts the evidence together.
+    /// Derives the facts from the text evidence and the heap dumps.
     pub fn of(evidence: &'e Evidence, dumps: &[Dump<'e>]) -> Self {
         let mut facts = Self {
             evidence,
@@ -94,13 +94,15 @@ impl<'e> Facts<'e> {
         !self.evidence.vm_flags.is_empty() || !self.evidence.command_lines.is_empty()
     }
 
-    /// The facts for a diagnosis, which may assume the JVM's default limit. Checks and alert rules may not.
+    /// Fills in the JVM's default direct memory limit if the evidence shows none. A diagnosis may assume it; checks and
+    /// alert rules may not.
     pub(crate) fn assuming_default_limit(mut self) -> Self {
         self.limit = self.find_limit();
         self
     }
 
-    /// The last value of the direct pool in the last file that has one; of several processes in it the fullest.
+    /// The last value of the direct pool in the last metrics file that has one. If the file covers several processes, the
+    /// fullest pool counts.
     fn fullest_pool(&self) -> Option<Cited<u64>> {
         self.evidence.metrics.iter().rev().find_map(|found| {
             let points = found.value.points.get(&Metric::BufferPoolUsed)?;
@@ -186,7 +188,7 @@ impl<'e> Facts<'e> {
         self.proof(file, repeats.first_line, says)
     }
 
-    /// A switch of the JVM that is on, and where. The JVM's own table outranks its command line.
+    /// The evidence that a boolean JVM flag is on, if it is. The output of `VM.flags` outranks the command line.
     pub fn switched_on(&self, name: &str) -> Option<Proof> {
         let mut known = false;
         for found in &self.evidence.vm_flags {
@@ -224,7 +226,7 @@ impl<'e> Facts<'e> {
             })
         };
         let (file, line, value) = flag.or_else(argument)?;
-        // The arguments of a command may be secrets.
+        // Only the first word of the flag's value is cited, because a command's arguments may be secrets.
         let program = value.split(' ').next().unwrap_or_default();
         let proofs = vec![self.proof(file, line, format!("-XX:{name}={program}"))];
         Some(Cited { value, proofs })
@@ -247,7 +249,7 @@ impl<'e> Facts<'e> {
         }
         for line in &self.evidence.command_lines {
             let mut arguments: Vec<_> = line.value.system_properties().collect();
-            // The last one wins.
+            // If the command line sets a system property twice, the last value wins.
             arguments.reverse();
             for (name, value, at) in arguments {
                 add(line.file, name, value, at);
@@ -292,7 +294,8 @@ impl<'e> Facts<'e> {
             || (self.settings().is_some() && !failures.any(super::owner::is_client))
     }
 
-    /// The broker's worst case with this cap on cached buffers. The plan's limit is 0 if the evidence does not show it.
+    /// Estimates the broker's worst-case direct memory with this cap on cached buffers. The estimate's limit is 0 if the
+    /// evidence does not show the limit.
     pub(super) fn plan(&self, max_cached_buffer_bytes: Option<u64>) -> Option<JvmPlan> {
         let settings = self.settings().filter(|_| self.has_broker())?;
         let limit = self.limit.as_ref().map_or(0, |limit| limit.value.0);
@@ -343,8 +346,8 @@ impl<'e> Facts<'e> {
         self.proof(file, line, says)
     }
 
-    /// The row of the class histogram that has most instances of a class, the file, and the class's whole name. `class` is
-    /// the last part of the name: classes of Kafka move between packages.
+    /// The class histogram row with the most instances of a class, with its file index and the full class name. `class` has
+    /// no package, because Kafka's classes move between packages.
     pub fn most_instances(&self, class: &str) -> Option<(usize, &'e ClassRow, &'e str)> {
         let end = format!(".{class}");
         let rows = self.evidence.class_histograms.iter().flat_map(|found| {
@@ -485,7 +488,7 @@ impl<'e> Facts<'e> {
         let message = failures
             .max_by_key(|(_, failure)| failure.repeats.latest_ms)
             .and_then(|(file, failure)| Some((failure.limit?, self.failure_proof(file, failure))));
-        // A dump's own field is as good as a message.
+        // The direct memory limit stored in a heap dump is as reliable as the one in an error message.
         let field = || {
             let (dump, limit) =
                 self.dumps.iter().rev().find_map(|dump| Some((dump, dump.account.limit_bytes?)))?;
@@ -528,7 +531,7 @@ impl<'e> Facts<'e> {
     }
 }
 
-/// `17.0.15+6` is 17, `1.8.0_292` is 8, `25.292-b10` (the JVM of JDK 8) is 8.
+/// Extracts the major Java version: `17.0.15+6` is 17, `1.8.0_292` is 8, and `25.292-b10` (the JVM of JDK 8) is 8.
 fn major(version: &str) -> Option<u32> {
     let version = version.strip_prefix("1.").unwrap_or(version);
     let digits = version.find(|c: char| !c.is_ascii_digit()).unwrap_or(version.len());

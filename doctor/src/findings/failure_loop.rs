@@ -97,7 +97,7 @@ mod tests {
     fn single_failures_are_no_loop() {
         assert!(one("failure-loop", &[&log(6, 30)]).is_none());
         assert!(one("failure-loop", &[&log(2, 1)]).is_none());
-        // A different error at the same rate is not this loop.
+        // A different error that repeats at the same rate must not be reported as a direct memory failure loop.
         let heap = log(6, 1).replace(
             "Cannot reserve 9 bytes of direct buffer memory (allocated: 1, limit: 2)",
             "Java heap space",

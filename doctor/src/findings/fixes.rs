@@ -42,7 +42,8 @@ pub(super) fn take_dump() -> Remedy {
     )
 }
 
-/// A command often comes too late: the process has exited, or has freed the memory of the task that failed.
+/// The advice on how to inspect the heap. A command often comes too late: the process has exited, or has freed the memory of
+/// the task that failed.
 pub(super) fn inspect_heap() -> Remedy {
     Remedy::new(
         text!(
@@ -73,7 +74,7 @@ pub(super) fn shrink_plugin() -> Remedy {
     )
 }
 
-/// A higher limit, with the container that it needs if the present one is too small.
+/// Recommends a higher direct memory limit, and a larger container if the present one is too small for it.
 pub(super) fn raise_direct_limit(model: &Model<'_>, bytes: u64) -> Remedy {
     let (sizes, size) = (Sizes { direct: Some(bytes), ..model.sizes }, option_size(bytes));
     let action = match sizes.container_needed().filter(|_| sizes.fits() == Some(false)).map(human) {
@@ -140,7 +141,7 @@ pub(super) fn shrink_plan(plan: &JvmPlan, settings: &ServerProperties, largest: 
     let mut remedies = Vec::new();
     if let Some(readers) = plan.terms.iter().find(|term| term.role == ThreadRole::RemoteLogReader) {
         let (now, each) = (readers.threads, human(readers.each_bytes));
-        // Leave the readers an eighth of the limit.
+        // Recommend as many remote log readers as fit in an eighth of the direct memory limit.
         let fewer = (plan.limit_bytes / 8 / readers.each_bytes.max(1)).max(DEFAULT_READERS);
         remedies.push(
             Remedy::new(

@@ -13,7 +13,7 @@ const PEERS: usize = 8;
 pub fn decode_size(size: u64) -> Option<Text> {
     let bytes = u32::try_from(size).ok()?.to_be_bytes();
     Some(match &bytes {
-        // Record type, major version 3, minor version up to TLS 1.3's legacy 3.3, high byte of the length.
+        // A TLS record starts with its type, major version 3, a minor version, and the high byte of its length.
         [0x16, 0x03, 0..=4, _] => text!("a TLS ClientHello", "TLS ClientHello"),
         [0x15, 0x03, 0..=4, 0] => text!("a TLS alert", "TLS 告警"),
         b"GET " => text!("an HTTP GET", "HTTP GET 请求"),
@@ -34,7 +34,7 @@ pub fn decode_size(size: u64) -> Option<Text> {
 /// All that was seen of one protocol.
 #[derive(Default)]
 struct Seen {
-    /// Sizes, the smallest first.
+    /// The bogus request sizes that this protocol's first bytes were read as, smallest first.
     sizes: BTreeSet<u64>,
     count: u64,
     peers: BTreeSet<String>,
@@ -42,7 +42,8 @@ struct Seen {
 }
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
-    // A hello of another length is another size of the same protocol; reserved ones first.
+    // Bogus sizes are grouped by protocol, because TLS hellos of different lengths read as different sizes. Sizes that the
+    // broker tried to allocate come first.
     let mut seen: BTreeMap<(bool, Text), Seen> = BTreeMap::new();
     for kind in [MemoryKind::Direct, MemoryKind::Heap] {
         for (file, failure) in facts.failures(kind) {

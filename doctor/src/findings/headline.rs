@@ -69,7 +69,7 @@ impl Headline {
         }
         let cause = Self::explanation(findings);
         let why = match cause {
-            // A flag shows what can happen, not what holds the memory.
+            // `-XX:+DisableExplicitGC` shows what can happen, but not what holds the memory.
             Some(flag) if flag.id == "explicit-gc-disabled" => {
                 let (cause, title) = (&first.cause, &flag.title);
                 text!("{cause} Another candidate: {title}.", "{cause}另一个候选原因：{title}。"; cause, title)
@@ -81,19 +81,20 @@ impl Headline {
         Self { severity: Some(first.severity), what: first.title.clone(), why: Some(why), cure }
     }
 
-    /// The finding that explains the first one.
+    /// The finding that gives the cause of the report's first finding.
     pub(crate) fn explanation(findings: &[Finding]) -> Option<&Finding> {
         let first = findings
             .first()
             .filter(|first| first.severity == Severity::Critical || first.id == "direct-pool-level")?;
         let mut related = findings.iter().filter(|finding| causes(first.id).contains(&finding.id));
         let mut urgent = related.clone().filter(|finding| finding.severity != Severity::Note);
-        // Reserving a size that was really another protocol's bytes causes all that follows; a rejected size causes
-        // nothing.
+        // If another protocol's bytes were read as a request size and allocated, that causes all later failures. A size that
+        // the broker rejected causes nothing.
         let foreign = urgent
             .clone()
             .find(|finding| finding.id == "foreign-protocol" && finding.severity == Severity::Critical);
-        // A dump that names the holder outranks a flag; no collection frees what threads cache.
+        // A heap dump that names the holder outranks `-XX:+DisableExplicitGC` as the cause, because no garbage collection
+        // frees the buffers that threads cache.
         let is_cached = first.remedies.iter().any(|remedy| remedy.frees_bytes.is_some())
             || (first.remedies.len() > 1 && !is_unconfirmed(&first.cause));
         foreign

@@ -17,14 +17,14 @@ fn is_unprinted(failure: &OutOfMemory) -> bool {
 
 pub(super) fn find(model: &Model<'_>) -> Option<(Finding, Blame)> {
     let facts = model.facts;
-    // Beside an error that names its memory, an unprinted one is a consequence.
+    // An error that the JVM could not print is only a consequence, if another error says which memory ran out.
     let mut all = facts.evidence.broker_logs.iter().flat_map(|log| &log.value.out_of_memory);
     let is_named = all.any(|failure| !is_unprinted(failure));
     let failures: Vec<_> = facts
         .failures(MemoryKind::Heap)
         .filter(|(_, failure)| !(cleaner_map::explains(facts, failure) || is_named && is_unprinted(failure)))
         .collect();
-    // The log says best which memory the dump's error was about.
+    // A dump does not say which memory ran out, so a failure in the log decides what its OutOfMemoryError was about.
     let is_other = failures.is_empty()
         && [MemoryKind::Heap, MemoryKind::Metaspace]
             .into_iter()
@@ -76,8 +76,8 @@ fn by_text(
     failure: &OutOfMemory,
     is_named: bool,
 ) -> (Explanation, Blame) {
-    // Only a network thread allocates requests; a request handler is as likely a victim as any other thread. An unprinted
-    // error hits any thread.
+    // Only a failure in a network thread points at incoming requests, because no other thread allocates them. An error that
+    // the JVM could not print can hit any thread.
     let receives = is_named && failures.iter().any(|(_, failure)| failure.role == ThreadRole::Network);
     let (found, blame) = heap_owner::explain(model, failure).unwrap_or_else(|| requests(model, receives));
     if is_named {

@@ -12,7 +12,7 @@ use crate::report::holders::{describe, percent, sources};
 const LEAST_SHARE: u64 = 10;
 const MIB: u64 = 1 << 20;
 
-/// The holders of the dump that says most, with the size of its heap.
+/// The heap holders from the dump that says most about the failure, with the size of that heap.
 struct Measured<'a> {
     heap: &'a HeapUse,
     holders: &'a Holders,
@@ -37,7 +37,8 @@ impl<'a> Measured<'a> {
 
     fn explain(&self, model: &Model<'_>) -> Explanation {
         let Holders { largest, live_bytes, .. } = self.holders;
-        // The missing part of a dump can hold more than the rest, and can contain the only path to it.
+        // For an incomplete dump, a holder's share is measured against the whole dump's size. The missing part can hold more
+        // than the rest, and can contain the only path to it.
         let least =
             if self.heap.is_complete { live_bytes / LEAST_SHARE } else { self.heap.size_bytes / LEAST_SHARE };
         let Some(first) = largest.first().filter(|first| first.bytes >= least) else {
@@ -71,7 +72,7 @@ impl<'a> Measured<'a> {
                 .extend(known_owner::by_field(model, &first.field).or_else(plugin).unwrap_or_default());
         }
         for (rank, holder) in main.into_iter().enumerate() {
-            // A lesser holder contributes its best fix, if it has a specific one.
+            // Each holder after the largest contributes only its best fix, and only if it is in the table of known holders.
             let count = if rank == 0 { usize::MAX } else { usize::from(holder.known.is_some()) };
             for (fix, needs_restart) in KnownHolder::of(holder).fixes.iter().take(count) {
                 found.remedies.push(Remedy::new(self.fill(model, holder, *fix), *needs_restart));
@@ -87,7 +88,8 @@ impl<'a> Measured<'a> {
     fn fill(&self, model: &Model<'_>, holder: &Holder, words: [&str; 2]) -> Text {
         let heap = self.max_bytes.unwrap_or(self.holders.live_bytes);
         let part = |parts: u64| (heap / parts / MIB).max(1) * MIB;
-        // Kafka refuses a total below the size of one request, and exceeds the total by one request.
+        // Kafka refuses a `queued.max.request.bytes` below the maximum size of one request, and may exceed that limit by one
+        // request.
         let requests = match model.facts.setting("socket.request.max.bytes") {
             request if request <= heap / 2 => format!("queued.max.request.bytes={request}"),
             _ => format!("queued.max.request.bytes={0} and socket.request.max.bytes={0}", part(4)),
@@ -121,8 +123,8 @@ pub(super) fn failed_in(model: &Model<'_>) -> Option<String> {
     Measured::of(model)?.holders.failed_in.as_deref().map(short_step)
 }
 
-/// The explanation, if the dump is of a full heap. One from after a restart, or of a single huge allocation, shows only
-/// bystanders.
+/// Explains a heap failure by the holders in a dump of the full heap. A dump from after a restart, or of a single huge
+/// allocation, shows only unrelated holders.
 pub(super) fn explain(model: &Model<'_>) -> Option<Explanation> {
     let found = Measured::of(model)?;
     // An array that doubles needs three times its size in one generation, so it can fail in a heap that is mostly empty.
@@ -159,7 +161,7 @@ pub(super) fn without_holder(model: &Model<'_>) -> Option<Explanation> {
     Some(Explanation::new(cause, vec![check.unwrap_or_else(fixes::inspect_heap)]))
 }
 
-/// A dump of a heap that has not failed yet, but is nearly full.
+/// Reports a dump of a heap that has not run out yet, but is nearly full.
 pub(super) fn nearly_full(model: &Model<'_>) -> Option<Finding> {
     let found = Measured::of(model).filter(|found| found.fills(75) == Some(true))?;
     let Explanation { cause, remedies, evidence } = found.explain(model);

@@ -3,7 +3,7 @@
 use super::{Facts, Finding, Remedy, Severity, human, text};
 use crate::evidence::{MemoryKind, OutOfMemory};
 
-/// Whether a native failure is this one, rather than a lack of physical memory.
+/// Whether a native memory failure is the JVM's failure to reserve its heap, rather than a lack of physical memory.
 pub(super) fn explains(failure: &OutOfMemory) -> bool {
     failure.message.starts_with("Could not reserve enough space")
 }

@@ -15,16 +15,16 @@ use crate::pattern::pattern;
 /// What a heap failure is put down to, so that other findings do not contradict it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// Unbounded incoming requests.
+    /// The heap failure is attributed to incoming requests, whose total size has no limit.
     Requests,
-    /// A consumer's fetches, or nothing in particular.
+    /// The heap failure is attributed to a consumer's fetches, or to nothing in particular.
     Open,
-    /// A holder that a dump shows.
+    /// The heap failure is attributed to a holder that a heap dump shows.
     Measured,
     Other,
 }
 
-/// The explanation, unless the evidence points at incoming requests or at nothing.
+/// Explains a heap failure by its owner. Returns `None` if the evidence points at incoming requests or at nothing.
 pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Explanation, Blame)> {
     // What fills the heap outranks the thread that happened to allocate last.
     let measured = known_owner::by_count(model, Area::Heap, model.full_heap())
@@ -54,7 +54,8 @@ pub(super) fn explain(model: &Model<'_>, failure: &OutOfMemory) -> Option<(Expla
     Some((found, blame))
 }
 
-/// The connection works, so the response was real. Whether responses fill the heap depends on the figures.
+/// Explains a client's failure at a real response, on a connection that works. The figures decide whether responses can fill
+/// the heap.
 fn fetched(model: &Model<'_>) -> Explanation {
     let fetches = Fetches::of(model);
     let cause = text!(

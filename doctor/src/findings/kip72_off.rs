@@ -7,7 +7,7 @@ pub(super) fn find(facts: &Facts<'_>, heap_failed: bool) -> Vec<Finding> {
     let mut evidence = Vec::new();
     for found in &facts.evidence.metrics {
         for (_, series) in found.value.all(Metric::MemoryPoolAvailable) {
-            // Without a pool the gauge says Long.MAX_VALUE.
+            // If `queued.max.request.bytes` is off, the gauge of available request memory reads Long.MAX_VALUE.
             if series.last.0 >= i64::MAX as f64 {
                 evidence.push(facts.proof(
                     found.file,

@@ -1,4 +1,5 @@
-//! Finds a row of [`crate::known_owners`] in the evidence, and sizes its fix on the model.
+//! Finds an owner of memory from the table [`crate::known_owners`] in the evidence, and sizes its fix for the process's
+//! memory limits.
 
 use super::explanation::{Explanation, Share};
 use super::model::{Model, Sizes, usable};
@@ -8,7 +9,7 @@ use crate::evidence::{ClassRow, Gauge, MemoryKind, OutOfMemory, Sign};
 use crate::known_owners::{Area, KNOWN_OWNERS, KnownOwner, Population, RECORD_BYTES, by_frames};
 use crate::pattern::pattern;
 
-/// A population that retains less is worth no warning before anything fails.
+/// Before anything has failed, a known owner's objects get a warning only if they retain at least this much.
 const WARNING_BYTES: u64 = 256 << 20;
 /// A native owner is allowed at least the container's size divided by this.
 const MIN_ROOM_SHARE: u64 = 32;
@@ -16,7 +17,8 @@ const MIN_ROOM_SHARE: u64 = 32;
 const ASSUMED_BUFFERS: u64 = 16;
 const STRING_ARRAYS: u64 = 100_000;
 
-/// A broker's evidence names its clients too, but they are not in its process.
+/// Whether a known owner can explain this memory area. A broker's evidence also names its clients, but they are not in its
+/// process.
 fn applies(model: &Model<'_>, owner: &KnownOwner, area: Area) -> bool {
     owner.areas.contains(&area) && !(owner.is_client && is_of_broker(model))
 }
@@ -36,15 +38,16 @@ fn is_of_broker(model: &Model<'_>) -> bool {
     failures.clone().any(is_broker) || (looks_so && !failures.any(is_client))
 }
 
-/// The owner with so many objects that they can explain a noticeable part of `size` bytes.
+/// Explains a failure by the known owner that has enough objects to account for a noticeable part of `size` bytes.
 pub(super) fn by_count(model: &Model<'_>, area: Area, size: Option<u64>) -> Option<Explanation> {
-    // Native memory has no limit to weigh a smaller share against.
+    // In native memory an owner must explain half of the size instead of a tenth, because there is no limit to compare a
+    // smaller share with.
     let least = size.unwrap_or(0) / if area == Area::Native { 2 } else { 10 };
     let (bytes, owner, count, proof) = largest(model, area).filter(|(bytes, ..)| *bytes >= least)?;
     Some(weigh(model, area, explain(model, owner, area, count, Some(proof)), Share::AtMost(bytes)))
 }
 
-/// The owner whose code was allocating. It may be only the victim of another.
+/// Explains a failure by the known owner whose code was allocating. That owner may only be the victim of another.
 pub(super) fn by_stack(model: &Model<'_>, area: Area, failure: &OutOfMemory) -> Option<Explanation> {
     let (owner, _) = by_frames()
         .iter()
@@ -80,12 +83,13 @@ fn buffers(model: &Model<'_>, owner: &KnownOwner, area: Area) -> Share {
     };
     let bytes = each.value.saturating_mul(count.max(ASSUMED_BUFFERS));
     let limit = if area == Area::Heap { model.full_heap() } else { model.sizes.direct };
-    // A count that no setting bounds can confirm the owner, but cannot rule it out.
+    // If no setting bounds the number of buffers, the estimate can confirm an owner but cannot rule it out.
     let is_decided = buffer.count_setting.is_some() || limit.is_some_and(|limit| bytes >= limit / 2);
     if is_decided { Share::About(bytes) } else { Share::Unknown }
 }
 
-/// A class outside the JDK whose instances alone take a fifth of the heap, unless the stack or a known owner has it too.
+/// Explains a heap failure by a non-JDK class whose instances alone take a fifth of the heap. Returns `None` if the
+/// failure's stack matches a known owner and starts in that class's package.
 pub(super) fn by_histogram(model: &Model<'_>, failure: &OutOfMemory) -> Option<Explanation> {
     let found = model.facts.evidence.class_histograms.last()?;
     let own = found
@@ -121,7 +125,7 @@ pub(super) fn by_trace(model: &Model<'_>, area: Area) -> Option<Explanation> {
     })
 }
 
-/// A population that takes much of the heap although nothing has failed yet.
+/// Reports objects that take much of the heap although nothing has failed yet.
 pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     known_population(model).or_else(|| full_heap(model))
 }
@@ -168,7 +172,8 @@ fn known_population(model: &Model<'_>) -> Option<Finding> {
     Some(Finding { id: "heap-retained", severity: Severity::Warning, title, cause, evidence, remedies })
 }
 
-/// The abnormal population that retains the most: its estimated bytes, owner, count and source.
+/// The known owner whose abnormally many objects retain the most memory, with the estimated bytes, the object count and the
+/// evidence.
 fn largest(model: &Model<'_>, area: Area) -> Option<(u64, &'static KnownOwner, u64, Proof)> {
     let owners = KNOWN_OWNERS.iter().filter(|owner| applies(model, owner, area));
     let counted = owners.filter_map(|owner| {
@@ -180,7 +185,8 @@ fn largest(model: &Model<'_>, area: Area) -> Option<(u64, &'static KnownOwner, u
         };
         Some((count.saturating_mul(each_bytes), owner, count, proof))
     });
-    // A sink record keeps its consumer record, so a later row must be clearly larger to win.
+    // A later owner in the table wins only if it is over a tenth larger, because owners overlap: a Connect sink record keeps
+    // its consumer record alive.
     counted.reduce(|first, next| if next.0 > first.0.saturating_add(first.0 / 10) { next } else { first })
 }
 

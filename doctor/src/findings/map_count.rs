@@ -85,7 +85,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
         )
     } else {
         (
-            // The limit in force is not in the evidence; it may have been raised.
+            // This is only a note, because the evidence lacks `vm.max_map_count`, which may have been raised.
             Severity::Note,
             text!(
                 "Index file mappings{maps} are approaching the kernel's default limit of {limit} per process",
@@ -93,7 +93,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
             ),
         )
     };
-    // An unknown limit may have been raised already, and the command must not lower it.
+    // If `vm.max_map_count` is unknown, it may have been raised already, so the recommended command must not lower it.
     let raise = match allowed {
         Some(_) => text!(
             "run sysctl -w vm.max_map_count={raised} on the host",

@@ -111,7 +111,7 @@ impl Severity {
 /// A place in the evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// The file as it was given.
+    /// The path of the evidence file, as the user gave it.
     pub file: PathBuf,
     /// The line, from 1; 0 for the file as a whole.
     pub line: u64,
@@ -119,7 +119,7 @@ pub struct Proof {
     pub says: Text,
 }
 
-/// A place as JSON.
+/// Converts a citation of the evidence to JSON.
 pub(crate) fn proof_json(proof: &Proof, language: Language) -> Value {
     json!({ "file": proof.file.to_string_lossy(), "line": proof.line, "says": proof.says.get(language) })
 }
@@ -127,9 +127,9 @@ pub(crate) fn proof_json(proof: &Proof, language: Language) -> Value {
 /// A recommended fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remedy {
-    /// What to do.
+    /// The action that the fix asks the operator to take.
     pub action: Text,
-    /// Bytes that it frees at most, where that can be computed.
+    /// The most bytes that the fix frees, if that can be computed.
     pub frees_bytes: Option<u64>,
     /// Whether the fix needs a restart of the broker.
     pub needs_restart: bool,
@@ -207,7 +207,7 @@ const CAP_BYTES: u64 = 1 << 20;
 /// The recommended size limit for requests and fetches, which is still generous.
 const TRANSFER_BYTES: u64 = 16 << 20;
 
-/// Findings that say what the heap could hold, not what it does.
+/// The ids of the findings that give a worst case for the heap, not its measured use.
 const HEAP_WORST_CASES: [&str; 2] = ["consumer-fetch-memory", "remote-fetch-results"];
 
 /// A rule derives findings from the facts.
@@ -260,7 +260,7 @@ pub(crate) fn apply_rules(model: &Model<'_>) -> Vec<Finding> {
     findings.extend(unknown_error::find(facts, details));
     findings.extend(several_processes::find(facts));
     findings.iter_mut().for_each(|finding| trial::test_fixes(model, finding));
-    // Measured bytes outrank possible ones.
+    // A finding with measured memory use outranks findings that only give a worst case.
     let is_measured = blame == Some(Blame::Measured)
         || findings.iter().any(|finding| matches!(finding.id, "heap-retained" | "resident-gap"));
     for finding in findings.iter_mut().filter(|finding| is_measured && HEAP_WORST_CASES.contains(&finding.id))
@@ -281,7 +281,7 @@ pub(crate) mod tests {
     use crate::account::Account;
     use crate::heap::{Allocation, Books, Heap, Held, Thread};
 
-    /// The findings about texts, each a file of its own.
+    /// Runs the rules on `texts`, each of which is read as a separate file.
     pub(crate) fn findings(texts: &[&str]) -> Vec<Finding> {
         let mut evidence = Evidence::default();
         for (index, text) in texts.iter().enumerate() {
@@ -332,7 +332,7 @@ pub(crate) mod tests {
         findings
     }
 
-    /// The one finding of a rule.
+    /// Runs the rules on `texts`, and returns the single finding of the rule `id`, if any.
     pub(crate) fn one(id: &str, texts: &[&str]) -> Option<Finding> {
         let mut found: Vec<_> = findings(texts).into_iter().filter(|finding| finding.id == id).collect();
         assert!(found.len() <= 1, "{found:?}");
@@ -379,7 +379,7 @@ pub(crate) mod tests {
                 .en
                 .contains("77,908,729 bytes requested, 42.86 MiB free of 16.00 GiB (44,944,733")
         );
-        // 80 network threads, 40 handlers, 200 readers and a cleaner keep at most 1 MiB each.
+        // The fix frees all but 1 MiB for each of 80 network threads, 40 handlers, 200 remote log readers and a log cleaner.
         assert_eq!(exhausted.remedies[0].frees_bytes, Some(17_134_924_451 - 321 * 1_048_576));
         let limit = find("limit-in-force");
         assert!(
@@ -387,7 +387,7 @@ pub(crate) mod tests {
             "{limit:#?}"
         );
         assert!(find("direct-pool-level").title.en.contains("99 % full"));
-        // 200 readers × 55 MiB alone are 10.74 GiB.
+        // The 200 remote log readers alone, at 55 MiB each, need 10.74 GiB.
         assert!(
             find("plan-over-limit")
                 .cause

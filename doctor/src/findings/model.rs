@@ -26,12 +26,12 @@ pub(super) struct Sizes {
     pub(super) container: Option<u64>,
     pub(super) heap: Option<u64>,
     pub(super) direct: Option<u64>,
-    /// Everything else that Native Memory Tracking sees.
+    /// The memory that Native Memory Tracking reports outside the heap and direct memory.
     pub(super) tracked: Option<u64>,
 }
 
 impl Sizes {
-    /// Classes, code, stacks and the collector's tables: as tracked, or else assumed.
+    /// The JVM's non-heap memory (classes, code, stacks and GC tables): from Native Memory Tracking, or else an estimate.
     pub(super) fn non_heap(self) -> u64 {
         self.tracked.unwrap_or(128 * MIB + self.heap.unwrap_or(0) / 16)
     }
@@ -71,17 +71,17 @@ impl Shortage {
     }
 }
 
-/// The account, with the evidence that it was made of.
+/// The memory model of the process, with the evidence that it was built from.
 #[derive(Debug)]
 pub(crate) struct Model<'a> {
     pub(crate) facts: &'a Facts<'a>,
     pub(crate) details: &'a Details,
-    /// What the most telling dump says about the heap.
+    /// The heap analysis of the dump that says most about the failure.
     pub(crate) heap: Option<&'a HeapUse>,
     pub(super) sizes: Sizes,
     pub(crate) container: Option<Cited<u64>>,
     pub(crate) heap_used: Option<Cited<u64>>,
-    /// Classes and compiled code.
+    /// The non-heap memory in use, for classes and compiled code.
     pub(crate) non_heap_used: Option<Cited<u64>>,
     pub(crate) direct_used: Option<Cited<u64>>,
     pub(super) tracked: Option<Cited<u64>>,
@@ -203,12 +203,12 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The size of a heap that ran out. Its measured usage may be from after the restart.
+    /// The size of a heap that ran out: its maximum if known, because its measured usage may be from after the restart.
     pub(super) fn full_heap(&self) -> Option<u64> {
         self.sizes.heap.or(self.heap_used.as_ref().map(|used| used.value))
     }
 
-    /// The date under which a report gives a failure.
+    /// The date under which a user's written report lists a failure.
     pub(super) fn date(&self, (file, failure): (usize, &OutOfMemory)) -> Option<u32> {
         self.details.date(file, failure.repeats.first_line)
     }

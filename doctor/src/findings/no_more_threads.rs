@@ -45,7 +45,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     })
 }
 
-/// `may_leak`: no thread dump was given, or the number in a thread's name shows that the JVM has created very many.
+/// Explains that the system's thread limit was reached. `may_leak` is true if no thread dump was given, or the number in a
+/// thread's name shows that the JVM has created very many.
 fn limit_reached(may_leak: bool) -> Explanation {
     let cause = text!(
         "The evidence does not show which thread limit was reached: the user's process limit, the cgroup's pids.max, or the \

@@ -26,7 +26,8 @@ impl<'f> Owner<'f> {
         });
         match frames.clone().next() {
             _ if failure.is_temporary_buffer() => Self::ThreadCache,
-            // Kafka's receive has no direct buffers of its own, so the JDK's frames were cut off.
+            // Kafka's `NetworkReceive` allocates no direct buffers itself, so this is the JDK's buffer cache in a stack
+            // whose JDK frames were cut off.
             Some(caller) if caller.contains("NetworkReceive.read") => Self::ThreadCache,
             Some(caller) if caller.contains(".netty") => Self::Netty,
             Some(caller) => frames
@@ -66,7 +67,7 @@ pub(super) fn is_client(failure: &OutOfMemory) -> bool {
     !is_broker(failure) && involves(failure, client)
 }
 
-/// The number of failures in the latest observation, and a remark on those under a report's earlier dates.
+/// Counts the failures of the latest date in a user's report, and returns a remark about the failures of earlier dates.
 pub(super) fn tally(model: &Model<'_>, failures: &[(usize, &OutOfMemory)]) -> (u64, Text) {
     let first = failures.iter().filter_map(|failure| model.date(*failure)).min();
     let mut days = BTreeMap::<u32, u64>::new();
@@ -83,7 +84,7 @@ pub(super) fn tally(model: &Model<'_>, failures: &[(usize, &OutOfMemory)]) -> (u
     }
 }
 
-/// "3 allocations failed in network threads".
+/// Summarizes failures by thread role, as in "3 allocations failed in network threads".
 pub(super) fn failed_in(model: &Model<'_>, failures: &[(usize, &OutOfMemory)]) -> Text {
     let (count, when) = tally(model, failures);
     let places: BTreeSet<Text> = failures

@@ -1,4 +1,5 @@
-//! The settings allow more direct memory than the limit, or leave no margin: it has not failed yet, or that is why it did.
+//! Reports broker settings that allow more direct memory than its limit, or leave no margin. This either predicts a failure
+//! or explains one.
 
 use super::direct_exhausted::describe_term;
 use super::fixes;
@@ -15,7 +16,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     }
     let mut evidence = limit.proofs.clone();
     let breaking: Vec<_> = plan.terms.iter().take(plan.breaking().len().max(1)).collect();
-    // The settings of the terms that exceed the limit, each once.
+    // Collect, once each, the settings of the thread pools that push the estimate over the direct memory limit.
     let mut names: Vec<&str> = Vec::new();
     for text in breaking.iter().flat_map(|term| [&term.threads_from, &term.size_from]) {
         if let Some((name, _)) = text.en.split_once('=').filter(|(name, _)| !names.contains(name)) {

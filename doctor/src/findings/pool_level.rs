@@ -5,7 +5,7 @@ use super::{Facts, Finding, Severity, exact, fixes, text};
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let (Some(pool), Some(limit)) = (&facts.pool_used, &facts.limit) else { return Vec::new() };
     let (used, total) = (pool.value, limit.value.0);
-    // In 128 bits, so that no size overflows.
+    // The percentage is computed in 128 bits, so that no size overflows.
     let percent = u128::from(used) * 100 / u128::from(total.max(1));
     let severity = match percent {
         0..70 => return Vec::new(),

@@ -68,7 +68,7 @@ mod tests {
         let found = one("remote-fetch-results", &[&histogram(40), heap]).unwrap();
         assert_eq!(found.severity, Severity::Warning);
         assert_eq!(found.remedies[0].frees_bytes, Some(40 * (57_671_680 - (16 << 20))));
-        // Kafka 4 has the class in another package.
+        // Kafka 4 has the class for delayed remote fetches in another package.
         let newer = in_package("org.apache.kafka.server.purgatory", 40);
         assert!(one("remote-fetch-results", &[&newer, heap]).unwrap().title.en.contains("40 tiered reads"));
         assert!(

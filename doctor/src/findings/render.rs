@@ -57,7 +57,8 @@ pub fn findings_text(findings: &[Finding], layout: Layout) -> String {
     out
 }
 
-/// The findings below a summary that gave `why` and `fixes`. Each fix is written once; its caution refers to its number.
+/// Renders the findings below a summary that already gave the cause (`why`) and `fixes`. Each fix is written once, and its
+/// caution refers to it by number.
 pub(crate) fn findings_after_summary(
     findings: &[Finding],
     why: Option<&Text>,
@@ -99,12 +100,12 @@ pub(crate) fn findings_after_summary(
     out
 }
 
-/// What is said where no rule fires.
+/// The text that is shown if there are no findings.
 pub(crate) fn no_finding() -> Text {
     text!("No findings.", "没有诊断结论。")
 }
 
-/// The first places of evidence, and how many more there are.
+/// Writes the first `most` citations of the evidence, and how many more there are.
 pub(crate) fn proofs(out: &mut String, layout: Layout, all: &[Proof], most: usize) {
     for (index, proof) in all.iter().take(most).enumerate() {
         let label = if index == 0 { layout.say(&text!("evidence", "证据")) } else { String::new() };
@@ -121,7 +122,7 @@ pub fn headline_text(headline: &Headline, layout: Layout) -> String {
     let (label, colour) = match headline.severity {
         Some(Severity::Note) => (text!("fine", "正常"), "1;32"),
         Some(severity) => (severity.label(), severity.colour()),
-        // No finding does not prove health: there may have been nothing to judge.
+        // The status is "unknown", because having no findings does not prove health: there may have been nothing to judge.
         None => (text!("unknown", "未知"), "1"),
     };
     labelled_in(&mut out, layout, &layout.say(&label), &layout.say(&headline.what), Some(colour));
@@ -165,7 +166,7 @@ fn path(file: &FileNote) -> String {
     plain(&file.path.display().to_string())
 }
 
-/// Wrapped rows, all `indent` columns from the left.
+/// Writes `text` wrapped into rows, each indented by `indent` columns.
 pub(crate) fn rows(out: &mut String, layout: Layout, indent: usize, text: &str) {
     for row in wrap(text, layout.width.saturating_sub(indent).max(20)) {
         let _ = writeln!(out, "{:indent$}{row}", "");

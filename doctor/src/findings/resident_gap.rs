@@ -7,7 +7,8 @@ use super::{Finding, Remedy, Severity, exact, human, text};
 use crate::evidence::Metric;
 use crate::known_owners::Area;
 
-/// A smaller gap can result from measuring at different moments.
+/// The smallest reported gap between resident memory and what the JVM accounts for. A smaller one can result from measuring
+/// at different moments.
 const LEAST_BYTES: u64 = 256 << 20;
 
 /// The owner of native memory outside the JVM's limits, if the evidence names one.
@@ -45,7 +46,8 @@ pub(super) fn find(model: &Model<'_>) -> Option<Finding> {
     if model.tracked.is_some() { beyond_tracking(model) } else { beyond_limits(model) }
 }
 
-/// Without tracking, only memory above all of the JVM's limits shows. A kill has its own finding.
+/// Reports resident memory above all of the JVM's limits, which is all that shows without Native Memory Tracking. An OOM
+/// kill has its own finding.
 fn beyond_limits(model: &Model<'_>) -> Option<Finding> {
     let gap = model.unexplained().filter(|gap| *gap >= LEAST_BYTES && model.kills.is_none())?;
     let Explanation { cause, remedies, evidence } =
@@ -71,7 +73,7 @@ fn beyond_tracking(model: &Model<'_>) -> Option<Finding> {
     let total = native.value.total?;
     let by_kernel = model.resident.is_some();
     let resident = model.resident.clone().or_else(|| facts.metric(Metric::ResidentMemory, ""))?;
-    // Pages of mapped index files are in an exporter's figure too; at most all of them.
+    // An exporter's resident memory includes pages of mapped index files, up to the whole size of the `mapped` pool.
     let mapped = if by_kernel { None } else { facts.metric(Metric::BufferPoolUsed, "mapped") };
     let mapped_bytes = mapped.as_ref().map_or(0, |mapped| mapped.value);
     let gap = resident.value.saturating_sub(total.committed).saturating_sub(mapped_bytes);
@@ -136,7 +138,7 @@ mod tests {
         let found = one("resident-gap", &[NATIVE, &status(3 << 20)]).unwrap();
         assert!(found.title.en.contains("2.00 GiB (2,147,483,648 bytes)"), "{found:?}");
         assert!(found.remedies[0].caution.is_none(), "{found:?}");
-        // The exporter's figure has the index files, too.
+        // The exporter's resident memory also includes the mapped index files.
         let metric = "process_resident_memory_bytes 9216000000\n";
         assert!(one("resident-gap", &[NATIVE, metric, &status(1_100_000)]).is_none());
     }

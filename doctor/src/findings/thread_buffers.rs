@@ -42,7 +42,8 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     if cached.bytes == 0 || cached.bytes < whole_bytes / 2 {
         return None;
     }
-    // What counts is how near the limit the kept buffers alone come; a healthy broker keeps little.
+    // The severity depends on how close the cached buffers alone come to the direct memory limit. A healthy broker caches
+    // little.
     let limit = limit_bytes.or(facts.limit.as_ref().map(|limit| limit.value.0));
     if limit.is_some_and(|limit| cached.bytes < limit / 100) {
         return None;
@@ -112,7 +113,7 @@ fn finding(facts: &Facts<'_>, dump: &Dump<'_>) -> Option<Finding> {
     })
 }
 
-/// Sizes that follow from a request or a setting.
+/// Explains the sizes of cached buffers that match a request or a broker setting.
 fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec<Text> {
     let mut texts: Vec<Text> = Vec::new();
     let buffers = |role: ThreadRole| -> Vec<(u64, &str)> {
@@ -132,7 +133,7 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
         found
     };
     let network = buffers(ThreadRole::Network);
-    // The first bytes of another protocol, taken for the size of a request.
+    // Look for a buffer whose size is the first bytes of another protocol, misread as a request size.
     let foreign = |(size, name): &(u64, &str)| Some((*size, name.to_string(), decode_size(*size)?));
     if let Some((size, name, what)) = network.iter().find_map(foreign) {
         let bytes = exact(size);
@@ -147,7 +148,8 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
         ));
     }
     let handlers = buffers(ThreadRole::RequestHandler);
-    // The largest request that a handler wrote, seen by the network thread that received it.
+    // Look for the largest request that is cached twice: by the network thread that received it, and by the handler that
+    // wrote its batch.
     let twice = network.iter().find_map(|(size, network)| {
         let seen = |(batch, _): &&(u64, &str)| {
             *batch >= CAP_BYTES && size.checked_sub(*batch).is_some_and(|more| HEADER_BYTES.contains(&more))
@@ -173,7 +175,8 @@ fn explain(facts: &Facts<'_>, dump: &Dump<'_>, evidence: &mut Vec<Proof>) -> Vec
         facts.settings().map_or(57_671_680, |settings| settings.value.number("fetch.max.bytes").value);
     let fetch = u64::try_from(fetch).unwrap_or(0);
     let readers = buffers(ThreadRole::RemoteLogReader);
-    // The first batch is held apart, so a read of a full fetch is smaller by it.
+    // A remote read holds its first batch separately, so the buffer of a full fetch is smaller than the fetch size by that
+    // batch.
     let full = readers.iter().filter(|(size, _)| (fetch - fetch / 20..=fetch).contains(size)).count();
     if full > 0 && full * 2 >= readers.len() {
         let (all, limit) = (readers.len(), exact(fetch));
@@ -246,9 +249,11 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
         let (name, threads) = (group.label(), group.threads);
         // The operator cannot choose which threads end, so the saving is estimated from the mean.
         let half = group.spread.sum / 2;
-        // The other pools are resized while the broker runs; that of readers only in later releases.
+        // The remote log reader pool can be resized without a restart only in later Kafka releases. The other thread pools
+        // always can.
         let is_fixed = group.role == ThreadRole::RemoteLogReader;
-        // The pool of readers starts its threads on demand, so half of the setting can exceed those that exist.
+        // The remote log reader pool starts its threads on demand, so half of the configured number can be more than the
+        // threads that exist.
         let (configured, fewer) = (if is_fixed { facts.setting(property) } else { 0 }, threads / 2);
         // A node that is broker and controller has two pools of request handlers, each numbered from 0.
         let names = heap.threads.iter().filter_map(|thread| thread.name.as_deref());
@@ -286,7 +291,8 @@ fn remedies(facts: &Facts<'_>, heap: &Heap, account: &Account) -> Vec<Remedy> {
     remedies
 }
 
-/// Each listener has network threads of its own: without the one that keeps least, its threads are gone.
+/// Recommends removing the listener whose network threads cache the least, because each listener has its own network
+/// threads.
 fn fewer_listeners(facts: &Facts<'_>, account: &Account) -> Option<Remedy> {
     let is_controller = |name: &str| {
         let listeners = facts.settings().map(|settings| settings.value.listeners()).unwrap_or_default();

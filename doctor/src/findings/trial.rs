@@ -1,4 +1,5 @@
-//! Applies every fix to the model as it is printed, and drops those that change nothing or cause another failure.
+//! Tries each recommended fix, as it is printed, on the memory model, and drops those that change nothing or cause another
+//! failure.
 
 use super::model::{Model, Sizes};
 use super::{Finding, Remedy, text};
@@ -33,7 +34,7 @@ fn starves(model: &Model<'_>, action: &str) -> bool {
     (lowers_heap && has_failed(MemoryKind::Heap)) || direct.is_some_and(|direct| Some(direct) < needed)
 }
 
-/// A fix that raises a limit without a value is tried with half as much again; the container must hold that.
+/// Adds to a fix that raises a JVM limit that it needs a larger container, if a limit half as large again would not fit.
 fn name_container(model: &Model<'_>, fix: &mut Remedy) {
     let (sizes, action) = (model.sizes, &fix.action);
     let more = |bytes: Option<u64>| bytes.map(|bytes| bytes.saturating_add(bytes / 2));

@@ -3,14 +3,15 @@
 
 use super::{CAP_BYTES, Cited, Facts, Finding, Remedy, Severity, exact, human, text};
 
-/// A smaller amount is noise, because the category includes other native memory too.
+/// The least uncounted buffer memory that is reported. Less is noise, because its Native Memory Tracking category also
+/// includes other memory.
 const LEAST_BYTES: u64 = 32 << 20;
 
 pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     let Some(native) = facts.native_memory() else { return Vec::new() };
     let Some(other) = native.value.categories.get("Other") else { return Vec::new() };
     let Some(java) = facts.java_that_counts_no_temporary() else { return Vec::new() };
-    // Without the pool's own figure its limit is the most that it can hold.
+    // If the direct pool's usage is unknown, its limit serves as the upper bound.
     let limit =
         || facts.limit.as_ref().map(|limit| Cited { value: limit.value.0, proofs: limit.proofs.clone() });
     let Some(pool) = facts.pool_used.clone().or_else(limit) else { return Vec::new() };
@@ -18,7 +19,7 @@ pub(super) fn find(facts: &Facts<'_>) -> Vec<Finding> {
     if hidden < LEAST_BYTES.max(pool.value / 10) {
         return Vec::new();
     }
-    // Beside a large heap a few buffers are nothing; where the heap is not known they may be all there is.
+    // A few uncounted buffers do not matter beside a large heap. If the heap size is unknown, they may be significant.
     let room =
         facts.max_heap.as_ref().map(|heap| heap.value).or(facts.limit.as_ref().map(|limit| limit.value.0));
     let much = room.is_none_or(|room| hidden >= room / 4);

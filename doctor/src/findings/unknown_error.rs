@@ -4,7 +4,7 @@ use super::{Facts, Finding, Remedy, Severity, text};
 use crate::evidence::Details;
 
 pub(super) fn find(facts: &Facts<'_>, details: &Details) -> Option<Finding> {
-    // Beside a known failure, the bare class name is a mention of that failure.
+    // If the evidence also has a failure of a known kind, a bare `OutOfMemoryError` is taken as a mention of that failure.
     let has_known = facts.evidence.broker_logs.iter().any(|log| !log.value.out_of_memory.is_empty());
     let errors: Vec<_> = details
         .unknown_errors

@@ -1,6 +1,7 @@
-//! The first pass: classes, fields and stacks, and the counts that size the temporary file.
+//! The first pass over a heap dump: it reads classes, fields and stacks, and the counts that size the object graph's
+//! temporary file.
 //!
-//! These tables are the only anonymous memory that follows the dump, and each has a limit.
+//! These tables are the only anonymous memory that grows with the dump, and each has a limit.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,7 +15,7 @@ const MAX_LABELS: usize = 1 << 19;
 const MAX_FRAMES: usize = 1 << 17;
 /// The number of arrays that must have space for 8-byte references before references count as uncompressed.
 const MIN_SAMPLES: u64 = 20;
-/// The longest array whose place is kept, because it may be the text of a name.
+/// The longest primitive array whose offset in the dump is kept, because it may be the text of a name.
 const MAX_TEXT_ELEMENTS: u32 = 512;
 
 /// Class 0 stands for a record that cannot be understood. The following ones are the primitive arrays, by their type's number.
@@ -33,7 +34,7 @@ pub(super) const BUILT_IN_CLASSES: [&str; 12] = [
     "long[]",
 ];
 
-/// The first labels are GC roots that no field names.
+/// The first entries in the table of reference labels. They stand for GC roots that no field names.
 pub(super) const BUILT_IN_LABELS: [&str; 4] =
     ["threads", "local variables", "JVM roots", "small static fields"];
 pub(super) const THREADS: u32 = 0;
@@ -45,12 +46,12 @@ pub(super) const SMALL_STATICS: u32 = 3;
 pub(super) enum LabelKind {
     Field(FieldType),
     Static,
-    /// The local variables of a method.
+    /// A label for references from the local variables of a method.
     Method,
     BuiltIn,
 }
 
-/// What a reference is called in a path.
+/// The name of a reference in a path from a GC root, such as a field or a method.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Label {
     pub(super) symbol: u64,
@@ -62,7 +63,7 @@ pub(super) struct Label {
 pub(super) struct Class {
     pub(super) symbol: u64,
     pub(super) super_id: u64,
-    /// The class's own instance fields, as a range of labels.
+    /// The class's own instance fields, as a range of indexes into the table of reference labels.
     pub(super) fields: Range<u32>,
     pub(super) instances: u64,
     /// The field bytes of all of the class's instances in the dump.
@@ -78,16 +79,16 @@ pub(super) struct Census {
     pub(super) labels: Vec<Label>,
     /// The label and the object of each static field that is not null.
     pub(super) statics: Vec<(u32, u64)>,
-    /// The methods of each thread by its serial, the top frame first.
+    /// The methods on each thread's stack, top frame first, keyed by the thread's serial number.
     pub(super) stacks: HashMap<u32, Box<[u32]>>,
     pub(super) objects: u64,
     pub(super) roots: u64,
-    /// The words that arrays need in the graph.
+    /// The number of 32-bit words that all arrays need in the object graph.
     pub(super) array_words: u64,
-    /// Where the last symbol begins.
+    /// The offset in the dump at which the last symbol record begins.
     pub(super) symbols_end: u64,
     pub(super) is_over_limit: bool,
-    /// The limit of direct memory. Unlike `java.nio.Bits`, its class is loaded in every JVM.
+    /// The JVM's direct memory limit. It is read from a class that, unlike `java.nio.Bits`, is loaded in every JVM.
     pub(super) direct_limit_bytes: Option<u64>,
     /// The symbols of the class and the field that hold the direct memory limit.
     direct_limit_symbols: (u64, u64),
@@ -99,13 +100,15 @@ pub(super) struct Census {
     at: u64,
     /// The address and length of the previous object, if it was an array of references.
     last_array: Option<(u64, u32)>,
-    /// The arrays that an object at a higher address follows.
+    /// The number of reference arrays that are followed by an object at a higher address. They reveal the size of a
+    /// reference.
     samples: u64,
-    /// Whether such an object starts where an array of 8-byte references would still go on.
+    /// Whether an object starts inside the space that the preceding array would need with 8-byte references, which proves
+    /// that references are compressed.
     has_overlap: bool,
 }
 
-/// Whether the graph keeps the place of a primitive array.
+/// Whether a primitive array may be the text of a name, so that the graph keeps its offset in the dump.
 pub(super) fn may_be_text(kind: FieldType, count: u32) -> bool {
     matches!(kind, FieldType::Byte | FieldType::Char) && count <= MAX_TEXT_ELEMENTS
 }

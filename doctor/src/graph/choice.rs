@@ -10,15 +10,16 @@ use super::groups::Groups;
 use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 
 const MAX_HOLDERS: usize = 12;
-/// A holder has at least the heap's bytes divided by this.
+/// A field is reported as a holder only if it has at least the heap's bytes divided by this.
 const LEAST_SHARE: u64 = 100;
-/// Bytes accumulate in a field if its largest value is at least this many times its largest part.
+/// A field counts as the place where memory accumulates if its largest value is at least this many times the size of that
+/// value's largest part.
 const ACCUMULATION: u64 = 8;
-/// An application's field is not part of a known holder if one value holds the heap's bytes divided by this. A callback
-/// leads from Kafka's structures to anything.
+/// An application's field is kept separate from a known Kafka holder if one of its values holds the heap's bytes divided by
+/// this. A callback can lead from Kafka's structures to any object.
 const APPLICATION_SHARE: u64 = 20;
 
-/// What makes groups on different paths one holder.
+/// The identity of a heap holder. Object groups on different paths with the same key are one holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     /// An index of [`KNOWN_HOLDERS`].
@@ -71,14 +72,15 @@ impl Choice {
         Self { holder_of: keys.iter().map(index_of).collect(), holders, sizes }
     }
 
-    /// The holder that begins at a group.
+    /// The holder whose topmost object group is `group`, if any.
     pub(super) fn begins_at(&self, groups: &Groups, group: u32) -> Option<u8> {
         let holder = self.holder_of[group as usize];
         holder.filter(|_| self.holder_of[groups.0[group as usize].parent as usize] != holder)
     }
 }
 
-/// The known holder of each group. The innermost one wins, because the path to it may cross others by chance.
+/// The known holder that each object group belongs to. The innermost holder wins, because the path to it may cross others by
+/// chance.
 fn known_keys(classes: &Classes, groups: &Groups, process: Process) -> Vec<Option<Key>> {
     let mut keys = vec![None; groups.0.len()];
     let is_large = |bytes: u64| bytes >= groups.0[0].bytes / APPLICATION_SHARE;
@@ -103,7 +105,7 @@ struct Search<'a> {
     keys: &'a [Option<Key>],
     /// The bytes that no known holder has, in and below each group.
     rest: &'a [u64],
-    /// Each group's children that have enough of those bytes.
+    /// For each object group, the children that have enough bytes outside known holders to be searched.
     children: HashMap<u32, Vec<u32>>,
 }
 
@@ -112,7 +114,8 @@ impl Search<'_> {
         self.children.get(&group).into_iter().flatten().flat_map(|child| self.at_or_below(*child)).collect()
     }
 
-    /// Descends unless more accumulates in this group than in any below it, or those explain too little of it.
+    /// Picks holders at or below an object group. It picks the group itself if more accumulates there than in any group
+    /// below, or if those explain too little of it.
     fn at_or_below(&self, group: u32) -> Vec<u32> {
         let (below, bytes) = (self.below(group), self.rest[group as usize]);
         let explained = below.iter().map(|group| self.rest[*group as usize]).fold(0, u64::saturating_add);

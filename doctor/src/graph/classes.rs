@@ -15,7 +15,7 @@ const MAX_NAME_BYTES: usize = 256;
 const MAX_ALL_NAMES_BYTES: usize = 12 << 20;
 /// Most fields over all classes that have instances, including inherited fields.
 const MAX_LAYOUT_FIELDS: usize = 1 << 20;
-/// Superclasses that are followed; more would be a cycle.
+/// The most superclasses that are followed. A longer chain is treated as a cycle.
 const MAX_SUPERCLASSES: usize = 64;
 
 /// The label of a reference inside a collection, which no path shows.
@@ -28,7 +28,7 @@ pub(super) struct Slot {
     pub(super) label: u32,
 }
 
-/// A word that follows an instance's references in the graph, with the offset of its field.
+/// An extra value that the graph stores after an instance's references, with the offset of the field that it comes from.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) enum Extra {
     #[default]
@@ -48,9 +48,9 @@ pub(super) struct Layout {
     /// The size of an instance in the JVM.
     pub(super) bytes: u32,
     pub(super) is_array: bool,
-    /// Whether paths omit the class's fields.
+    /// Whether this class's fields are omitted from the reference paths that reports show.
     pub(super) is_transparent: bool,
-    /// Whether the class only holds other objects, and so is not counted as an entry.
+    /// Whether the class only wraps other objects, so that its instances are not counted as entries of a collection.
     pub(super) is_container: bool,
 }
 
@@ -82,7 +82,7 @@ impl Visitor for Names {
 
     fn utf8(&mut self, id: u64, bytes: &[u8]) {
         let Ok(index) = self.symbols.binary_search(&id) else { return };
-        // A byte that is not UTF-8 becomes three.
+        // Reserve three times a name's length, because each invalid UTF-8 byte becomes a three-byte replacement character.
         if self.text.len() + 3 * MAX_NAME_BYTES <= MAX_ALL_NAMES_BYTES {
             let start = self.text.len() as u32;
             self.text += &plain(&String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_NAME_BYTES)]));
@@ -103,7 +103,8 @@ fn indexes(range: &Range<u32>) -> Range<usize> {
     range.start as usize..range.end as usize
 }
 
-/// Whether a class is a collection, a wrapper or a closure. Executors, timers, threads and class loaders are holders.
+/// Whether a class is a collection, a wrapper or a closure, which reference paths omit. Executors, timers, threads and class
+/// loaders are not omitted.
 fn is_transparent(name: &str) -> bool {
     let collection = pattern!(
         r"^(?:java\.(?:util|lang|nio)|scala|kotlin|org\.pcollections|it\.unimi\.dsi|org\.eclipse\.collections|org\.apache\.kafka\.(?:timeline|server\.immutable))\.|\.common\.(?:collect|cache)\.|\.(?:caffeine|jctools)\.|\$\$Lambda|\.ImplicitLinkedHash|\.CopyOnWriteMap$|^kafka\.utils\.Pool$"
@@ -196,17 +197,18 @@ impl Classes {
         &self.slots[indexes(&layout.slots)]
     }
 
-    /// The most words that all objects need in the graph.
+    /// An upper bound on the 32-bit words that all objects need in the object graph.
     pub(super) fn words(&self) -> u64 {
         let of_classes = self.census.classes.iter().zip(&self.layouts).map(|(class, layout)| {
             let each = layout.slots.len() as u64 + u64::from(!matches!(layout.extra, Extra::None));
-            // A record that is shorter than its class gets no words.
+            // An instance record that is shorter than its class's layout takes no space in the graph.
             each * class.instances.min(class.dumped_bytes / u64::from(layout.dumped_bytes.max(1)))
         });
         of_classes.sum::<u64>() + self.census.array_words
     }
 
-    /// The label under which a path shows a field: [`TRANSPARENT`] if a collection declares it.
+    /// The label under which a reference path shows a field. It is [`TRANSPARENT`], which paths omit, if a collection
+    /// declares the field.
     #[inline]
     pub(super) fn shown(&self, label: u32) -> u32 {
         let class = self.census.labels[label as usize].class;
@@ -221,7 +223,7 @@ impl Classes {
         }
     }
 
-    /// The name of the class that declares a label.
+    /// The name of the class that declares the field or method of a reference label.
     pub(super) fn declaring(&self, label: u32) -> String {
         self.name(self.census.labels[label as usize].class)
     }

@@ -6,15 +6,16 @@ use super::objects::Graph;
 use super::tree::{ROOT, Tree};
 use crate::heap::ids::IdMap;
 
-/// Beyond these limits, an object stays in the group of its parent.
+/// The limits on the number and the depth of object groups. Beyond them, an object stays in the group of its parent.
 const MAX_GROUPS: usize = 1 << 17;
 const MAX_DEPTH: usize = 48;
-/// Once half of the groups are used, a new one needs a parent object that holds at least the heap's bytes divided by this.
+/// Once half of the allowed object groups exist, a new one needs a parent object that holds at least the heap's bytes
+/// divided by this.
 const SCARCE_SHARE: u64 = 10_000;
-/// The group of all static fields that hold less than that share of the heap. It has no children.
+/// The index of the group that collects all static fields that hold a negligible share of the heap. It has no children.
 const SMALL: u32 = 1;
 
-/// Group 0 is the whole heap. A group comes after its parent.
+/// The objects that the same path of fields reaches. Group 0 is the whole heap, and each group comes after its parent.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Group {
     pub(super) parent: u32,
@@ -23,16 +24,18 @@ pub(super) struct Group {
     pub(super) own_bytes: u64,
     /// Bytes of the group, including its children.
     pub(super) bytes: u64,
-    /// The most bytes below one reference of its field, and the object that this refers to.
+    /// The largest value of this group's field: the bytes reached through that one reference, and the object that it refers
+    /// to.
     pub(super) largest: (u64, u32),
-    /// The most bytes of one of its objects that is no collection, or below one reference of a child's field.
+    /// The size of the group's largest part: one of its objects that is not a collection, or all that one reference of a
+    /// child group's field reaches.
     pub(super) largest_part: u64,
 }
 
 pub(super) struct Groups(pub(super) Vec<Group>);
 
 impl Groups {
-    /// Replaces each live object's mark with its group.
+    /// Groups the live objects, and stores each object's group index in `Tree::mark`.
     pub(super) fn of(graph: &Graph<'_>, tree: &mut Tree<'_>) -> Self {
         let mut groups = Self(vec![Group::default(), Group { label: SMALL_STATICS, ..Group::default() }]);
         let (mut known, mut keys) = (IdMap::default(), 0);
@@ -80,7 +83,7 @@ impl Groups {
         groups
     }
 
-    /// A field that is already on the path is recursion, and makes no new group.
+    /// Adds a child group for the field `label`. A field that is already on the path is recursion, and makes no new group.
     fn add(&mut self, parent: u32, label: u32) -> u32 {
         if self.labels_up(parent).count() == MAX_DEPTH || self.labels_up(parent).any(|above| above == label) {
             return parent;
@@ -89,7 +92,7 @@ impl Groups {
         self.0.len() as u32 - 1
     }
 
-    /// The labels from a group up to its GC root.
+    /// The labels of the fields on the path from an object group up to its GC root.
     pub(super) fn labels_up(&self, group: u32) -> impl Iterator<Item = u32> {
         let up = std::iter::successors(Some(group), |group| Some(self.0[*group as usize].parent));
         up.take_while(|group| *group != 0).map(|group| self.0[group as usize].label)

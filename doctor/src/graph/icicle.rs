@@ -8,7 +8,7 @@ use super::groups::Groups;
 use super::short_step;
 
 const MAX_ROWS: usize = 6;
-/// A box has at least the heap's bytes divided by this.
+/// The chart omits a box that has less than the heap's bytes divided by this.
 const LEAST_SHARE: u64 = 50;
 
 #[derive(Debug, Clone)]
@@ -16,7 +16,7 @@ pub(crate) struct Icicle {
     pub(crate) row: usize,
     pub(crate) offset_bytes: u64,
     pub(crate) bytes: u64,
-    /// The box's path steps: several if all but the last only pass their bytes on.
+    /// The reference path steps that this box stands for. Steps that only pass their bytes on are merged with the next one.
     pub(crate) steps: Vec<String>,
     /// The rank of the holder that the box belongs to.
     pub(crate) holder: Option<u8>,

@@ -1,4 +1,5 @@
-//! Measures the chosen holders on the objects: their entries, the bytes that they retain, and the application's field for each.
+//! Measures each chosen heap holder in the object graph: its entries, the bytes that it retains, and the application field
+//! that it belongs to.
 
 use super::census::{LabelKind, key};
 use super::choice::Choice;
@@ -8,12 +9,12 @@ use super::objects::{Graph, LOCAL_RANK};
 use super::tree::{ROOT, Tree};
 use crate::heap::ids::IdMap;
 
-/// Set in the mark of an object that stays alive without its holder.
+/// A flag in `Tree::mark` for an object that would stay alive without its holder.
 const SHARED: u32 = 1 << 31;
-/// Pairs of a holder and a class that are counted as its entries.
+/// The most (holder, class) pairs for which collection entries are counted.
 const MAX_ENTRY_CLASSES: usize = 1 << 16;
 
-/// For each holder, the class and the number of the objects in its collections that have the most bytes below them.
+/// For each holder, the class of the collection entries that reach the most bytes, and the number of those entries.
 pub(super) fn entries(
     graph: &Graph<'_>,
     tree: &Tree<'_>,
@@ -21,7 +22,7 @@ pub(super) fn entries(
     choice: &Choice,
 ) -> Vec<Option<(u32, u64)>> {
     let begins: Vec<_> = (0..groups.0.len() as u32).map(|group| choice.begins_at(groups, group)).collect();
-    // Bytes, holder, class and count.
+    // Each tally has the bytes, the holder, the class and the number of entries.
     let mut tallies: Vec<(u64, u8, u32, u64)> = Vec::new();
     let mut places = IdMap::default();
     for object in tree.objects() {

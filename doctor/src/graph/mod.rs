@@ -65,18 +65,18 @@ pub(crate) struct HeapUse {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Holders {
-    /// What the GC roots reach, in the sizes of HotSpot's default object layout.
+    /// The bytes of all objects reachable from GC roots, with the sizes of HotSpot's default object layout.
     pub(crate) live_bytes: u64,
     pub(crate) live_objects: u64,
     pub(crate) max_heap_bytes: Option<u64>,
     /// The first method outside the JDK on the stack of the thread that failed.
     pub(crate) failed_in: Option<String>,
-    /// The thread failed while it defined a class.
+    /// Whether the thread that ran out of memory was defining a class.
     pub(crate) is_loading_class: bool,
     /// The holders, largest first. No byte counts for two of them.
     pub(crate) largest: Vec<Holder>,
     pub(crate) icicles: Vec<Icicle>,
-    /// Bytes by [`Holder::key`], also of fields that are too small to be holders.
+    /// The bytes of each holder, keyed by [`Holder::key`]. It includes fields that are too small to be reported as holders.
     pub(crate) sizes: BTreeMap<String, u64>,
 }
 
@@ -85,13 +85,13 @@ pub(crate) struct Holder {
     pub(crate) known: Option<&'static KnownHolder>,
     /// The holding field, as `package.Class.field`.
     pub(crate) field: String,
-    /// If the field is the JDK's, the application's field that refers to its object.
+    /// If the holding field is in a JDK class, the application's field that refers to that JDK object.
     pub(crate) application_field: Option<String>,
     /// The path from a GC root to the field. If there are several, the one with the most bytes.
     pub(crate) path: Vec<String>,
     /// The bytes that are reached through the field.
     pub(crate) bytes: u64,
-    /// The part that no other field keeps alive.
+    /// The holder's bytes that no other field keeps alive.
     pub(crate) retained_bytes: u64,
     /// The class and the number of the holder's entries.
     pub(crate) entries: Option<(String, u64)>,
@@ -109,14 +109,14 @@ impl Holder {
 #[derive(Debug, Clone)]
 pub(crate) struct Sources {
     pub(crate) kind: SourceKind,
-    /// The number of entries that were looked at.
+    /// The number of the holder's entries that were examined for a client, address, topic or group.
     pub(crate) examined: u64,
     pub(crate) largest: Vec<Source>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct Source {
-    /// A name, or a prefix and `*`.
+    /// The client id, address, topic or group id, or a common prefix followed by `*`.
     pub(crate) name: String,
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
@@ -168,7 +168,8 @@ fn is_direct_failure(bundle: &Bundle, heap: &Heap) -> bool {
             || pool.is_some_and(|(pool, limit)| pool.used_bytes > limit / 2))
 }
 
-/// A dump that was written on an OutOfMemoryError is analyzed even if it is not wanted.
+/// Finds the holders of a dump's heap. A dump that was written on an OutOfMemoryError is analyzed even if the caller did not
+/// ask for it.
 pub(crate) fn analyze(
     origin: &Origin,
     heap: &Heap,

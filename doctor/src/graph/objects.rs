@@ -19,9 +19,11 @@ const MAX_TEXT_BYTES: usize = 200;
 
 /// A GC root as `[rank, object, label]`. Roots claim objects in the order of their rank.
 pub(super) type RankedRoot = [u32; 3];
-/// The lowest rank of a local variable. Below it are threads, static fields and the JVM's own roots.
+/// The lowest GC root rank of a local variable. Threads, static fields and the JVM's own roots have lower ranks, so they
+/// claim objects first.
 pub(super) const LOCAL_RANK: u32 = 3;
-/// Added for a local variable of a JDK class. It is usually part of a collection that is being changed, whose field says more.
+/// Added to the root rank of a local variable of a JDK class, so that it claims objects last. It is usually part of a
+/// collection that is being changed, whose field is more informative.
 const JDK_RANK: u32 = 1 << 30;
 
 /// The lengths of the graph's arrays.
@@ -33,7 +35,7 @@ pub(super) struct Lengths {
 }
 
 impl Lengths {
-    /// `None` if an index would not fit in 31 bits, or an offset in 32.
+    /// Computes the lengths of the graph's arrays. Returns `None` if an index would not fit in 31 bits, or an offset in 32.
     pub(super) fn of(classes: &Classes) -> Option<Self> {
         let census = &classes.census;
         Some(Self {
@@ -47,7 +49,7 @@ impl Lengths {
         self.objects / OBJECTS_PER_BUCKET + 3
     }
 
-    /// The 32-bit numbers that [`Graph::read`] takes.
+    /// The number of 32-bit integers of storage that [`Graph::read`] needs.
     pub(super) fn numbers(self) -> usize {
         3 * self.objects + self.words + 3 * self.roots + self.buckets()
     }
@@ -58,16 +60,17 @@ pub(super) struct Graph<'a> {
     class: &'a [u32],
     /// Each object's size, in units of 8 bytes.
     size: &'a [u32],
-    /// Where an object's words begin.
+    /// For each object, the index in `words` at which its data begins.
     start: &'a [u32],
-    /// For an instance: its slots and its extra word. For an array of references: the number of elements that are not
-    /// null, and those. For a short array of bytes or chars: its place in the dump.
+    /// The data of all objects. An instance has its references and one optional extra value. A reference array has the
+    /// number of its non-null elements, then those elements. A short byte or char array has its offset in the dump.
     words: &'a [u32],
     pub(super) roots: &'a [RankedRoot],
 }
 
 impl<'a> Graph<'a> {
-    /// `addresses` has one element for each object and is free again afterwards.
+    /// Reads the object graph from the dump. `addresses` is scratch space with one element for each object, and is free
+    /// again afterwards.
     pub(super) fn read(
         (origin, header): (&Origin, &Header),
         classes: &'a Classes,
@@ -115,7 +118,7 @@ impl<'a> Graph<'a> {
         Ok(Self { classes, class, size, start, words, roots })
     }
 
-    /// The number of objects, with null.
+    /// The number of objects in the graph, including object 0, which stands for null.
     pub(super) fn count(&self) -> u32 {
         self.class.len() as u32
     }
@@ -136,7 +139,7 @@ impl<'a> Graph<'a> {
         u64::from(self.size[object as usize]) * 8
     }
 
-    /// The strong references of an object. Those of an instance are in the order of its slots, and include nulls.
+    /// The strong references of an object. Those of an instance are in the order of its reference fields, and include nulls.
     #[inline]
     pub(super) fn references(&self, object: u32) -> &'a [u32] {
         let (layout, words) = (self.layout(object), &self.words[self.start[object as usize] as usize..]);
@@ -163,13 +166,13 @@ impl<'a> Graph<'a> {
         Some(self.references(object)[slot]).filter(|value| *value != 0)
     }
 
-    /// The place in the dump and the coder of a short `String`.
+    /// The offset in the dump of a short `String`'s characters, and its `coder` field (Latin-1 or UTF-16).
     fn text_place(&self, object: u32) -> Option<(u64, Option<i64>)> {
         let array = self
             .field(object, "value")
             .filter(|_| self.classes.name(self.class(object)) == "java.lang.String")?;
         let is_text = [FieldType::Byte as u32, FieldType::Char as u32].contains(&self.class(array));
-        // A long array has no words, and starts at their end.
+        // The graph stores no dump offset for a long array. Its start index is the end of `words`, so this lookup fails.
         let [high, low] =
             *self.words.get(self.start[array as usize] as usize..)?.first_chunk().filter(|_| is_text)?;
         let coder =
@@ -230,7 +233,7 @@ impl Visitor for Addresses<'_> {
 /// Finds an object by its address. Unlike a hash table it keeps neighbours together, and most references are to neighbours.
 struct Index<'a> {
     addresses: &'a [u64],
-    /// The first object of each of equal ranges of addresses.
+    /// The address space is divided into equal ranges. This holds the index of the first object in each.
     buckets: &'a [u32],
     lowest: u64,
     shift: u32,
@@ -273,14 +276,14 @@ struct Linker<'a, 'i> {
     roots: &'a mut [RankedRoot],
     used: usize,
     rooted: usize,
-    /// The previous object. The next one usually follows it in memory.
+    /// The index of the object that was read last. The next one usually follows it in memory.
     last: usize,
-    /// The word that counts the elements of the current array.
+    /// The index in `words` of the element count of the array that is being read.
     array: usize,
 }
 
 impl Linker<'_, '_> {
-    /// Records an object that needs `words` words; false if it is left out.
+    /// Records an object that needs `words` 32-bit words in the graph. Returns false if the object is left out.
     #[inline]
     fn begin(&mut self, id: u64, class: u32, bytes: u64, words: usize) -> bool {
         let is_next = id != 0 && self.index.addresses.get(self.last + 1) == Some(&id);
@@ -320,7 +323,8 @@ impl Visitor for Linker<'_, '_> {
             Root::JniGlobal | Root::StickyClass | Root::Unknown => (2, JVM_ROOTS),
             Root::JavaFrame { thread, frame } | Root::JniLocal { thread, frame } => {
                 let stack = self.classes.census.stacks.get(&thread).map_or(&[][..], |stack| &stack[..]);
-                // The outermost frame comes first: it owns what it passes to the methods that it calls.
+                // The outermost stack frame claims objects first, because it owns what it passes to the methods that it
+                // calls.
                 match usize::try_from(frame).ok().filter(|frame| *frame < stack.len()) {
                     Some(frame) => (LOCAL_RANK + (stack.len() - frame) as u32, stack[frame]),
                     None => (JDK_RANK - 1, LOCALS),

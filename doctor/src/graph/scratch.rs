@@ -21,9 +21,10 @@ const SPARE_BYTES: u64 = 16 << 20;
 pub(super) struct Scratch(MmapMut);
 
 impl Scratch {
-    /// Reserves every block at once, because a full disk would otherwise end the process with SIGBUS.
+    /// Creates and maps the file. It reserves all disk blocks at once, because a full disk would otherwise end the process
+    /// with SIGBUS.
     pub(super) fn new(directory: &Path, bytes: u64) -> io::Result<Self> {
-        // Exceeding this limit raises a signal instead of returning an error.
+        // Check the file size limit (`ulimit -f`) first, because exceeding it raises a signal instead of returning an error.
         if let Some(limit) = getrlimit(Resource::Fsize).current.filter(|limit| *limit < bytes) {
             return Err(io::Error::other(format!("ulimit -f allows only {}", size(limit))));
         }
@@ -41,7 +42,7 @@ impl Scratch {
         unsafe { MmapMut::map_mut(&file) }.map(Self)
     }
 
-    /// The first `wide` numbers of 64 bits, and the rest as numbers of 32 bits.
+    /// Views the mapping as `wide` 64-bit integers followed by 32-bit integers.
     pub(super) fn split(&mut self, wide: usize) -> (&mut [u64], &mut [u32]) {
         let (first, rest) = self.0.split_at_mut(wide * 8);
         // SAFETY: every bit pattern is a valid integer. A mapping starts at a page boundary, so no prefix is cut off.

@@ -15,10 +15,10 @@ use crate::known_holders::is_kafka;
 use crate::pattern::pattern;
 use crate::secrets::redact;
 
-/// The largest entries of a holder whose names are read.
+/// How many of a holder's largest entries are examined for a client id, address, topic or group id.
 const SAMPLE: usize = 1_000;
 const MAX_SOURCES: usize = 3;
-/// Ancestors that are searched for an entry of the same class, such as that of an outer map.
+/// How many ancestors of an entry are searched for an entry of the same class, such as that of an outer map.
 const MAX_NESTING: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) enum SourceKind {
     Store,
 }
 
-/// A class of Kafka, the fields that lead from it to a name, and what that names.
+/// Where names are found: a Kafka class, the fields that lead from it to a name, and the kind of that name.
 const NAMED: [(&str, &[&str], SourceKind); 16] = [
     ("ProducerStateManager", &["topicPartition", "topic"], SourceKind::Topic),
     ("GroupMetadata", &["groupId"], SourceKind::GroupId),
@@ -57,7 +57,8 @@ struct Sample {
     largest: BinaryHeap<Reverse<(u64, u32)>>,
 }
 
-/// The sources of each holder. `has_groups` tells the holders whose maps have group ids as keys.
+/// Finds the clients, addresses, topics or groups behind each holder's entries. `has_groups` says which holders have maps
+/// keyed by group id.
 pub(super) fn of(
     origin: &Origin,
     graph: &Graph<'_>,

@@ -14,9 +14,9 @@ use crate::heap::naming::is_jdk;
 use crate::hprof::Origin;
 use crate::known_holders::{KNOWN_HOLDERS, Process, is_kafka};
 
-/// The largest fields whose sizes are kept for a comparison.
+/// How many of the largest fields have their sizes kept, for a comparison with another dump.
 const MAX_SIZES: usize = 2_000;
-/// The objects of the JDK's saved system properties that are searched.
+/// The most objects that are searched within the JDK's saved system properties.
 const MAX_PROPERTY_OBJECTS: usize = 2_000;
 
 pub(super) fn of(
@@ -117,7 +117,7 @@ fn field_sizes(graph: &Graph<'_>, groups: &Groups) -> BTreeMap<String, u64> {
     }
     let mut largest: Vec<_> = by_label.into_iter().collect();
     largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    // Of two classes with one name, the larger one is inserted last.
+    // Insert the smallest fields first, so that the larger one wins if two classes have the same name.
     largest.iter().take(MAX_SIZES).rev().map(|(label, bytes)| (graph.classes.step(*label), *bytes)).collect()
 }
 

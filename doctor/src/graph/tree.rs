@@ -4,14 +4,15 @@ use super::classes::TRANSPARENT;
 use super::objects::{Graph, LOCAL_RANK};
 use crate::heap::Progress;
 
-/// The parent of an object that a root refers to. The parent of garbage is 0.
+/// The parent index of an object that a GC root refers to directly. Unreachable objects have parent 0.
 pub(super) const ROOT: u32 = u32::MAX;
-/// Objects between two reports of progress.
+/// The number of objects that are visited between two progress updates.
 const STEP: usize = 1 << 16;
 
 pub(super) struct Tree<'a> {
     pub(super) parent: &'a mut [u32],
-    /// The label of the reference from the parent. Grouping replaces it with the object's group.
+    /// For each object, the label of the reference from its parent. Grouping later replaces it with the object's group
+    /// index.
     pub(super) mark: &'a mut [u32],
     /// The live objects, each after its parent.
     pub(super) order: &'a mut [u32],
@@ -19,17 +20,17 @@ pub(super) struct Tree<'a> {
     pub(super) below: &'a mut [u64],
     pub(super) live: usize,
     pub(super) live_bytes: u64,
-    /// The objects of `order` whose transparent references have been followed.
+    /// How many objects of the search queue (`order`) have had their collection-internal references followed.
     unpacked: usize,
-    /// The objects of `order` whose fields have been followed too.
+    /// How many objects of the search queue (`order`) have had all their fields followed.
     followed: usize,
 }
 
 impl<'a> Tree<'a> {
-    /// The 32-bit numbers that a tree takes for each object.
+    /// The number of 32-bit integers of storage that the tree needs for each object.
     pub(super) const NUMBERS_PER_OBJECT: usize = 3;
 
-    /// `numbers` must be zero.
+    /// Builds the tree by searching from the GC roots. Its storage, `numbers`, must be zeroed.
     pub(super) fn grow(
         graph: &Graph<'_>,
         below: &'a mut [u64],
@@ -73,8 +74,8 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Follows the fields of each object in turn. A collection is taken whole before that, so its entries belong to it
-    /// however long it is, and only fields count for the length of a path.
+    /// Follows the fields of each queued object. A collection is traversed completely first, so its entries belong to it
+    /// however long it is, and only fields count towards a path's length.
     fn follow(&mut self, graph: &Graph<'_>, progress: &Progress) {
         while self.followed < self.live {
             while self.unpacked < self.live {

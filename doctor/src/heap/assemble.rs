@@ -16,7 +16,7 @@ use super::symbols::{Frame, Front};
 use super::text::{TextLookup, Texts};
 use super::{Allocation, Books, Condition, Heap, Held, Name, Thread, Unheld};
 
-/// What the passes found.
+/// The results of all passes over the heap dump.
 pub(super) struct Found {
     pub(super) first: First,
     pub(super) natives: Natives,
@@ -107,7 +107,8 @@ impl Found {
         }
     }
 
-    /// A dump may lack all stacks; JDK 21 and before leave out those of virtual threads that do not run.
+    /// Whether the dump lacks thread stacks. It may lack all of them, and JDK 21 and earlier omit those of virtual threads
+    /// that are not running.
     fn are_stacks_missing(&self) -> bool {
         let VirtualThreads { unmounted, carried, .. } = &self.first.virtual_threads;
         if *unmounted == 0 {
@@ -125,7 +126,7 @@ impl Found {
         reached.way(starts.clone()).unwrap_or_else(|| self.graph.climb(&self.first.classes, starts))
     }
 
-    /// Reads the names that are needed.
+    /// Reads from the dump the names that the report needs.
     fn naming<'a>(
         &'a self,
         front: &Front<'_>,
@@ -168,7 +169,7 @@ impl Found {
         })
     }
 
-    /// Symbols of everything that is named.
+    /// Reads the text of the dump's symbols for everything that the report names.
     fn symbols(
         &self,
         reached: &Reached<'_>,
@@ -212,10 +213,10 @@ impl Found {
         let mut sought = self.sought.iter().peekable();
         let mut class_names: HashMap<u32, Name> = HashMap::new();
         let mut allocations: Vec<Allocation> = Vec::with_capacity(self.natives.buffers.len());
-        // Each owner's largest allocation: its index and its holder search.
+        // For each owner, the index of its largest allocation and the search for that allocation's holder.
         let mut largest: HashMap<(Name, Books), (usize, &Sought)> = HashMap::new();
         for (index, buffer) in (0..).zip(&self.natives.buffers) {
-            // The searches are in the same order as the buffers.
+            // The holder searches are in the same order as the buffers, so the two lists are walked together.
             let sought = sought.next_if(|sought| sought.buffer == index);
             let cached = self.natives.cached.get(&buffer.id);
             let (books, bytes) = match buffer.role {

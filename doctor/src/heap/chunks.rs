@@ -15,7 +15,7 @@ const PAGE_SHIFT: u32 = 14;
 const MAX_CHUNKS: usize = 12 << 10;
 const MIN_CHUNK_BYTES: u64 = 1 << 20;
 
-/// A bitmap of pages.
+/// A bitmap of the 16 KiB heap pages that a chunk's references point at.
 #[derive(Debug, Clone)]
 pub(crate) struct Pages(Box<[u64; WORDS]>);
 
@@ -68,7 +68,7 @@ impl Chunks {
         Self { list: Vec::new(), chunk_bytes, open: None }
     }
 
-    /// The open chunk ends at `place` if it is large enough, or in any case if `must`.
+    /// Ends the current chunk at `place` if it is large enough, or regardless of its size if `must` is set.
     pub(crate) fn boundary(&mut self, place: Place, must: bool) {
         if let Some(open) = &mut self.open {
             if !must && place.at.saturating_sub(open.from.at) < self.chunk_bytes {
@@ -120,13 +120,14 @@ impl Chunks {
         self.list = joined;
     }
 
-    /// Takes over the chunks of another part.
+    /// Appends the chunks that were indexed for another part of the dump.
     pub(crate) fn merge(&mut self, other: Self) {
         self.list.extend(other.list);
         self.list.sort_by_key(|chunk| chunk.from.at);
     }
 
-    /// A dump record that begins at `from` ends at `to`, which was not known when chunks began in it.
+    /// Corrects the chunks inside the heap dump record that begins at `from`, whose real end, `to`, was not known when they
+    /// were created.
     pub(crate) fn stretch(&mut self, from: u64, to: u64) {
         let inside = self.list.iter_mut().map(|chunk| &mut chunk.from);
         for place in inside.filter(|place| place.at > from && place.at < to && place.record_end > place.at) {
@@ -134,7 +135,8 @@ impl Chunks {
         }
     }
 
-    /// The parts that may have one of the `wanted` objects, or a reference to one of the `targets`; and their bytes.
+    /// Selects the parts of the dump that may contain a `wanted` object or a reference to one of the `targets`. Also returns
+    /// their total size.
     pub(crate) fn select(&self, wanted: &IdSet, targets: &IdSet) -> (Vec<Part>, u64) {
         let mut pages = Pages::default();
         targets.sorted().iter().for_each(|id| pages.add(*id));
@@ -160,7 +162,7 @@ mod tests {
     fn a_chunk_in_a_record_that_goes_on_behind_its_length_is_walked_to_its_real_end() {
         let mut chunks = Chunks::new(10);
         let place = |at, record_end| Place { at, record_end };
-        // Places at the record, inside it and after it.
+        // Begin one chunk at the start of the dump record, one inside it and one after it.
         for (from, object) in [(place(100, 100), 1), (place(200, 250), 2), (place(900, 900), 3)] {
             chunks.boundary(from, false);
             chunks.object(object);

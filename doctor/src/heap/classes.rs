@@ -30,7 +30,7 @@ pub(crate) enum Kind {
     Other,
     Thread,
     VirtualThread,
-    /// `Thread$FieldHolder`.
+    /// An instance of the JDK's `Thread$FieldHolder`, which holds some of a thread's fields.
     ThreadFields,
     ThreadLocalMap,
     ThreadLocalEntry,
@@ -44,19 +44,19 @@ pub(crate) enum Kind {
     Cleaner,
     /// A memory segment outside of the heap.
     Segment,
-    /// The session that records whether an arena is open.
+    /// An arena's session object, which records whether the arena is open.
     Session,
     /// The list of cleanup actions that an arena runs when it is closed.
     ResourceList,
     ResourceCleanup,
-    /// A counter behind a static field.
+    /// A counter object that a static field refers to.
     Counter,
     String,
     File,
     Path,
 }
 
-/// Names of classes and fields that the account asks for; symbols with other names are not kept.
+/// The class and field names that the native memory analysis needs. Symbols with other names are not kept.
 const SYMBOLS: &[&str] = &[
     "java/lang/Thread",
     "java/lang/BaseVirtualThread",
@@ -140,7 +140,7 @@ const SYMBOLS: &[&str] = &[
     "DIRECT_MEMORY_LIMIT",
 ];
 
-/// Whether a symbol is kept.
+/// Whether a symbol is a name that the native memory analysis needs, and is therefore kept.
 fn is_known(bytes: &[u8]) -> bool {
     bytes.starts_with(b"java/nio/Direct")
         || bytes.starts_with(b"sun/nio/ch/FileChannelImpl$")
@@ -149,7 +149,7 @@ fn is_known(bytes: &[u8]) -> bool {
         || SYMBOLS.iter().any(|symbol| symbol.as_bytes() == bytes)
 }
 
-/// A static field of a class that the account asks for.
+/// A static field of a class that the native memory analysis needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Static {
     pub(crate) class: u64,
@@ -169,7 +169,7 @@ pub(crate) struct Class {
     fields: (usize, usize),
 }
 
-/// What a walk looks up for each object.
+/// The per-class data that a pass over the dump looks up for each object.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Layout {
     pub(crate) kind: Kind,
@@ -190,19 +190,19 @@ pub(crate) struct Classes {
     pub(crate) symbols: HashMap<u64, String>,
     symbol_bytes: usize,
     pub(crate) statics: Vec<Static>,
-    /// Where the last symbol or frame was seen.
+    /// The offset in the dump of the last symbol or stack frame record.
     pub(crate) symbols_end: u64,
     /// Whether the dump has more classes, fields or symbols than are kept.
     pub(crate) overflow: bool,
-    /// Whether the walk ends with the first object.
+    /// Whether the pass that reads the classes stops at the dump's first object.
     stop_at_objects: bool,
     done: bool,
-    /// Where the walk ended.
+    /// The position in the dump at which the pass that reads the classes ended.
     pub(crate) place: crate::hprof::Place,
 }
 
 impl Classes {
-    /// Creates an empty table, which a walk fills.
+    /// Creates an empty class table, which a pass over the dump fills.
     pub(crate) fn new(id_bytes: usize, stop_at_objects: bool) -> Self {
         Self {
             id_bytes,
@@ -223,7 +223,7 @@ impl Classes {
         }
     }
 
-    /// Makes layouts, once all classes are known.
+    /// Computes each class's field layout. Call it once all classes are known.
     pub(crate) fn resolve(&mut self) {
         for class in &mut self.list {
             (class.serial, class.name) = self.names.get(&class.id).copied().unwrap_or((0, 0));
@@ -243,7 +243,8 @@ impl Classes {
             }
             let kind = self.kind_of(index);
             let from = references.len();
-            // A buffer's own references are interpreted separately, and the other kinds here hold no application memory.
+            // References from direct buffers, deallocators, unmappers and cleaners are not followed. A buffer's references
+            // are interpreted separately, and the others hold no application memory.
             let followed = !matches!(kind, Kind::Direct | Kind::Deallocator | Kind::Unmapper | Kind::Cleaner);
             let mut offset = 0;
             // A soft reference keeps its object until memory is short; other `Reference` types do not.
@@ -337,12 +338,12 @@ impl Classes {
             .unwrap_or_default()
     }
 
-    /// A symbol's text if it is one that the account asks for.
+    /// A symbol's text, or an empty string if the analysis does not need that symbol.
     fn symbol(&self, id: u64) -> &str {
         self.symbols.get(&id).map_or("", String::as_str)
     }
 
-    /// The class's name if it is one that the account asks for.
+    /// The class's name, or an empty string if the analysis does not need that name.
     pub(crate) fn known_name(&self, index: usize) -> &str {
         self.list.get(index).map_or("", |class| self.symbol(class.name))
     }
@@ -359,7 +360,7 @@ impl Classes {
         self.layouts.get(index).map(|layout| (index, *layout))
     }
 
-    /// What objects of the class at this index are.
+    /// The role in the native memory analysis of the objects of the class at this index.
     pub(crate) fn kind(&self, index: usize) -> Kind {
         self.layouts.get(index).map_or(Kind::Other, |layout| layout.kind)
     }
@@ -441,7 +442,7 @@ impl Classes {
         None
     }
 
-    /// Whether the field that lies at `offset` is this one.
+    /// Whether the field at `offset` in an instance of the class is the field `name` of the class `declared_by`.
     pub(crate) fn is_field(&self, index: usize, offset: usize, declared_by: &str, name: &str) -> bool {
         self.field_at(index, offset)
             .is_some_and(|(class, field)| self.known_name(class) == declared_by && self.symbol(field) == name)
@@ -517,7 +518,8 @@ impl Visitor for Classes {
         self.by_id.insert(dump.id, self.list.len() as u32);
         self.list.push(Class { id: dump.id, super_id: dump.super_id, name: 0, serial: 0, fields });
         for (name, kind, value) in dump.statics() {
-            // Names come before classes; those of classes that are not asked for go when all are known.
+            // Symbols precede classes in a dump, so a static field is kept if its name is of interest. Those of irrelevant
+            // classes are dropped once all classes are known.
             if self.symbols.contains_key(&name) {
                 self.overflow |= self.statics.len() >= MAX_STATICS;
                 if self.statics.len() < MAX_STATICS {

@@ -1,4 +1,5 @@
-//! The first pass over the objects: keeps those that the account asks for, as bytes, and sums up every chunk.
+//! The first pass over a dump's objects. It keeps the raw bytes of those that the native memory analysis needs, and builds
+//! the chunk index.
 //!
 //! Invariant: what is kept grows with the objects of interest, not with the dump, and is bounded by a limit.
 
@@ -9,10 +10,10 @@ use super::classes::{Classes, Kind};
 use super::ids::IdSet;
 use super::pass::PartVisitor;
 
-/// Threads that are joined with their stacks.
+/// The most thread roots that are kept to match threads with their stacks.
 const MAX_THREAD_ROOTS: usize = 1 << 18;
 
-/// An object that was kept.
+/// A heap object that was kept for the native memory analysis.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Object {
     pub(crate) id: u64,
@@ -36,7 +37,8 @@ pub(crate) struct VirtualThreads {
 }
 
 impl VirtualThreads {
-    /// Carriers are platform threads, of which a JVM has some hundred.
+    /// The most running virtual threads that are kept. Each needs a platform thread as its carrier, and a JVM has only some
+    /// hundreds of those.
     const MAX_CARRIED: usize = 1 << 16;
 
     fn see(&mut self, classes: &Classes, class: usize, id: u64, fields: &[u8]) {
@@ -51,7 +53,7 @@ impl VirtualThreads {
         }
     }
 
-    /// Takes over what another part of the dump has.
+    /// Adds the virtual threads that were found in another part of the dump.
     pub(crate) fn add(&mut self, other: &mut Self) {
         self.count += other.count;
         self.unmounted += other.unmounted;
@@ -59,7 +61,7 @@ impl VirtualThreads {
     }
 }
 
-/// Most bytes of an arena, because offsets into it have 32 bits.
+/// The maximum size of one buffer of kept objects' bytes, because offsets into it have 32 bits.
 const MAX_ARENA: usize = u32::MAX as usize;
 
 /// The visitor of the first object pass, which keeps the objects that the account needs.
@@ -78,7 +80,7 @@ pub(crate) struct Collector<'a> {
     /// Whether this pass saw a class that the class pass had not found.
     pub(crate) late_classes: bool,
     pub(crate) symbols_end: u64,
-    /// The limit was reached.
+    /// Whether the memory limit for kept objects was reached.
     pub(crate) overflow: bool,
     keep_elements: bool,
     place: Place,
@@ -242,7 +244,7 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
-    /// Takes over what one visitor kept.
+    /// Moves the objects that one thread's collector kept into this set.
     pub(crate) fn take(&mut self, collector: &mut Collector<'_>) {
         let arena = self.arenas.len() as u16;
         self.arenas.push(std::mem::take(&mut collector.arena));
@@ -258,7 +260,7 @@ impl Objects {
         self.list.dedup_by_key(|object| object.id);
     }
 
-    /// The place of an object in the order of ids.
+    /// The index of the object `id` in the list that is sorted by id.
     pub(crate) fn place(&self, id: u64) -> Option<usize> {
         self.list.binary_search_by_key(&id, |object| object.id).ok()
     }

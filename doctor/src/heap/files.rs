@@ -9,10 +9,10 @@ use super::natives::Natives;
 use super::search::By;
 use super::text::{TextLookup, Texts};
 
-/// Fields of a map's holder that are looked at for the name of the file.
+/// The most fields of a file mapping's holder that are examined for the file's name.
 const MAX_CANDIDATES: usize = 24;
 
-/// Parts of texts that must be found next: names of threads, and what may name a mapped file.
+/// The objects that the next pass must find to complete strings: thread names, and possible names of mapped files.
 pub(super) fn wanted_texts(
     classes: &Classes,
     natives: &Natives,
@@ -30,7 +30,7 @@ pub(super) fn wanted_texts(
         .collect()
 }
 
-/// References of a map's holder, with the offset of the field.
+/// The references of the object that holds a file mapping, each with its field's offset.
 fn candidates(classes: &Classes, class: usize, fields: &[u8]) -> Vec<(u64, usize)> {
     let Some((_, layout)) = classes.list.get(class).and_then(|class| classes.layout(class.id)) else {
         return Vec::new();
@@ -41,7 +41,7 @@ fn candidates(classes: &Classes, class: usize, fields: &[u8]) -> Vec<(u64, usize
         .collect()
 }
 
-/// The name of a mapped file, from a `File`, a `Path` or a field that is called so in the object that holds the map.
+/// The name of a mapped file, from a `File`, a `Path` or a suitably named field of the object that holds the mapping.
 pub(super) fn file_name(
     classes: &Classes,
     texts: &Texts,

@@ -16,9 +16,9 @@ pub(crate) const MAX_FRONTIER: usize = 1 << 18;
 const MAX_KEPT: usize = 1 << 21;
 /// Most distinct steps that are kept of a path; a longer path loses those in the middle.
 const MAX_STEPS: u8 = 48;
-/// What holds the temporary buffers of a scattering read or a gathering write.
+/// The JDK class that holds the temporary buffers of a scattering read or a gathering write.
 const VECTOR: &str = "sun/nio/ch/IOVecWrapper";
-/// No path, or no step.
+/// The index value that stands for no path or no step.
 const NONE: u32 = u32::MAX;
 
 /// One step of a reference path from the root: an object's class and how it refers to the next object. Classes are given by
@@ -33,18 +33,19 @@ pub(crate) enum Step {
     Static { class: usize, name: u64 },
     /// A GC root.
     Root(Root),
-    /// Steps that are left out.
+    /// A placeholder for the steps that are omitted from the middle of a long reference path.
     More,
 }
 
 /// The reference path to a buffer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Way {
-    /// The steps from the top down, each with the number of times that it occurs in a row.
+    /// The steps of the reference path from the root down to the buffer, each with the number of times that it occurs in a
+    /// row.
     pub(crate) steps: Vec<(Step, u32)>,
     /// Whether the path begins at a GC root.
     pub(crate) complete: bool,
-    /// The thread that the top is a part of.
+    /// The thread that the first object of the reference path belongs to.
     pub(crate) thread: Option<u64>,
 }
 
@@ -63,15 +64,15 @@ impl Way {
 /// The last step of the path from a root to an object. Objects share the paths of their holders.
 #[derive(Debug, Clone, Copy)]
 struct Path {
-    /// Index of the path above, `NONE` at the top.
+    /// The index of the path to this object's holder, or `NONE` at the root.
     above: u32,
     /// Index of the referrer, `NONE` for steps that are left out.
     referrer: u32,
     /// Number of times that the step occurs in a row.
     count: u32,
-    /// Number of steps, including repeats.
+    /// The number of steps in the reference path, including repeats.
     length: u32,
-    /// Number of steps, without repeats.
+    /// The number of steps in the reference path, counting a repeated step once.
     steps: u8,
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct Reached<'a> {
     graph: &'a Graph,
     classes: &'a Classes,
     paths: Vec<Path>,
-    /// Index of the path, at the place of an object's first referrer.
+    /// The index of each object's path, stored at the position of that object's first referrer.
     path_of: Vec<u32>,
 }
 
@@ -108,12 +109,12 @@ impl Reached<'_> {
         }
     }
 
-    /// The path that is a step longer.
+    /// Extends the path at index `at` by one step, through `referrer`.
     fn then(&mut self, at: u32, referrer: u32) -> Option<Path> {
         let path = self.get(at)?;
         let length = path.length.saturating_add(1);
         if path.steps > 1 && self.graph.are_alike(path.referrer, referrer) {
-            // One more node of a list.
+            // The step repeats the previous one, as in a linked list, so only its count grows.
             return Some(Path { count: path.count.saturating_add(1), length, ..path });
         }
         if path.steps >= MAX_STEPS {
@@ -151,7 +152,7 @@ impl Reached<'_> {
     }
 }
 
-/// What the passes found so far.
+/// The referrers that the passes over the dump have found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Graph {
     /// The referrers, sorted by target and then in file order.
@@ -162,7 +163,7 @@ pub(crate) struct Graph {
     overfull: Vec<u64>,
 }
 
-/// Objects and what they hold: index of the referrer, in order.
+/// The references by holder: sorted pairs of a holding object's id and an index into the referrers.
 struct Below(Vec<(u64, u32)>);
 
 impl Below {
@@ -208,7 +209,7 @@ impl Graph {
         let fits = referrers.len() <= room;
         referrers.truncate(room);
         self.referrers.append(&mut referrers);
-        // Runs that are in order are merged.
+        // The referrers are now two sorted runs, which the stable sort merges.
         self.referrers.sort();
         let kept = |id: &u64| self.of(*id).len() as u32;
         let more = targets.iter().zip(counts).filter(|(id, count)| **count > kept(id)).map(|(id, _)| *id);
@@ -219,7 +220,7 @@ impl Graph {
         fits
     }
 
-    /// The place of an object's first referrer.
+    /// The index of an object's first referrer in the sorted list of referrers.
     fn place(&self, id: u64) -> Option<usize> {
         let place = self.referrers.partition_point(|referrer| referrer.target < id);
         self.referrers.get(place).filter(|referrer| referrer.target == id).map(|_| place)
@@ -246,7 +247,7 @@ impl Graph {
         }
     }
 
-    /// Objects by what holds them, in an order that does not depend on threads.
+    /// Indexes the references by their holding object, in an order that does not depend on the reader threads.
     fn below(&self, classes: &Classes) -> Below {
         let held = self.referrers.iter().zip(0..).filter_map(|(referrer, index)| {
             match Self::above(classes, referrer.by) {
@@ -306,7 +307,8 @@ impl Graph {
         reached
     }
 
-    /// Objects that may be held by something that was not looked for, or not kept.
+    /// The objects whose holders are uncertain, because some of their direct or indirect referrers were not searched for or
+    /// not kept.
     pub(crate) fn doubtful(&self, classes: &Classes) -> HashSet<u64> {
         let below = self.below(classes);
         let unseen = below.0.iter().map(|(id, _)| *id).filter(|id| self.searched.binary_search(id).is_err());
@@ -324,7 +326,8 @@ impl Graph {
         doubtful
     }
 
-    /// Objects above `starts` whose referrers were not looked for yet, in order.
+    /// The objects that hold `starts`, directly or indirectly, and whose own referrers have not been searched for yet. The
+    /// result is sorted.
     pub(crate) fn open(&self, classes: &Classes, starts: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut seen: HashSet<u64> = starts.collect();
         let mut queue: Vec<u64> = seen.iter().copied().collect();
@@ -384,7 +387,8 @@ impl Graph {
         frames
     }
 
-    /// Whether a buffer is one of several that a thread reads or writes at once: these lie in an array of an object of its own.
+    /// Whether a buffer belongs to a scattering read or a gathering write. The JDK keeps such buffers in an array of an
+    /// `IOVecWrapper`.
     pub(crate) fn is_scattered(&self, classes: &Classes, id: u64) -> bool {
         let is_shadow = |by: By| match by {
             By::Field(_, class, offset) => {

@@ -9,7 +9,7 @@ fn multiplier() -> u64 {
     *MULTIPLIER.get_or_init(|| RandomState::new().hash_one(0) | 1)
 }
 
-/// Spreads ids, which are multiples of 8 and close to each other.
+/// Hashes an object id. Ids are multiples of 8 and close to each other, so they have to be spread out.
 #[inline(always)]
 fn spread(id: u64, multiplier: u64) -> u64 {
     (id >> 2).wrapping_mul(multiplier)
@@ -112,7 +112,7 @@ impl IdSet {
             && self.map.get(id).is_some()
     }
 
-    /// The place of an id in the order of ids.
+    /// The index of `id` among the set's sorted ids.
     pub(crate) fn place(&self, id: u64) -> Option<usize> {
         self.map.get(id).map(|place| place as usize)
     }

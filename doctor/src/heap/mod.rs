@@ -37,7 +37,8 @@ pub struct Options {
     pub threads: usize,
     /// Most passes that follow references up to the roots.
     pub max_levels: usize,
-    /// Most bytes of objects of interest that are kept. Beyond this the account is incomplete and says so.
+    /// The most bytes of relevant objects (threads, buffers and their holders) that are kept. Beyond this, the result is
+    /// marked as incomplete.
     pub limit_bytes: usize,
 }
 
@@ -126,18 +127,19 @@ pub struct Thread {
 /// Where the JVM counts an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Books {
-    /// In the pool `direct`, under its limit.
+    /// The allocation counts in the JVM's `direct` buffer pool, and against its limit.
     Direct,
-    /// In the pool `mapped`.
+    /// The allocation counts in the JVM's `mapped` buffer pool.
     Mapped,
-    /// Nowhere: temporary buffers of JDK 24 and later, memory of native code, the JDK's own image.
+    /// The allocation counts in no JVM pool. This applies to temporary buffers of JDK 24 and later, memory of native code,
+    /// and the JDK's class image.
     None,
 }
 
 /// How an allocation is held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Held {
-    /// In the cache of the thread with this index; `None` if the thread was not found.
+    /// The buffer is in the cache of the thread with this index; `None` if that thread was not found.
     Cached(Option<usize>),
     /// A temporary buffer of an I/O call in progress, with the thread's index and the frame's class and method.
     InFlight(Option<usize>, String),
@@ -158,7 +160,7 @@ pub struct Holder {
     pub path: Vec<String>,
     /// Whether the path begins at a GC root.
     pub complete: bool,
-    /// The thread (index) at the top of the path.
+    /// The index of the thread at which the reference path begins.
     pub thread: Option<usize>,
 }
 
@@ -177,7 +179,7 @@ pub struct Allocation {
     pub limit: u64,
     /// The buffer's position.
     pub position: u64,
-    /// Where the memory begins.
+    /// The native address at which the allocation begins.
     pub address: u64,
     /// Number of slices, duplicates and other views of the buffer.
     pub views: u64,
@@ -210,21 +212,21 @@ pub struct Heap {
     pub classes: usize,
     /// Platform threads.
     pub threads: Vec<Thread>,
-    /// Virtual threads, which have no caches of their own.
+    /// The number of virtual threads. They have no buffer caches of their own.
     pub virtual_threads: u64,
     /// Threads' caches of temporary buffers, empty ones included.
     pub caches: u64,
-    /// Caches that belong to no thread that was found.
+    /// The number of temporary buffer caches whose thread was not found.
     pub lost_caches: u64,
-    /// Caches whose own count differs from the buffers found in them.
+    /// The number of temporary buffer caches whose own count differs from the buffers found in them.
     pub torn_caches: u64,
     /// Every allocation, in the order of the dump.
     pub allocations: Vec<Allocation>,
-    /// Buffers that look like allocations but are not.
+    /// Unreachable direct buffers without a cleaner, which do not count as allocations.
     pub unheld: Unheld,
-    /// Views of allocations, which hold no bytes of their own.
+    /// The number of views, such as slices and duplicates, which own no memory.
     pub views: u64,
-    /// Views whose buffer the dump does not have.
+    /// The number of buffer views whose underlying buffer is missing from the dump.
     pub lost_views: u64,
     /// The values of the JDK's static fields for native memory.
     pub statics: Statics,

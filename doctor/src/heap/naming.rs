@@ -22,7 +22,7 @@ pub(super) struct Naming<'a> {
     pub(super) has_virtual_threads: bool,
     pub(super) class_of_serial: HashMap<u32, usize>,
     pub(super) names: &'a [Option<String>],
-    /// Names that many allocations have.
+    /// The interned names, each of which many allocations can share.
     pub(super) shared: RefCell<HashSet<Name>>,
 }
 
@@ -134,7 +134,7 @@ impl Naming<'_> {
         }
     }
 
-    /// The steps from the top down.
+    /// Renders the steps of a reference path as text, from the root to the buffer.
     pub(super) fn path(&self, way: &Way) -> Vec<String> {
         let thread = self.thread_of(way);
         let text = |place: usize, step: Step| match step {

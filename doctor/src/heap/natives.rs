@@ -28,9 +28,9 @@ pub(crate) enum Role {
     Owner { size: u64 },
     /// The buffer's cleaner unmaps `size` bytes of a file.
     Map { size: u64 },
-    /// Part of another buffer, or of a memory segment.
+    /// The buffer is a view of another buffer, or of a memory segment.
     View { of: u64 },
-    /// A memory segment of which an arena frees `size` bytes; `reserved`: in the pool.
+    /// A memory segment for which an arena frees `size` bytes. `reserved` says whether it counts in the direct pool.
     Segment { size: u64, reserved: bool },
     /// The dump does not show what frees the memory.
     Foreign,
@@ -47,7 +47,7 @@ pub(crate) struct Buffer {
     pub(crate) limit: u64,
     pub(crate) position: u64,
     pub(crate) address: u64,
-    /// The session that frees a memory segment; 0: none does.
+    /// The id of the arena session that frees this memory segment, or 0 if none does.
     pub(crate) session: u64,
     pub(crate) class: u32,
 }
@@ -75,7 +75,7 @@ pub(crate) struct ThreadObject {
 pub struct Pool {
     /// Bytes in use.
     pub used_bytes: u64,
-    /// Sum of capacities, which may be smaller (page alignment, empty buffers).
+    /// The sum of the buffers' capacities. It may be below the bytes in use, because of page alignment and empty buffers.
     pub capacity_bytes: u64,
     /// Number of buffers.
     pub count: u64,
@@ -84,19 +84,19 @@ pub struct Pool {
 /// The values of the JDK's static fields for native memory.
 #[derive(Debug, Clone, Default)]
 pub struct Statics {
-    /// `java.nio.Bits`: the direct pool.
+    /// The counters of the direct pool, from `java.nio.Bits`.
     pub direct: Option<Pool>,
     /// The limit of the direct pool in force.
     pub max_direct_bytes: Option<u64>,
-    /// `FileChannelImpl`: mapped files.
+    /// The counters of mapped files, from `FileChannelImpl`.
     pub mapped: Option<Pool>,
-    /// The largest temporary buffer that a thread keeps; `i64::MAX` = any.
+    /// The size of the largest temporary buffer that a thread may cache; `i64::MAX` means no limit.
     pub max_cached_buffer_bytes: Option<u64>,
     /// Whether buffers are aligned to pages.
     pub page_aligned: Option<bool>,
     /// Netty's own counters: bytes in use, limit.
     pub netty: Vec<(Option<u64>, Option<u64>)>,
-    /// Entries of the list of cleaners that free memory, if the list was whole; and their bytes.
+    /// The number of memory-freeing cleaners in the JVM's list and their total bytes, if the whole list could be read.
     pub cleaner_list: Option<(u64, u64)>,
 }
 
@@ -106,21 +106,21 @@ pub(crate) struct Natives {
     pub(crate) buffers: Vec<Buffer>,
     pub(crate) orphans: Vec<Orphan>,
     pub(crate) threads: Vec<ThreadObject>,
-    /// View -> what it is a view of.
+    /// The buffer views, each with the buffer that it is a view of.
     pub(crate) views: Views,
-    /// Buffer in a cache -> index of the thread, if one was found.
+    /// For each cached buffer's id, the index of the thread that caches it, if that thread was found.
     pub(crate) cached: HashMap<u64, Option<u32>>,
-    /// Caches that no thread was found for.
+    /// The number of temporary buffer caches whose thread was not found.
     pub(crate) lost_caches: u64,
     pub(crate) cache_count: u64,
-    /// Caches whose own count differs from the buffers found in them.
+    /// The number of temporary buffer caches whose own count differs from the buffers found in them.
     pub(crate) torn_caches: u64,
     pub(crate) statics: Statics,
     /// Whether a limit was exceeded that no real JVM's dump reaches.
     pub(crate) overflow: bool,
 }
 
-/// Views by what they view.
+/// Buffer views, as pairs of the viewed buffer's id and the view's id, sorted for lookup.
 #[derive(Debug, Default)]
 pub(crate) struct Views(Vec<(u64, u64)>);
 
@@ -201,11 +201,12 @@ struct Cleaning {
 }
 
 impl Natives {
-    /// `complete`: the dump was read whole, so that what is not there was not there in the JVM either.
+    /// Finds the buffers, caches and counters among the kept objects. `complete` means that the whole dump was read, so an
+    /// object that is missing did not exist in the JVM either.
     pub(crate) fn read(classes: &Classes, objects: &Objects, complete: bool) -> Self {
         let reader = Reader { classes, objects, slots: RefCell::default() };
         let mut natives = Self::default();
-        // By place of the object: cleaners of buffers that are there, and what they run.
+        // For each kept object, whether it is the cleaner of a buffer in the dump, or the action that such a cleaner runs.
         let mut used = vec![false; objects.len()];
         let mut mark = |id: u64| {
             if let Some(used) = objects.place(id).and_then(|place| used.get_mut(place)) {
@@ -278,8 +279,8 @@ impl Natives {
         natives
     }
 
-    /// A view of a view is a view of what owns the memory; JDK 11 and before make chains of any length. Views of each other are
-    /// views of the first of them that is met.
+    /// Resolves chains of views to the buffer that owns the memory; JDK 11 and earlier make chains of any length. Views that
+    /// form a cycle resolve to the first of them that is visited.
     fn flatten_views(&mut self, mut of: Vec<(u64, u64)>) {
         of.sort_unstable();
         of.dedup_by_key(|(view, _)| *view);
@@ -291,7 +292,8 @@ impl Natives {
                 let Some((view, viewed)) = of.get(at).copied() else { break 0 };
                 chain.push(at);
                 match place(&of, viewed) {
-                    // Views that are done point at the owner, those of this chain at themselves.
+                    // A view that is already resolved points at the memory's owner. Views on the chain that is being
+                    // followed point at themselves, which reveals a cycle.
                     Some(next) if viewed != view => {
                         if let Some(entry) = of.get_mut(at) {
                             entry.1 = view;
@@ -319,7 +321,8 @@ impl Natives {
 
     fn read_threads(&mut self, reader: &Reader<'_>) {
         let mut thread_of_cache: HashMap<u64, u32> = HashMap::new();
-        // Real threads never share these objects. Each is read only once, so a corrupt dump that shares them stays cheap.
+        // Real threads never share thread-local tables or cache arrays. Each is read only once, so a corrupt dump that
+        // shares them stays cheap to read.
         let mut tables = HashSet::new();
         let mut arrays = HashSet::new();
         let mut objects: Vec<&Object> = reader.objects.of(Kind::Thread).collect();
@@ -424,7 +427,7 @@ impl Natives {
             let capacity_bytes = capacity.unwrap_or(used_bytes);
             statics.direct = Some(Pool { used_bytes, capacity_bytes, count });
         } else if let [Some(used_bytes), _, None] = direct {
-            // JDK 6 counts bytes alone.
+            // JDK 6 counts only the direct pool's bytes, not its capacity or its buffers.
             statics.direct = Some(Pool { used_bytes, capacity_bytes: used_bytes, count: 0 });
         }
         for pool in mapped.into_values() {

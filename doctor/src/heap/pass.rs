@@ -1,4 +1,5 @@
-//! One pass: parts of a dump are walked by as many threads as help, each with a visitor of its own.
+//! Runs one pass over a heap dump. Its parts are read on several threads if that is faster, each thread with its own
+//! visitor.
 
 use std::io;
 use std::sync::Mutex;
@@ -32,7 +33,7 @@ impl Progress {
     }
 }
 
-/// What a pass over the whole dump learns of its condition.
+/// What a pass over the whole dump learns about truncation and corruption.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) problems: Vec<Problem>,
@@ -63,7 +64,7 @@ pub(crate) trait PartVisitor: Visitor + Send {
     }
 }
 
-/// A visitor that counts the bytes which passed.
+/// A wrapper around a visitor that counts the bytes read, for the progress display.
 struct Counting<'a, V> {
     inner: &'a mut V,
     last: u64,
@@ -142,7 +143,7 @@ pub(crate) fn walk_whole(
     Walk::new(origin, header, origin.reader()).run(Place { at, record_end: at }, u64::MAX, &mut counting)
 }
 
-/// Walks `parts` with visitors made by `make`, and gives them back.
+/// Reads `parts` of the dump with visitors that `make` creates, and returns those visitors.
 pub(crate) fn run<V: PartVisitor>(
     origin: &Origin,
     header: &Header,

@@ -20,7 +20,8 @@ use super::search::{Query, Search};
 use super::text::Texts;
 use super::{Books, Heap, Options};
 
-/// Passes that look for texts: a `File` in a field, its path, the bytes of that.
+/// The number of passes that resolve strings. Each follows one reference, such as from a field to a `File`, to its path, to
+/// the path's bytes.
 const TEXT_LEVELS: usize = 4;
 
 /// An allocation whose holder is looked for.
@@ -33,7 +34,7 @@ pub(super) struct Sought {
     done: bool,
 }
 
-/// A buffer, its views, and the session that would free it: who holds one of them holds the memory.
+/// The ids of a buffer, its views, and the arena session that would free it. Whatever holds one of them holds the memory.
 pub(super) fn starts<'a>(natives: &'a Natives, sought: &Sought) -> impl Iterator<Item = u64> + Clone + 'a {
     let buffer = natives.buffers.get(sought.buffer as usize);
     let session = buffer.map(|buffer| buffer.session).filter(|id| *id != 0);
@@ -250,7 +251,7 @@ fn seek(natives: &Natives) -> Vec<Sought> {
     sought
 }
 
-/// What the next pass has to look for.
+/// The objects whose referrers the next pass has to search for.
 fn frontier(
     classes: &Classes,
     natives: &Natives,

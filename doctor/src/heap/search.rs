@@ -1,4 +1,4 @@
-//! A later pass: who refers to the objects that are looked for, and the texts that are asked for by id.
+//! A follow-up pass over a heap dump, which finds the referrers of given objects and reads strings by object id.
 
 use std::collections::HashMap;
 
@@ -12,18 +12,18 @@ use super::pass::PartVisitor;
 pub(crate) const MAX_REFERRERS: usize = 16;
 /// Most referrers that one pass keeps.
 const MAX_HITS: usize = 1 << 20;
-/// Longer texts are cut.
+/// The maximum length of a string that is read from the dump. Longer ones are truncated.
 const MAX_TEXT: usize = 16 << 10;
 /// Most bytes of text that one pass keeps.
 const MAX_TEXTS_BYTES: usize = 16 << 20;
-/// Fields of a holder that are kept to find the name of a mapped file.
+/// The most field bytes of one holder that are kept to find the name of a mapped file.
 const MAX_FIELDS: usize = 2 << 10;
 /// Most bytes of holders' fields that one pass keeps.
 const MAX_HOLDERS_BYTES: usize = 16 << 20;
-/// A class that is not known.
+/// The class index that stands for an unknown class.
 const NO_CLASS: u32 = u32::MAX;
 
-/// How an object is held. Classes are their indexes.
+/// The kind of reference that holds an object. Classes are given by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum By {
     /// An instance field: the object's id, its class and the field's offset.
@@ -36,7 +36,7 @@ pub(crate) enum By {
     Root(Root),
 }
 
-/// A reference to one of the objects that are looked for: where it stands in the dump, and how it refers.
+/// A reference to one of the objects that are searched for, with its offset in the dump and its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Referrer {
     pub(crate) target: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Referrer {
     pub(crate) by: By,
 }
 
-/// An object that was asked for by its id.
+/// An object that a pass has read because its id was requested.
 #[derive(Debug, Clone)]
 pub(crate) enum Found {
     /// An instance: its class index and its field bytes.
@@ -56,11 +56,11 @@ pub(crate) enum Found {
 /// What a pass looks for.
 #[derive(Debug)]
 pub(crate) struct Query {
-    /// Texts, by id of their parts.
+    /// The ids of the objects that make up the strings to read.
     pub(crate) texts: IdSet,
     /// Objects whose referrers are asked for.
     pub(crate) targets: IdSet,
-    /// Targets of whose referrers the fields are kept.
+    /// The objects for whose referrers the field bytes are kept too.
     pub(crate) with_fields: IdSet,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Search<'a> {
     classes: &'a Classes,
     query: &'a Query,
     id_bytes: usize,
-    /// Threads that share what a pass may keep.
+    /// The number of reader threads, which share the limits on what one pass may keep.
     threads: usize,
     /// The referrers that this thread found, in file order.
     pub(crate) referrers: Vec<Referrer>,

@@ -22,7 +22,7 @@ struct Segment<'a> {
     taken: bool,
 }
 
-/// What an entry of a session's list gives back.
+/// The memory that one entry of an arena's cleanup list frees.
 struct Freed {
     size: u64,
     capacity: u64,
@@ -30,7 +30,8 @@ struct Freed {
     role: Role,
 }
 
-/// Adds the segments to `buffers`, views to `views` (view, viewed). False if there is more of them than any JVM has.
+/// Adds the memory segments to `buffers`, and pairs of a view and its viewed object to `views`. Returns false if there are
+/// more than any real JVM has.
 pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut Vec<(u64, u64)>) -> bool {
     let segment = |object| Segment {
         object,
@@ -92,7 +93,7 @@ pub(super) fn find(reader: &Reader<'_>, buffers: &mut Vec<Buffer>, views: &mut V
         }
     }
 
-    // Segments that no arena frees. The longest ones are views of all memory, not allocations.
+    // Add the segments that no arena frees. Extremely long ones are views of the whole address space, not allocations.
     let mut last: Option<(u64, u64)> = None;
     for segment in segments.iter().filter(|each| !each.taken && (1..MAX_BYTES).contains(&each.length)) {
         let Segment { object, address, length, session, .. } = *segment;

@@ -1,4 +1,5 @@
-//! Names that are needed at the end, read again from the front of the dump: keeping every symbol would cost more than all else.
+//! Reads the names that a report needs from the start of the dump again, because keeping every symbol would take more memory
+//! than everything else.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -81,10 +82,11 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// The longest record that is shown.
+/// How far reading continues past the start of the last symbol, frame or trace, so that this record is read whole.
 const MAX_RECORD: u64 = 4 << 20;
 
-/// The front of a dump: `end` is where the last symbol, frame or trace begins.
+/// The start of a dump, which has its symbols and stack traces. `end` is the offset at which the last of those records
+/// begins.
 pub(crate) struct Front<'a> {
     pub(crate) origin: &'a Origin,
     pub(crate) header: &'a Header,
@@ -99,7 +101,7 @@ impl Front<'_> {
         Ok(visitors.pop())
     }
 
-    /// The frames of these traces, the top one first.
+    /// Reads the frames of the given stack traces, the top frame first.
     pub(crate) fn stacks(&self, traces: &HashSet<u32>) -> io::Result<HashMap<u32, Vec<Frame>>> {
         if traces.is_empty() {
             return Ok(HashMap::new());
@@ -115,7 +117,7 @@ impl Front<'_> {
         Ok(found.into_iter().map(|(serial, ids)| (serial, stack(ids))).collect())
     }
 
-    /// These symbols' texts.
+    /// Reads the text of each symbol in `wanted`.
     pub(crate) fn symbols(&self, wanted: &HashSet<u64>) -> io::Result<HashMap<u64, String>> {
         if wanted.is_empty() {
             return Ok(HashMap::new());

@@ -8,13 +8,13 @@ use super::classes::{Classes, Kind};
 use super::search::Found;
 use super::symbols::printable;
 
-/// What is known of a text.
+/// The result of looking up a Java string among the objects that were read so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TextLookup {
     Known(String),
-    /// This object must be found first.
+    /// The string is incomplete until the object with this id has been read.
     Ask(u64),
-    /// The dump does not have it.
+    /// The dump does not contain the string.
     Missing,
 }
 
@@ -90,7 +90,8 @@ impl Texts {
     }
 }
 
-/// `coder` is that of a compact string: 0 Latin-1, 1 UTF-16 in the byte order of the host.
+/// Decodes the array of a Java string. `coder` is a compact string's encoding: 0 for Latin-1, 1 for UTF-16 in the host's
+/// byte order.
 pub(crate) fn decode(kind: FieldType, bytes: &[u8], coder: Option<i64>) -> String {
     let pairs = |little: bool| -> Vec<u16> {
         let pair = |two: &[u8]| {

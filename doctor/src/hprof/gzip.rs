@@ -12,7 +12,7 @@ use crate::language::{Text, text};
 
 /// The first bytes of a member.
 pub(super) const GZIP: [u8; 2] = [0x1f, 0x8b];
-/// Bytes that are read at once.
+/// The number of compressed bytes that are read from the file at once.
 const INPUT: usize = 128 << 10;
 /// Most bytes that are decompressed at once.
 const OUTPUT: usize = 256 << 10;
@@ -28,18 +28,18 @@ const MAX_MEMBERS: usize = 1 << 20;
 pub(super) struct Point {
     pub(super) stored_at: u64,
     pub(super) at: u64,
-    /// The decoder state, inside a member.
+    /// The saved decoder state, if the restart point is inside a gzip member.
     pub(super) inside: Option<Arc<Inflater>>,
 }
 
 impl Point {
-    /// The beginning of a member.
+    /// A restart point at the beginning of a gzip member.
     pub(super) fn member(stored_at: u64, at: u64) -> Self {
         Self { stored_at, at, inside: None }
     }
 }
 
-/// The compressed file, read through a window.
+/// A buffered reader of the compressed file.
 #[derive(Debug)]
 pub(super) struct Stored {
     file: Arc<Store>,
@@ -92,7 +92,7 @@ enum State {
 pub(super) struct Decoder {
     stored: Stored,
     inflater: Inflater,
-    /// Receives the bytes that are skipped.
+    /// A scratch buffer for decompressed bytes that are skipped.
     scratch: Vec<u8>,
     /// Position in the decompressed data.
     at: u64,
@@ -142,7 +142,7 @@ impl Points {
 }
 
 impl Decoder {
-    /// Begins at a point; with `points`, notes more of them.
+    /// Starts decompressing at a restart point. If `points` is given, further restart points are recorded in it.
     pub(super) fn from(file: &Arc<Store>, point: &Point, points: Option<Points>) -> io::Result<Self> {
         let mut decoder = Self {
             stored: Stored::from(file, point.stored_at),
@@ -157,7 +157,7 @@ impl Decoder {
         Ok(decoder)
     }
 
-    /// Goes to a point.
+    /// Moves the decoder to a restart point.
     pub(super) fn seek(&mut self, point: &Point) -> io::Result<()> {
         self.state = match &point.inside {
             Some(saved) => {

@@ -20,12 +20,13 @@ use super::source::{Inflated, Origin, Store};
 const BLOCK: usize = 256 << 10;
 /// The longest member that is decompressed speculatively; `jcmd` writes members of 1 MiB.
 const MAX_MEMBER: usize = 2 << 20;
-/// How far the next beginning of a member is looked for.
+/// How many compressed bytes are searched for the start of the next gzip member.
 const MAX_STORED: u64 = 4 << 20;
-/// Smaller files are decompressed sequentially.
+/// Gzip files below this size are decompressed sequentially.
 const MIN_STORED: u64 = 1 << 20;
 
-/// The magic number, the method (deflate) and valid flags. The search runs under the workers' lock, so it must be fast.
+/// The pattern of a gzip member's start: the magic number, the method (deflate) and valid flags. The search runs under the
+/// workers' lock, so it must be fast.
 static MEMBER_START: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(?-u)\x1f\x8b\x08[\x00-\x1f]").expect("the pattern is a literal"));
 
@@ -167,7 +168,8 @@ impl InOrder {
         if let Some(empty) = &self.empty
             && done.capacity() > 0
         {
-            // A full channel means that enough blocks are in circulation.
+            // Return the used block for reuse. If the channel is full, enough blocks are in circulation and this one is
+            // dropped.
             let _ = empty.try_send(done);
         }
         let received = self.full.as_ref().and_then(|full| full.recv().ok());
@@ -177,7 +179,7 @@ impl InOrder {
 
 impl Drop for InOrder {
     fn drop(&mut self) {
-        // Closed channels end the thread.
+        // Closing both channels ends the decompression thread.
         self.full = None;
         self.empty = None;
         if let Some(thread) = self.thread.take() {
@@ -237,7 +239,7 @@ fn inflate(
 struct Members {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// Where the next member must begin.
+    /// The file offset at which the next gzip member must begin.
     expected: u64,
     number: u64,
     points: Points,
@@ -271,7 +273,8 @@ struct State {
     next: Option<u64>,
     claimed: u64,
     taken: u64,
-    /// Finished candidates by sequence number: the start offset, and the member if it was one.
+    /// The results of speculative decompression, by sequence number: the start offset, and the gzip member if one really
+    /// began there.
     done: BTreeMap<u64, (u64, Option<Whole>)>,
     spare: Vec<Vec<u8>>,
     stop: bool,
@@ -285,7 +288,7 @@ impl Shared {
     /// Finds the next candidate member start after `at`.
     fn beginning_behind(&self, at: u64, window: &mut Vec<u8>) -> Option<u64> {
         window.resize(64 << 10, 0);
-        // No member is shorter.
+        // No gzip member is shorter than 18 bytes, so the search starts after them.
         let mut place = at + 18;
         let end = place.saturating_add(MAX_STORED).min(self.stored_bytes);
         while place < end {

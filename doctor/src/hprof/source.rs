@@ -15,7 +15,7 @@ use super::pipe::Piped;
 use crate::DoctorError;
 use crate::language::Text;
 
-/// Where the bytes are.
+/// The storage that holds a dump's bytes: a file or memory.
 #[derive(Debug)]
 pub(super) enum Store {
     File(File),
@@ -115,7 +115,7 @@ impl Origin {
         if self.gzip { self.inflated.get().map(|known| known.size_bytes) } else { Some(self.stored_bytes) }
     }
 
-    /// Gzip members, once known; 0 for a plain file.
+    /// The number of gzip members, once the file has been read completely; 0 for an uncompressed file.
     pub fn members(&self) -> usize {
         self.inflated.get().map_or(0, |known| known.members)
     }
@@ -125,7 +125,8 @@ impl Origin {
         self.inflated.get().and_then(|known| known.problem.as_ref())
     }
 
-    /// Whether several readers at different places cost about as much as one.
+    /// Whether the dump can be read in parallel: readers at different offsets then do about as much work in total as one
+    /// reader.
     pub fn is_divisible(&self) -> bool {
         !self.gzip || self.inflated.get().is_some_and(|known| known.points.len() > 1)
     }
@@ -168,7 +169,7 @@ enum Kind<'a> {
 }
 
 impl Reader<'_> {
-    /// Whether a place further on is reached without reading what lies between.
+    /// Whether this reader can jump forward without reading the bytes in between.
     pub fn seeks(&self) -> bool {
         matches!(self.0, Kind::Plain(_))
     }
@@ -323,7 +324,7 @@ mod tests {
         assert_eq!(read_all(Origin::open(&path).unwrap().stream()), (content, None));
     }
 
-    /// Bytes of which a third is noise.
+    /// Test data of which a third is random bytes.
     fn mixed(size: usize) -> Vec<u8> {
         let mut rng = fastrand::Rng::with_seed(1);
         (0..size).map(|at| if at.is_multiple_of(3) { rng.u8(..) } else { (at >> 6) as u8 }).collect()
@@ -358,7 +359,7 @@ mod tests {
     #[test]
     fn members_are_inflated_side_by_side_whatever_looks_like_one() {
         let mut content = mixed(6 << 20);
-        // Uncompressed members contain these false member starts verbatim.
+        // Plant false gzip headers in the content. Members that are stored without compression contain them verbatim.
         for at in (1_000..content.len() - 20).step_by(50_000) {
             content[at..at + 10].copy_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
         }

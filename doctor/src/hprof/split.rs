@@ -9,14 +9,14 @@ use super::walk::Place;
 /// A part of a dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// The place where a walk of the part begins.
+    /// The position in the dump at which reading of this part begins.
     pub from: Place,
     /// The part's end offset; `u64::MAX` for the end of the dump.
     pub end: u64,
 }
 
-/// Divides what lies from `from` on into parts of at least `part_bytes`, by reading only record headers, the first at or after
-/// `undivided`. A record whose length cannot be trusted lies in the last part.
+/// Divides the dump after `from` into parts of at least `part_bytes`. It reads only record headers, starting at or after
+/// `undivided`. A record whose length cannot be trusted goes into the last part.
 pub fn split(origin: &Origin, from: Place, undivided: Place, part_bytes: u64) -> io::Result<Vec<Part>> {
     let mut parts = Vec::new();
     let Some(size_bytes) = origin.size_bytes().filter(|_| !origin.is_gzip()) else {

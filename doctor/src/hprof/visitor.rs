@@ -1,4 +1,4 @@
-//! What a walk shows: one method per record kind. Each does nothing by default.
+//! The visitor that receives a heap dump's records. It has one method per record kind, and each does nothing by default.
 
 /// The type of a field or of an array's elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -41,7 +41,7 @@ impl FieldType {
         })
     }
 
-    /// Bytes of a value.
+    /// The size in bytes of a value of this type.
     pub fn size_bytes(self, id_bytes: usize) -> usize {
         match self {
             Self::Object => id_bytes,
@@ -80,7 +80,7 @@ pub struct ClassDump<'a> {
 }
 
 impl<'a> ClassDump<'a> {
-    /// Static fields.
+    /// Iterates over the class's static fields.
     pub fn statics(&self) -> Statics<'a> {
         Statics { rest: self.statics, id_bytes: self.id_bytes }
     }
@@ -129,10 +129,10 @@ impl Iterator for Fields<'_> {
     }
 }
 
-/// Why the collector keeps an object.
+/// The kind of a GC root, which is why the garbage collector keeps an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Root {
-    /// A kind that the dump does not name.
+    /// A GC root whose kind the dump does not give.
     Unknown,
     /// A global reference of native code.
     JniGlobal,
@@ -150,14 +150,14 @@ pub enum Root {
         /// The frame number: 0 is the top frame, and -1 means none.
         frame: i32,
     },
-    /// Held by a native frame.
+    /// A GC root that a native stack frame holds.
     NativeStack {
         /// Serial of the thread.
         thread: u32,
     },
-    /// A class of the system.
+    /// A GC root that is a system class.
     StickyClass,
-    /// Held by a thread's block.
+    /// A GC root that a thread block holds.
     ThreadBlock {
         /// Serial of the thread.
         thread: u32,
@@ -173,7 +173,7 @@ pub enum Root {
     },
 }
 
-/// What a visitor wants of an array's content.
+/// Whether a visitor wants to receive an array's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// Skip the content.
@@ -182,9 +182,10 @@ pub enum Reading {
     Show,
 }
 
-/// Sees the records of a dump in the order of the file. Places (`at`) are offsets of the dump.
+/// Receives a dump's records in file order. The `at` arguments are byte offsets in the dump.
 pub trait Visitor {
-    /// Whether dump records are walked; if not, only what stands between them is shown.
+    /// Whether the visitor receives the contents of heap dump records. If not, it receives only the other records, such as
+    /// symbols and stack traces.
     const HEAP: bool = true;
 
     /// A symbol, in modified UTF-8.
@@ -228,7 +229,7 @@ pub trait Visitor {
         Reading::Skip
     }
 
-    /// A piece of the array that was shown last: ids one after the other, the first of them element `first`.
+    /// Visits a piece of the current object array. `ids` are consecutive elements, starting at index `first`.
     fn elements(&mut self, first: u64, ids: &[u8]) {
         let _ = (first, ids);
     }
@@ -239,17 +240,17 @@ pub trait Visitor {
         Reading::Skip
     }
 
-    /// A piece of the array that was shown last.
+    /// Visits a piece of the current primitive array.
     fn primitives(&mut self, bytes: &[u8]) {
         let _ = bytes;
     }
 
-    /// Called periodically with a place at which a later walk can begin.
+    /// Called periodically with a position in the dump from which a later pass can start reading.
     fn boundary(&mut self, place: super::Place) {
         let _ = place;
     }
 
-    /// Asked at every boundary and before every record: whether the walk ends here.
+    /// Whether reading should stop. It is called at every boundary and before every record.
     fn is_done(&self) -> bool {
         false
     }

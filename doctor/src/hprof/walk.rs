@@ -20,17 +20,17 @@ const HEAP_DUMP_SEGMENT: u8 = 0x1c;
 const HEAP_DUMP_END: u8 = 0x2c;
 /// Bytes of a record header: tag, time and length.
 const RECORD_HEAD: usize = 9;
-/// Longer symbols are skipped: Java allows 65,535 bytes.
+/// The maximum size of a symbol record; longer ones are skipped. Java allows names of 65,535 bytes.
 const MAX_SYMBOL: usize = 1 << 17;
 /// Most problems that are kept; further ones are only counted.
 const MAX_PROBLEMS: usize = 20;
 
-/// Where a walk can begin: at a record, or at a sub-record inside of a dump record.
+/// A position in the dump at which reading can begin: at a record, or at a sub-record inside a heap dump record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The offset in the dump.
     pub at: u64,
-    /// End of the dump record that `at` lies in; `at` itself outside of any.
+    /// The end offset of the heap dump record that contains `at`, or `at` itself if it is outside such a record.
     pub record_end: u64,
 }
 
@@ -43,21 +43,21 @@ pub struct Problem {
     pub what: Text,
 }
 
-/// What one sub-record was.
+/// The result of parsing one sub-record of a heap dump record.
 enum Step {
     /// A complete sub-record of this many bytes.
     Done(usize),
-    /// More bytes are needed to tell.
+    /// More bytes are needed to parse the sub-record.
     Short(usize),
-    /// An array whose content is to be shown or skipped.
+    /// An array, whose content is still to be passed to the visitor or skipped.
     Array { head: usize, count: u64, element_bytes: usize, objects: bool, reading: Reading },
-    /// An object that is longer than a window.
+    /// An object that is too long for the read buffer.
     Oversized(u64),
-    /// A tag that is not known, or a type that is not.
+    /// The sub-record has an unknown tag or an unknown field type.
     Unknown(Text),
 }
 
-/// A walk, with what it learned of the dump's condition.
+/// One pass over a dump's records, with the corruption and truncation that it has found.
 #[derive(Debug)]
 pub struct Walk<'a> {
     window: Window<'a>,
@@ -74,16 +74,16 @@ pub struct Walk<'a> {
     pub end_seen: bool,
     /// The start and end of a dump record that continued past its stated length.
     pub stretched: Option<(u64, u64)>,
-    /// The modulus of truncated lengths: 4 GiB.
+    /// The modulus by which writers truncate the lengths of large records: 4 GiB.
     wrap: u64,
     /// If the dump ends inside a record, the least number of bytes that are missing.
     pub truncated: Option<u64>,
-    /// Where the walk ended.
+    /// The offset in the dump at which reading ended.
     pub ended_at: u64,
 }
 
 impl<'a> Walk<'a> {
-    /// A walk over `origin` with a reader of it.
+    /// Prepares a pass over the dump `origin`, whose bytes come from `reader`.
     pub fn new(origin: &Origin, header: &Header, reader: Reader<'a>) -> Self {
         Self {
             window: Window::new(reader),
@@ -206,7 +206,7 @@ impl<'a> Walk<'a> {
             return Ok(length);
         }
         let next = self.window.bytes().first().copied().unwrap_or(0);
-        // None of these is a sub-record.
+        // If the next tag starts a top-level record, this record is really empty, because no sub-record has such a tag.
         if matches!(next, HEAP_DUMP | HEAP_DUMP_SEGMENT | HEAP_DUMP_END) {
             return Ok(0);
         }
@@ -220,7 +220,7 @@ impl<'a> Walk<'a> {
         Ok(left.unwrap_or(u64::MAX))
     }
 
-    /// A record whose length was cut ends 4 GiB further on, or more.
+    /// Extends a record whose length was truncated to 32 bits. It really ends at least 4 GiB later.
     fn stretch(&mut self, begun: u64, record_end: u64) -> u64 {
         let record_end = record_end.saturating_add(self.wrap);
         self.stretched = Some((begun, record_end));
@@ -236,10 +236,11 @@ impl<'a> Walk<'a> {
         visitor: &mut V,
     ) -> io::Result<bool> {
         let begun = self.window.at();
-        // The size of gzip is not known beforehand: there, only what follows shows that a length was cut.
+        // The decompressed size of a gzip dump is not known in advance, so only the following bytes can show that a record's
+        // length was truncated to 32 bits.
         let may_overflow = may_overflow && self.size_bytes.is_none();
         loop {
-            // What the window holds of this record.
+            // Parse the part of this record that is in the read buffer.
             let base = self.window.at();
             let bytes = self.window.bytes();
             let most = usize::try_from(record_end.min(end).saturating_sub(base)).unwrap_or(usize::MAX);
@@ -272,7 +273,8 @@ impl<'a> Walk<'a> {
                 return Ok(false);
             }
             if at >= record_end {
-                // Classes, objects and arrays are in dump records alone.
+                // Classes, objects and arrays occur only inside heap dump records, so such a tag here means that the record
+                // continues past its stated length.
                 let goes_on = may_overflow
                     && self.window.ensure(1)?
                     && matches!(self.window.bytes().first(), Some(0x20..=0x23));
@@ -361,7 +363,7 @@ impl<'a> Walk<'a> {
     fn ends_inside(&mut self, at: u64, record_end: u64) -> io::Result<bool> {
         let end = self.size_bytes.unwrap_or(self.window.at() + self.window.bytes().len() as u64);
         if record_end == u64::MAX && self.size_bytes.is_none() && at >= end {
-            // A record without a length in a stream: its end is the data's.
+            // A record without a length in a stream ends where the data ends.
             self.ended_at = at;
             return Ok(false);
         }
@@ -380,7 +382,7 @@ impl<'a> Walk<'a> {
         Ok(false)
     }
 
-    /// Shows or skips an array's content that the window does not hold whole.
+    /// Passes an array's content to the visitor, or skips it, when it is not all in the read buffer.
     fn array<V: Visitor, const W: usize>(
         &mut self,
         body: u64,
@@ -425,7 +427,8 @@ fn four(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk::<4>().map(|four| u32::from_be_bytes(*four))
 }
 
-/// Shows a record that stands between dump records. One that is too short for its kind is skipped.
+/// Passes a top-level record other than a heap dump record to the visitor. A record that is too short for its kind is
+/// skipped.
 fn record<V: Visitor, const W: usize>(tag: u8, body: &[u8], visitor: &mut V) -> Option<()> {
     match tag {
         UTF8 => visitor.utf8(id::<W>(body, 0)?, body.get(W..)?),
@@ -534,7 +537,7 @@ fn class_dump<V: Visitor, const W: usize>(bytes: &[u8], at: u64, visitor: &mut V
         let number = bytes.get(at).copied();
         number.map(|number| FieldType::from_number(number).map(|kind| kind.size_bytes(W)).ok_or(number))
     };
-    // Constants and statics have values, fields have none.
+    // In a class dump, constants and static fields are followed by a value, whereas instance fields are not.
     let mut tables = [(0, 0); 3];
     for (table, (head, has_value)) in tables.iter_mut().zip([(2, true), (W, true), (W, false)]) {
         let Some(count) = two(used) else { return Step::Short(used + 2) };
@@ -609,7 +612,8 @@ mod tests {
         [HEAD, &[tag, 0, 0, 0, 0], &(length as u32).to_be_bytes(), body].concat()
     }
 
-    /// The ids that a walk shows, with what it learned.
+    /// Reads a dump, and returns the ids visited, the problems found and the range of any record that exceeded its stated
+    /// length.
     fn walked(bytes: Vec<u8>, wrap: u64, end: u64) -> (Vec<u64>, Vec<Problem>, Option<(u64, u64)>) {
         let origin = Origin::of_bytes(Path::new("dump"), bytes);
         let header = Header::read(&origin).unwrap();

@@ -1,4 +1,5 @@
-//! A window of fixed size that moves over a dump. It grows only for a class dump, which its own counters bound.
+//! A read buffer of fixed size that slides over a heap dump. It grows only for a class dump, whose 16-bit counts bound its
+//! size.
 
 use std::io;
 
@@ -6,7 +7,7 @@ use super::source::Reader;
 
 /// Bytes that are read at once.
 pub(crate) const WINDOW: usize = 512 << 10;
-/// More than the largest class dump: three tables of 65,535 entries.
+/// The maximum size of the read buffer. It exceeds the largest class dump, which has three tables of 65,535 entries.
 pub(crate) const MAX_WINDOW: usize = 4 << 20;
 
 /// A buffered window over a dump's bytes.
@@ -16,11 +17,11 @@ pub(crate) struct Window<'a> {
     buffer: Vec<u8>,
     from: usize,
     to: usize,
-    /// Place of `buffer[from]` in the dump.
+    /// The offset in the dump of the first unread byte in the buffer.
     at: u64,
     /// The offset at which reading stops.
     end: u64,
-    /// The data ended at `at + available`.
+    /// Whether the end of the data was reached, so that nothing follows the buffered bytes.
     dry: bool,
 }
 
@@ -29,7 +30,7 @@ impl<'a> Window<'a> {
         Self { reader, buffer: vec![0; WINDOW], from: 0, to: 0, at: 0, end: u64::MAX, dry: false }
     }
 
-    /// Goes to another place; `end` is where reading ends.
+    /// Moves to offset `at` of the dump. Reading will stop at offset `end`.
     pub(crate) fn seek(&mut self, at: u64, end: u64) {
         let ahead = at.wrapping_sub(self.at);
         if ahead <= (self.to - self.from) as u64 && at >= self.at {
@@ -94,7 +95,7 @@ impl<'a> Window<'a> {
         }
         let target = self.at.saturating_add(count);
         if self.reader.seeks() {
-            // The last byte must be there.
+            // Read the last skipped byte, to check that the file is long enough.
             (self.from, self.to) = (0, 0);
             self.at = target - 1;
             self.dry = false;

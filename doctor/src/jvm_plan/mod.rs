@@ -18,15 +18,15 @@ pub use inputs::{assumptions, invalid_settings};
 pub use render::{json, plan_text_assuming, text as plan_text};
 pub use what_if::WhatIf;
 
-/// What a thread of a TLS listener keeps: it moves 16 KiB of ciphertext at a time.
+/// The direct memory that a network thread of a TLS listener caches. It transfers 16 KiB of ciphertext at a time.
 const TLS_THREAD_BYTES: u64 = 16 << 10;
-/// What each TLS connection that was sent file data keeps.
+/// The direct memory that each TLS connection keeps once it has been sent file data.
 pub const TLS_CONNECTION_BYTES: u64 = 32 << 10;
 /// Largest batch that the KRaft thread writes.
 const RAFT_BATCH_BYTES: u64 = 8 << 20;
 
-/// The share of the limit that the threads' caches must stay under: the first level of the alerts. The rest is the margin
-/// for assumed values, replica fetchers and plugins.
+/// The percentage of the direct memory limit that the threads' caches must stay under, which is also the first alert level.
+/// The rest is the margin for assumed values, replica fetchers and plugins.
 pub(crate) const KEPT_PERCENT: u64 = 70;
 
 /// The JVM and broker settings that a plan is computed from.
@@ -36,15 +36,15 @@ pub struct JvmInputs<'a> {
     pub properties: &'a ServerProperties,
     /// `-Xmx` in bytes.
     pub heap_bytes: u64,
-    /// `-XX:MaxDirectMemorySize` in bytes; without it the limit is the heap's.
+    /// `-XX:MaxDirectMemorySize` in bytes. Without it, the direct memory limit equals the maximum heap size.
     pub direct_bytes: Option<u64>,
-    /// Brokers that this one replicates from.
+    /// The number of other brokers that this broker replicates from.
     pub peers: u64,
-    /// `-Djdk.nio.maxCachedBufferSize` in bytes; without it every size is kept.
+    /// `-Djdk.nio.maxCachedBufferSize` in bytes. Without it, threads cache buffers of any size.
     pub max_cached_buffer_bytes: Option<u64>,
 }
 
-/// One term of the sum.
+/// One thread pool's part of the direct memory estimate: its threads times their largest transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JvmTerm {
     /// The role of the threads.
@@ -59,12 +59,12 @@ pub struct JvmTerm {
     pub kept_each_bytes: u64,
     /// The property that gives the number of threads, with its value.
     pub threads_from: Text,
-    /// The property that gives the size, with its value.
+    /// The property that determines the largest transfer, with its value.
     pub size_from: Text,
-    /// For a term that `socket.request.max.bytes` bounds: the least that it can be lowered to, in bytes. A lower value
-    /// saves nothing, or rejects batches that the topics allow.
+    /// For a thread pool whose transfers `socket.request.max.bytes` bounds, the lowest useful value of that property. A
+    /// lower one saves nothing, or rejects batches that the topics allow.
     pub least_request_bytes: Option<u64>,
-    /// Whether the term depends on code that is not Kafka's own.
+    /// Whether this thread pool's estimate depends on plugin code that is not Kafka's own.
     pub depends_on_plugin: bool,
 }
 
@@ -74,20 +74,20 @@ impl JvmTerm {
         self.threads.saturating_mul(self.each_bytes)
     }
 
-    /// Bytes that the term's threads cache afterwards.
+    /// The bytes that the pool's threads cache after each has made its largest transfer.
     pub fn kept_bytes(&self) -> u64 {
         self.threads.saturating_mul(self.kept_each_bytes)
     }
 }
 
-/// The sum and its limit.
+/// The estimate of a JVM broker's worst-case direct memory, and the limit that it is compared with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JvmPlan {
     /// The limit of direct memory, in bytes.
     pub limit_bytes: u64,
-    /// Whether the limit is a flag, or the heap's because there is none.
+    /// Whether `-XX:MaxDirectMemorySize` sets the limit. Otherwise it equals the maximum heap size.
     pub limit_is_flag: bool,
-    /// The terms, largest first.
+    /// The estimate for each thread pool, largest first.
     pub terms: Vec<JvmTerm>,
     /// TLS listeners: each connection that is sent file data keeps [`TLS_CONNECTION_BYTES`] more.
     pub tls_listeners: Vec<String>,
@@ -99,7 +99,7 @@ impl JvmPlan {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.peak_bytes()))
     }
 
-    /// What is kept once every thread has made its largest transfer.
+    /// The direct memory that stays cached once every thread has made its largest transfer.
     pub fn kept_bytes(&self) -> u64 {
         self.terms.iter().fold(0, |sum, term| sum.saturating_add(term.kept_bytes()))
     }
@@ -115,13 +115,14 @@ impl JvmPlan {
             && u128::from(self.kept_bytes()) * 100 < u128::from(self.limit_bytes) * u128::from(KEPT_PERCENT)
     }
 
-    /// The largest `socket.request.max.bytes` with which the sum fits with that margin.
+    /// The largest `socket.request.max.bytes` with which the estimate stays under 70 % of the direct memory limit.
     pub(crate) fn safe_request_bytes(&self) -> Option<u64> {
         let limit_bytes = (self.limit_bytes / 100 * KEPT_PERCENT).saturating_sub(1);
         Self { limit_bytes, ..self.clone() }.fitting_request_bytes()
     }
 
-    /// Indexes of the terms that break the limit: the largest ones, as many as must go for the rest to fit.
+    /// The indexes of the thread pools that push the estimate over the limit: the largest ones, as many as must go for the
+    /// rest to fit.
     pub fn breaking(&self) -> Vec<usize> {
         let mut rest = self.peak_bytes();
         let mut breaking = Vec::new();
@@ -135,7 +136,8 @@ impl JvmPlan {
         breaking
     }
 
-    /// The largest `socket.request.max.bytes` with which the sum fits, if there is a usable one.
+    /// The largest `socket.request.max.bytes` with which the estimate fits in the direct memory limit, if there is a usable
+    /// one.
     pub fn fitting_request_bytes(&self) -> Option<u64> {
         let bounded = |term: &&JvmTerm| term.least_request_bytes.is_some();
         let threads = self.terms.iter().filter(bounded);
@@ -148,12 +150,12 @@ impl JvmPlan {
     }
 }
 
-/// Adds the terms up.
+/// Estimates a JVM broker's worst-case direct memory by adding up its thread pools.
 pub fn jvm_plan(inputs: &JvmInputs<'_>) -> JvmPlan {
     let properties = inputs.properties;
     let bytes = |name: &str| u64::try_from(properties.number(name).value).unwrap_or(0);
     let said = |name: &str, value: u64| Text::verbatim(format!("{name}={value}"));
-    // Of equal values the first wins, because a user would change that one.
+    // If several properties have the largest value, the first is named, because a user would change that one.
     let largest = |names: &[&str]| -> (u64, Text) {
         let largest = names.iter().rev().map(|name| (bytes(name), *name)).max_by_key(|(value, _)| *value);
         let (value, name) = largest.unwrap_or_default();

@@ -8,7 +8,7 @@ use crate::findings::{exact, human, rows};
 use crate::language::{Language, Text, text as say};
 use crate::report::{Layout, text_columns};
 
-/// A plan, and what the settings that it was made of leave open.
+/// A direct memory estimate to render, with the indexes of the thread pools that push it over the limit.
 #[derive(Debug, Clone, Copy)]
 struct Shown<'p> {
     plan: &'p JvmPlan,
@@ -50,7 +50,8 @@ pub fn json(plan: &JvmPlan, problems: &[Problem], language: Language) -> Value {
     })
 }
 
-/// The plan for a terminal. `peers` as in the inputs; `has_file`: whether there were settings at all.
+/// Renders the direct memory estimate for a terminal. `peers` is the number of brokers replicated from, and `has_file` says
+/// whether any settings were given.
 pub fn text(plan: &JvmPlan, problems: &[Problem], peers: u64, has_file: bool, layout: Layout) -> String {
     plan_text_assuming(plan, problems, &[], peers, has_file, layout)
 }
@@ -130,7 +131,7 @@ pub fn plan_text_assuming(
 }
 
 impl Shown<'_> {
-    /// The term's thread role, with its listener.
+    /// The name of a thread pool in the estimate: its role, with its listener.
     fn name(&self, term: &JvmTerm, layout: Layout) -> String {
         let role = term.role.label();
         let name = match &term.listener {
@@ -309,7 +310,7 @@ mod tests {
         }
     }
 
-    /// A published check of these readers gave 5.77 GiB, but that figure is in GB.
+    /// A published incident report gave 5.77 GiB for these remote log readers, but that figure is really in GB.
     #[test]
     fn sums_are_exact_bytes_beside_one_binary_unit() {
         let (readers, _) = plan("remote.log.storage.system.enable=true\nremote.log.reader.threads=100\n");

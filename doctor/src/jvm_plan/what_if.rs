@@ -5,7 +5,7 @@ use weir_metadata::properties::{PropertyType, Scope, lookup, nearest};
 
 use crate::evidence::ServerProperties;
 
-/// The system property that bounds what threads keep.
+/// The JVM system property that limits the size of the direct buffers that threads cache.
 const MAX_CACHED_BUFFER: &str = "jdk.nio.maxCachedBufferSize";
 
 /// Settings of a JVM broker with overrides.

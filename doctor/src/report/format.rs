@@ -23,7 +23,7 @@ pub(crate) fn signed(value: i128) -> String {
     format!("{sign}{}", bytes(u64::try_from(value.unsigned_abs()).unwrap_or(u64::MAX)))
 }
 
-/// Bytes in the largest binary unit that leaves at least one.
+/// Formats a size in the largest binary unit in which it is at least 1.
 pub fn size(value: u64) -> String {
     size_with_decimals(value, 2)
 }

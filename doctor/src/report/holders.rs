@@ -8,7 +8,7 @@ use crate::graph::{HeapUse, Holder, SourceKind, Sources, short, short_step};
 use crate::known_holders::KnownHolder;
 use crate::language::{Language, Text, text};
 
-/// The holders that a report lists; JSON has all.
+/// The number of heap holders that a report lists. The JSON output has all of them.
 const ROWS: usize = 5;
 /// The number of holders whose paths a report shows.
 const PATHS: usize = 3;

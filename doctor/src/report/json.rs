@@ -237,13 +237,13 @@ mod tests {
 
     const DOCS: &str = include_str!("../../../docs/reference/doctor.md");
 
-    /// A part of the documentation, by its title.
+    /// Returns the section of the reference documentation that has this title.
     fn section(title: &str) -> &'static str {
         let rest = DOCS.split_once(&format!("\n## {title}\n")).unwrap_or_else(|| panic!("no {title}")).1;
         rest.split("\n## ").next().unwrap()
     }
 
-    /// What stands in backticks.
+    /// The words of a text that are in backticks.
     fn words(text: &str) -> BTreeSet<&str> {
         text.split('`').skip(1).step_by(2).collect()
     }
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(unknown, Vec::<&String>::new(), "in {parts:?}");
     }
 
-    /// The names in the first column of the part's tables.
+    /// The names in the first column of the tables in a section of the documentation.
     fn rows(part: &str) -> BTreeSet<&'static str> {
         let rows = section(part).lines().filter(|line| line.starts_with("| `"));
         rows.flat_map(|line| words(line.split('|').nth(1).unwrap_or_default())).collect()

@@ -8,8 +8,8 @@ use crate::language::{Text, text};
 
 use super::format::{bytes, moment, signed, size};
 
-/// Thread groups that are listed per row allowed in other lists. A broker has some dozens, but arbitrary thread names can make
-/// any number.
+/// The list of thread groups may be this many times as long as other lists. A broker has some dozens of groups, but
+/// arbitrary thread names can make any number.
 const GROUPS_PER_ROW: usize = 4;
 /// Most thread groups that a chart draws.
 const BARS: usize = 40;
@@ -22,7 +22,7 @@ pub(crate) enum Tone {
     Warning,
 }
 
-/// A sentence.
+/// A sentence of a report, with its tone.
 #[derive(Debug, Clone)]
 pub(crate) struct Note {
     pub(crate) tone: Tone,
@@ -36,7 +36,7 @@ pub(crate) enum Kind {
     Count,
     /// Exact bytes, with the readable size beside them.
     Bytes,
-    /// One of several sizes beside each other, which a narrow page shows in one unit.
+    /// A column of sizes. A narrow page shows all such columns of a table in one common unit.
     Sizes,
     /// Exact bytes. Terminal output omits the readable size.
     Exact,
@@ -48,7 +48,7 @@ pub(crate) enum Kind {
 pub(crate) enum Cell {
     Nothing,
     Text(Text),
-    /// A part of what the row above is about.
+    /// The label of a table row that breaks down the row above it.
     Part(Text),
     Count(u64),
     Of(u64, u64),
@@ -63,7 +63,7 @@ pub(crate) enum Cell {
 pub(crate) struct Table {
     pub(crate) heads: Vec<(Kind, Text)>,
     pub(crate) rows: Vec<Vec<Cell>>,
-    /// Rows that were left out.
+    /// The number of rows that were omitted from the table.
     pub(crate) more: u64,
 }
 
@@ -94,14 +94,14 @@ pub(crate) struct Bar {
     pub(crate) segments: Vec<Segment>,
 }
 
-/// Something to draw.
+/// A chart in a report.
 #[derive(Debug, Clone)]
 pub(crate) enum Chart {
-    /// What fills the limit, if there is one.
+    /// A chart of what fills direct memory, with its limit if there is one.
     Limit { bars: Vec<Bar>, limit: Option<u64> },
     /// Bytes by group of threads.
     Groups(Vec<(Text, Spread)>),
-    /// Bytes of two moments beside each other.
+    /// A chart of byte counts before and after, side by side.
     Pairs(Vec<(Text, u64, u64)>),
     /// The paths from the GC roots to the holders of a heap.
     Icicle { icicles: Vec<Icicle>, live_bytes: u64 },
@@ -116,9 +116,9 @@ pub(crate) enum Block {
     Details(Table),
     Chart(Chart),
     Ways(Vec<Way>, u64),
-    /// What a dump proves, under these headers where there are columns.
+    /// A list of conclusions and whether the dump proves each, with the column headers for a table layout.
     Judged([Text; 3], Vec<Judged>),
-    /// Values that differ: a name, before, after.
+    /// A list of values that differ between two captures, each with its name, its value before and its value after.
     Differ([Text; 3], Vec<[Text; 3]>),
 }
 
@@ -161,7 +161,7 @@ fn warning(text: Text) -> Note {
     Note { tone: Tone::Warning, text }
 }
 
-/// The label of a line of the account.
+/// The report's label for a category of native allocations in a JVM pool.
 pub(crate) fn label(class: Class, books: Books) -> Text {
     match (class, books) {
         (Class::Cached, Books::Direct) => {
@@ -319,7 +319,7 @@ fn head(heap: &Heap) -> Vec<Note> {
     notes
 }
 
-/// Whether a line counts towards the total that shares refer to.
+/// Whether a category of allocations counts towards the total that the report's percentages refer to.
 fn of_whole(class: Class, books: Books) -> bool {
     books == Books::Direct || matches!(class, Class::Cached | Class::InFlight | Class::Foreign)
 }
@@ -433,7 +433,7 @@ fn memory(heap: &Heap, account: &Account) -> Option<Section> {
     Some(Section { id: "memory", title: text!("Native memory", "堆外内存"), blocks })
 }
 
-/// What is found and what the JVM counted, as a row.
+/// A table row that compares a pool's sum in the dump with the JVM's own counter.
 fn difference(name: &Text, pool: &Reconciled) -> Option<Vec<Cell>> {
     let counted = pool.counted?;
     let (bytes, _, buffers) = pool.difference()?;

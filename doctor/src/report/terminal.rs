@@ -5,7 +5,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::language::{Language, Text};
 
-/// How a text is written.
+/// The options for terminal output: width, colour and language.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
     /// Columns of the terminal.
@@ -101,7 +101,7 @@ fn opens(c: char) -> bool {
 /// The parts of a text between which a row may end: words, blanks, and Chinese characters with their punctuation.
 fn pieces(text: &str) -> Vec<String> {
     let mut pieces: Vec<String> = Vec::new();
-    // Whether the last piece takes no more.
+    // Whether the last piece of text is complete, so that the next character starts a new one.
     let mut ended = true;
     for c in text.chars() {
         let wide = columns(c) == 2;
@@ -194,7 +194,7 @@ pub(crate) fn table(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> S
     text
 }
 
-/// The rows of a table that is too wide, one below the other.
+/// Renders a table that is too wide for the terminal as a list, one row below the other.
 fn list(layout: Layout, heads: &[String], rows: &[Vec<String>]) -> String {
     let mut text = String::new();
     for row in rows {

@@ -70,7 +70,8 @@ fn note(out: &mut String, note: &Note, layout: Layout) {
     }
 }
 
-/// Each box is in brackets, as wide as its share. Those of a holder are filled with `=`.
+/// Draws the heap's icicle chart as text. Each box is in brackets and as wide as its share, and a holder's boxes are filled
+/// with `=`.
 fn icicle(out: &mut String, icicles: &[Icicle], live_bytes: u64, layout: Layout) {
     let width = layout.width.saturating_sub(2).max(20);
     let column = |bytes: u64| {
@@ -107,7 +108,7 @@ fn rest(out: &mut String, left: u64, layout: Layout) {
     }
 }
 
-/// The largest of the sizes that share a unit.
+/// The largest value in the table's size columns, which determines their common unit.
 fn largest(table: &Table) -> Option<u64> {
     let sizes = table.heads.iter().enumerate().filter(|(_, (kind, _))| *kind == Kind::Sizes);
     let cells = sizes.flat_map(|(column, _)| table.rows.iter().filter_map(move |row| row.get(column)));

@@ -49,7 +49,7 @@ pub(super) fn failures(facts: &Facts<'_>, since_ms: Option<i64>) -> Check {
         proofs.push(facts.failure_proof(file, failure));
     }
     let entries: u64 = logs.iter().map(|log| log.value.entries).sum();
-    // A pasted error without its log line is an entry too.
+    // Count at least one log entry per failure, because an error may be pasted without its log line.
     let entries = entries.max(new);
     let (new_text, old_text, entries_text) = (exact(new), exact(old), exact(entries));
     if new > 0 {

@@ -26,13 +26,13 @@ pub struct Options {
     pub since_ms: Option<i64>,
     /// The limit of direct memory in bytes, used where the evidence does not say it.
     pub limit_bytes: Option<u64>,
-    /// By how many bytes the pool may grow over the series.
+    /// By how many bytes the direct pool may grow over the metric samples.
     pub tolerance_bytes: Option<u64>,
     /// Checks that must be judged, on top of those that always must.
     pub required: Vec<String>,
-    /// Checks that are left out.
+    /// The ids of the checks that the user wants to skip.
     pub skipped: Vec<String>,
-    /// When each file of the evidence was last written, by its index, in any unit since any moment.
+    /// The modification time of each evidence file, by file index. Only the order matters, so any unit and epoch will do.
     pub file_times: Vec<Option<i64>>,
 }
 
@@ -64,7 +64,7 @@ impl Outcome {
 /// One criterion and whether it holds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Check {
-    /// Stable name, for scripts.
+    /// The check's stable name, for scripts.
     pub id: &'static str,
     /// The criterion that is checked, in words.
     pub criterion: Text,

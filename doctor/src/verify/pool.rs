@@ -14,15 +14,15 @@ const LEAST_TOLERANCE: u64 = 1 << 20;
 /// An increase of up to this many buffers is noise.
 const LEAST_BUFFERS: u64 = 16;
 
-/// A limit in bytes and where it is written.
+/// The direct memory limit in bytes, with the evidence for it.
 pub(super) type Limit = (u64, Vec<Proof>);
 
-/// A value of the pool's bytes, as it is cited.
+/// The text that cites a sample of the direct pool's bytes.
 fn used(value: String) -> Text {
     text!("direct pool = {value} bytes", "直接内存池 = {value} 字节")
 }
 
-/// A number of buffers, as it is cited.
+/// The text that cites a sample of the direct pool's buffer count.
 fn buffers(value: String) -> Text {
     text!("direct buffers = {value}", "直接缓冲区 = {value} 个")
 }
@@ -89,7 +89,7 @@ pub(super) fn levels(facts: &Facts<'_>, scrapes: &Scrapes, limit: Option<&Limit>
             );
             return Check::not_judged(id, criterion, lacks).cite([place]);
         };
-        // In 128 bits, so that no size overflows.
+        // The comparison is made in 128 bits, so that no size overflows.
         let holds = u128::from(*used) * 100 < u128::from(*limit) * u128::from(percent);
         let reached = u128::from(*used) * 100 / u128::from((*limit).max(1));
         let noun = if values == 1 { "value" } else { "values" };
@@ -158,10 +158,10 @@ struct Figure<'c> {
     id: &'static str,
     criterion: Text,
     courses: &'c [Course],
-    /// What is counted, and how one value is cited.
+    /// The unit of the metric, and the function that cites one of its samples.
     unit: Text,
     says: fn(String) -> Text,
-    /// The names of the earlier, the later and the allowed value.
+    /// The JSON names of the earlier value, the later value and the allowed value.
     numbers: [&'static str; 3],
     /// Remarks that follow the result.
     remarks: Text,

@@ -15,15 +15,15 @@ pub enum Order {
     /// There is nothing to order.
     #[default]
     Single,
-    /// All values are of one file.
+    /// All samples come from one file, which gives their order.
     File,
-    /// The samples' own times.
+    /// The samples are ordered by their own timestamps.
     Stamps,
-    /// Times in the names of the files.
+    /// The samples are ordered by the times in their files' names.
     Names,
-    /// When the files were written.
+    /// The samples are ordered by their files' modification times.
     FileTimes,
-    /// Not known: files without times, or with equal ones.
+    /// The order of the samples is unknown, because the files have no times or equal ones.
     Unknown,
 }
 
@@ -66,7 +66,8 @@ impl Course {
         values.iter().max_by_key(|at| at.value)
     }
 
-    /// The largest value of the earlier half and of the later one, which has the middle.
+    /// The largest sample of the series' earlier half and that of its later half. The middle sample belongs to the later
+    /// half.
     pub(super) fn halves(&self) -> Option<(&At, &At)> {
         let (earlier, later) = self.values.split_at_checked(self.values.len() / 2)?;
         Some((Self::max(earlier)?, Self::max(later)?))
@@ -209,7 +210,7 @@ pub(super) fn proof(facts: &Facts<'_>, at: &At, says: fn(String) -> Text) -> Pro
     facts.proof(at.file, at.line, says(exact(at.value)))
 }
 
-/// Seconds or milliseconds since 1970.
+/// Converts a process start time, in seconds or milliseconds since 1970, to milliseconds.
 fn start_ms(value: f64) -> Option<i64> {
     let ms = if value < 1e11 { value * 1000.0 } else { value };
     (ms > 0.0 && ms < 1e15).then_some(ms as i64)
@@ -228,7 +229,7 @@ fn time_of_name(facts: &Facts<'_>, file: usize) -> Option<i64> {
         .filter(|(_, piece)| !piece.is_empty())
         .collect();
     let whole: String = digits.iter().map(|(_, piece)| *piece).collect();
-    // Seconds or milliseconds since 1970, alone.
+    // A number of 10 or 13 digits in the file's name is seconds or milliseconds since 1970.
     if let Some((_, stamp)) = digits.iter().find(|(_, piece)| matches!(piece.len(), 10 | 13)) {
         let number: i64 = stamp.parse().ok()?;
         return Some(if stamp.len() == 10 { number.saturating_mul(1000) } else { number });
@@ -295,7 +296,7 @@ mod tests {
         assert_eq!(values(&files, &[Some(1), Some(2)]).0, [1]);
         let one = with_start(9, "1.7E9") + &with_start(1, "1.700005E9") + &with_start(2, "1.700005E9");
         assert_eq!(values(&[("one", one)], &[]).0, [1, 2]);
-        // Which start belongs to which value is not known here.
+        // Not every scrape has a process start time, so start times cannot be matched to samples.
         assert_eq!(
             values(&[("x", scrape(1) + &with_start(9, "1.7E9") + &with_start(2, "1.8E9"))], &[]).0.len(),
             3
@@ -313,7 +314,7 @@ mod tests {
         assert_eq!(scrapes.unusable, 4);
         let seen: Vec<_> = scrapes.used[0].values.iter().map(|at| at.value).collect();
         assert_eq!(seen, [u64::MAX, 7, 8, 9]);
-        // A clock that runs backwards within a file is put right.
+        // Samples whose timestamps are out of order within a file are sorted.
         let text = format!("{USED} 2 1700000002000\n{USED} 1 1700000001000\n{USED} 3 1700000003000\n");
         assert_eq!(values(&[("x", text)], &[]), (vec![1, 2, 3], Order::Stamps));
     }

@@ -173,7 +173,7 @@ fn failures_count_from_the_given_moment_on() {
     assert_eq!(of(&both, "2026-11-30 11:30:00"), Outcome::Passes);
     assert_eq!(of(&both, "2026-11-30T10:59:00"), Outcome::Fails);
     assert_eq!(of(&both, "2026-11-30 13:00:00"), Outcome::NotJudged, "the log ends before");
-    // A clock that was set back: the later failure counts, wherever it stands.
+    // The log's clock was set back. The failure with the later timestamp counts, wherever it is in the log.
     assert_eq!(of(&log(&["11:40:00", "11:00:00"]), "2026-11-30 11:30:00"), Outcome::Fails);
     let timeless = "java.lang.OutOfMemoryError: Cannot reserve 9 bytes of direct buffer memory (allocated: 1, limit: 2)\n";
     assert_eq!(of(timeless, "2026-11-30 11:30:00"), Outcome::NotJudged);
@@ -195,7 +195,7 @@ fn the_cap_is_in_force_only_as_the_jdk_reads_it() {
         assert_eq!(of(trap), Outcome::Fails, "{trap}");
     }
     assert_eq!(outcome(id, &[LIMIT], None), Outcome::NotJudged);
-    // What the JVM itself has in its field outranks what was written.
+    // The cap on cached buffers that the heap dump shows outranks the configured one.
     let mut heap = dump(&[5], Books::Direct);
     heap.statics.max_cached_buffer_bytes = Some(i64::MAX as u64);
     assert_eq!(outcome(id, &[&set("-Djdk.nio.maxCachedBufferSize=1m")], Some(&heap)), Outcome::Fails);
@@ -359,6 +359,6 @@ fn the_incident_fails_and_its_cure_passes() {
     let verification = judged(&after, None, &Options::default());
     assert_eq!(verification.verdict(), Verdict::Passes, "{:#?}", verification.checks);
     let kept = verification.checks.iter().find(|check| check.id == "kept-fits-limit").unwrap();
-    // 80 network threads, 40 handlers, 200 readers and a cleaner.
+    // The expected 321 MiB are 1 MiB each for 80 network threads, 40 handlers, 200 remote log readers and a log cleaner.
     assert!(kept.numbers.contains(&("kept_bytes", 321 << 20)), "{kept:?}");
 }

@@ -1,4 +1,5 @@
-//! What threads keep, from a dump: no buffer larger than the cap; and on JDK 24 and later the buffers that are in no pool.
+//! Checks the buffers that threads cache: that a dump has none above the configured cap, and on JDK 24 and later, the size
+//! of those that no pool counts.
 
 use super::Check;
 use super::pool::Limit;
@@ -98,7 +99,7 @@ pub(super) fn uncounted(facts: &Facts<'_>, limit: Option<&Limit>) -> Check {
             });
             (pool.saturating_add(bytes), bytes, Vec::from_iter(place))
         }
-        // Native memory tracking has both in one figure, and other users of native memory.
+        // Native Memory Tracking reports the direct pool, the uncounted buffers and other native memory as one figure.
         (_, Some((committed, place)), Some(_)) => {
             let pool = facts.pool_used.as_ref().map_or(0, |pool| pool.value);
             (committed, committed.saturating_sub(pool), vec![place])

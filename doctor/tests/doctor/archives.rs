@@ -1,4 +1,4 @@
-//! Archives and folders: their limits, corruption, and names that must stay labels.
+//! Tests of evidence in archives and folders: size limits, corruption, and entry names that must never be used as paths.
 
 use std::fs;
 use std::io::{Cursor, Write};

@@ -1,5 +1,5 @@
-//! One corrupt file of every kind in a folder beside good ones: each costs itself only, is named with file and position,
-//! and the findings are those of the good ones.
+//! Puts one corrupt file of every kind in a folder beside valid ones. Each must be reported with its name and position, and
+//! must not change the findings from the valid files.
 
 use std::fs;
 use std::io::Write;
@@ -11,7 +11,8 @@ use weir_doctor::evidence::{FileKind, collect};
 use weir_doctor::findings::{Finding, Language, Layout, diagnose, evidence_text};
 use weir_doctor::heap::{Heap, Options, Progress};
 
-/// A good file of a kind, a mutilated one, the line where that is noticed (0: the file as a whole), and what is said of it.
+/// A test case: a valid file, a corrupt one of the same kind, the line at which the corruption is noticed (0 for the whole
+/// file), and the expected message.
 struct Case {
     name: &'static str,
     kind: FileKind,
@@ -155,7 +156,7 @@ fn a_corrupt_file_of_each_kind_is_named_and_the_rest_is_analysed() {
     for case in &CASES {
         fs::write(good.path().join(case.name), case.good).unwrap();
         fs::write(both.path().join(case.name), case.good).unwrap();
-        // After the good one: what comes first is what counts.
+        // The corrupt file's name sorts after the valid one's, because the evidence that is read first takes precedence.
         fs::write(both.path().join(format!("{}.zz", case.name)), case.bad).unwrap();
     }
     let packed = |text: &str| {
@@ -228,7 +229,7 @@ fn a_corrupt_heap_dump_is_named_with_its_position() {
         let error = Heap::read(&path, &Options::default(), &Progress::default()).unwrap_err().to_string();
         assert!(error.contains("heap.hprof") && error.contains(says), "{error}");
     }
-    // A record that promises more than the file has.
+    // This dump has a record that declares more bytes than the file has.
     fs::write(&path, b"JAVA PROFILE 1.0.2\0\0\0\0\x08\0\0\0\0\0\0\0\0\x1c\0\0\0\0\0\0\x10\0\x21").unwrap();
     let heap = Heap::read(&path, &Options::default(), &Progress::default()).unwrap();
     assert!(heap.condition.truncated.is_some() && !heap.condition.is_complete(), "{:?}", heap.condition);

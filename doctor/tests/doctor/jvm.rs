@@ -91,7 +91,7 @@ impl Jvm {
     }
 }
 
-/// No file of a JVM has a line that is not understood.
+/// Asserts that the doctor understood every line of the files that a real JVM produced.
 fn assert_understood(evidence: &Evidence) {
     for file in &evidence.files {
         assert_eq!(file.problems, [], "{}", file.path.display());
@@ -138,7 +138,7 @@ fn a_real_jvm_is_understood_line_by_line() {
         }
         let process = jvm.child.id();
         drop(jvm);
-        // Both outputs are there, the log also when nothing failed.
+        // Prepend a startup line, so that the broker log is recognized even if nothing failed.
         let log = fs::read_to_string(dir.join("broker.log")).unwrap();
         fs::write(dir.join("broker.log"), format!("[2026-01-01 00:00:00,000] INFO started (test)\n{log}"))
             .unwrap();
@@ -192,7 +192,7 @@ fn a_real_jvm_is_understood_line_by_line() {
         assert_eq!(facts.limit.as_ref().unwrap().value, (LIMIT_BYTES, LimitReason::Flag));
         let version = evidence.system_properties[0].value.get("java.version").unwrap().0;
         assert!(version.starts_with(&java.to_string()), "{version}");
-        // The tool and the JVM agree about native memory: whole bytes round up to the tool's kibibytes.
+        // The two Native Memory Tracking outputs must agree: the one in bytes rounds to the one in KiB.
         let [rounded, exact] = [0, 1].map(|index| evidence.native_memory[index].value.clone());
         let [rounded, exact] = if rounded.unit_bytes == 1 { [exact, rounded] } else { [rounded, exact] };
         assert_eq!((rounded.unit_bytes, exact.unit_bytes), (1024, 1));
@@ -219,13 +219,14 @@ fn a_real_jvm_is_understood_line_by_line() {
                 assert_eq!(failure.limit, Some(LIMIT_BYTES));
                 assert!(failure.allocated.unwrap() >= BUFFER_BYTES);
             }
-            // The pool counts what one thread keeps.
+            // Before JDK 24, the direct pool counts the buffer that one thread caches.
             assert!((BUFFER_BYTES..LIMIT_BYTES).contains(&pool), "{pool}");
             assert!(has("direct-memory-exhausted") && !has("uncounted-buffers"), "{ids:?}");
             let gc = &evidence.gc_logs[0].value;
             assert!(gc.system_gc.count >= 1, "a failing reservation asks for a collection");
         } else {
-            // Both threads keep theirs, more than the limit, and the pool does not know.
+            // From JDK 24 on, both threads cache their buffers, which exceed the limit together, and the direct pool does
+            // not count them.
             assert_eq!(failures, []);
             assert!(pool < BUFFER_BYTES && other.committed > 2 * BUFFER_BYTES, "{pool} {other:?}");
             assert!(has("uncounted-buffers") && !has("direct-memory-exhausted"), "{ids:?}");
@@ -257,7 +258,7 @@ fn the_heap_of_every_collector_is_understood() {
             assert_eq!(heap.collector.map(|(name, _)| name), Some(name), "{}", home.display());
             assert!(heap.used.is_some() && heap.committed.is_some(), "{heap:?}");
             assert!(evidence.native_memory[0].value.disabled.is_some());
-            // Without the flag the limit is the heap's.
+            // Without `-XX:MaxDirectMemorySize`, the direct memory limit equals the maximum heap size.
             let limit = Facts::of(&evidence, &[]).limit.unwrap().value;
             assert_eq!(limit, (192 << 20, LimitReason::Heap));
         }

@@ -20,7 +20,7 @@ const CAUSES: [(&str, &str); 10] = [
     ("clients", "suggests a leak"),
     ("producers", "producer state"),
 ];
-/// How it says that it cannot tell.
+/// The phrases by which a headline says that the cause cannot be determined.
 const UNDECIDED: [&str; 3] = ["does not show", "is unexplained", "Unconfirmed"];
 
 const HEAP: &str = "java.lang.OutOfMemoryError: Java heap space\n";
@@ -37,7 +37,7 @@ fn reserve(requested: u64, held: u64, limit: u64, caller: &str) -> String {
     )
 }
 
-/// The cause, the failure, and further evidence that the report may lack.
+/// Generates a failing JVM. Returns the true cause, the failure's text, and further evidence that a user's report may lack.
 fn jvm(random: &mut Rng) -> (&'static str, String, Vec<String>) {
     let heap = random.u64(1..32) * 256;
     let (xmx, killed) = (format!("KAFKA_HEAP_OPTS=-Xmx{heap}m\n"), "Reason: OOMKilled\n".to_owned());

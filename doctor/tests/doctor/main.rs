@@ -54,7 +54,8 @@ fn report(input: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A case is `=== name`, the input, and `--> expected | !unexpected`.
+/// Runs the cases of a text file. Each has a line `=== name`, the input, and a line `--> expected | !unexpected` with
+/// phrases that the report must or must not contain.
 #[test]
 fn every_kind_of_report_gets_its_diagnosis() {
     let mut wrong = Vec::new();

@@ -4,7 +4,8 @@ use weir_doctor::diagnosis::Diagnosis;
 
 use super::bundle;
 
-/// A case is `=== name`, the input, and `--> expected | !unexpected`, which apply to the headline and its fix.
+/// Runs the cases of a text file. Each has a line `=== name`, the input, and a line `--> expected | !unexpected` with
+/// phrases that the headline and its fix must or must not contain.
 #[test]
 fn the_headline_names_the_cause_however_it_is_reported() {
     let mut wrong = Vec::new();

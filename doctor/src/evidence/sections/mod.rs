@@ -25,7 +25,7 @@ use crate::pattern::{groups, pattern};
 
 /// Most command outputs that are kept of one file. Its log lines are read regardless.
 pub(super) const MAX_OUTPUTS: usize = 200;
-/// Threads of all thread dumps that are kept; beyond it only those that use direct memory are.
+/// The most threads that are kept over all thread dumps. Beyond this, only threads that use direct memory are kept.
 const MAX_THREADS: usize = 40_000;
 /// Levels of JSON inside JSON strings, such as a JSON log in Docker's log file.
 const MAX_JSON_DEPTH: usize = 2;
@@ -50,11 +50,12 @@ pub(super) struct Sections<'b> {
     logged_config: Option<String>,
     settings: Settings,
     properties: PropertiesText,
-    /// A manifest's `name: KAFKA_…`, whose `value:` follows.
+    /// The variable name from a manifest's `name: KAFKA_…` line, whose `value:` line is expected next.
     variable: Option<String>,
     outline: Outline,
     signs: Signs,
-    /// Lines with JVM options that are neither command output nor configuration, if the file turns out to have prose.
+    /// The numbers of the lines whose JVM options are in neither command output nor configuration. They count as prose if
+    /// the file turns out to have any.
     loose_options: Vec<u64>,
     has_prose: bool,
     in_fence: bool,
@@ -239,7 +240,8 @@ impl<'b> Sections<'b> {
     /// Hands a line to the parser of its kind.
     fn feed(&mut self, kind: FileKind, line: Line<'_>) {
         if kind == FileKind::HeapInfo && self.active != Some(kind) {
-            // A GC log or crash log describes the heap again and again.
+            // A GC log or crash log repeats the heap description many times, so only the first is read unless it comes from
+            // `jcmd`.
             if self.at.process_id.is_none() && self.kinds.contains(&kind) {
                 return;
             }
@@ -281,7 +283,7 @@ impl<'b> Sections<'b> {
         if kind != Some(FileKind::ServerProperties) {
             self.end_settings();
         }
-        // The JVM writes GC lines between the lines of a stack.
+        // A GC log line does not interrupt a broker log, because the JVM writes such lines in the middle of stack traces.
         if !matches!(kind, Some(FileKind::BrokerLog | FileKind::GcLog)) {
             self.log.interrupt(&mut self.problems);
         }
@@ -302,7 +304,7 @@ impl<'b> Sections<'b> {
         }
     }
 
-    /// Counts an output against [`MAX_OUTPUTS`].
+    /// Counts one command output, and returns whether the file is still within [`MAX_OUTPUTS`].
     fn admit(&mut self, line: Line<'_>) -> bool {
         self.outputs += 1;
         if self.outputs == MAX_OUTPUTS + 1 {
@@ -344,7 +346,7 @@ impl<'b> Sections<'b> {
         for (_, at, reader) in self.readers.extract_if(.., |(kind, ..)| ends(*kind)) {
             reader.keep(at, evidence, &mut self.problems);
         }
-        // The newest thread dumps stay whole.
+        // Apply the limit on kept threads starting from the newest thread dump, so that the newest ones stay complete.
         let mut kept = 0;
         for print in evidence.thread_prints.iter_mut().rev() {
             let threads = &mut print.value.threads;

@@ -15,7 +15,8 @@ fn entry(name: &str, value: &str, line: Line<'_>) -> Entry {
 }
 
 impl Sections<'_> {
-    /// Takes a line that is not a program's output. List items and table rows stay under their introduction.
+    /// Parses a line that a person wrote. The sentence that introduces a list or a table keeps applying to its items and
+    /// rows.
     pub(super) fn written(&mut self, line: Line<'_>, is_item: bool) {
         let text = line.text;
         if let Some([marks, title]) = groups(pattern!(r"^(#+|!|//|h[1-6]\. )\s*(.*)"), text) {
@@ -34,7 +35,7 @@ impl Sections<'_> {
             self.property(line);
         } else if jvm_options::is_command_line(text) {
             self.enter(None);
-            // `ps` shows what runs, wherever the report quotes it.
+            // A command line from `ps` shows what is running, so it is never a proposal, wherever the report quotes it.
             let is_running = pattern!(r"^\S+\s+\d+\s|^Command").is_match(text);
             let before = text.split("java").next().unwrap_or_default();
             let proposed = !is_running && intent(before).unwrap_or(self.outline.is_proposing());

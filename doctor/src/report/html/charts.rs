@@ -10,7 +10,7 @@ use crate::report::terminal::fit;
 
 use super::escape::Page;
 
-/// Columns of a label in a chart of a narrow page.
+/// The maximum width of a chart label in characters, chosen for a narrow page.
 const LABEL: usize = 34;
 
 /// The largest reservation that failed.
@@ -158,7 +158,7 @@ fn limit_chart(page: &mut Page, bars: &[Bar], limit: Option<u64>, id: &str, aske
     page.raw("</figure>");
 }
 
-/// The live objects on top, and below each box the fields that hold its bytes.
+/// Draws the heap's icicle chart: all live objects on top, and below each box the fields that hold its bytes.
 fn icicle_chart(page: &mut Page, icicles: &[Icicle], live_bytes: u64, id: &str) {
     let (row, language) = (26, page.language);
     let title = text!("Paths from the GC roots to the holders of the heap", "从 GC 根到堆持有者的路径");
@@ -285,7 +285,7 @@ fn group_charts(page: &mut Page, groups: &[(Text, Spread)], id: &str) {
             &says,
             spread.p95.saturating_sub(spread.p50),
         );
-        // The tick is drawn even if all threads have the same value.
+        // The tick that marks the median is drawn even if all threads have the same value.
         page.raw("<line class=\"tick\"");
         let x = percent(spread.p50, most);
         page.attribute("x1", &x);

@@ -19,7 +19,7 @@ pub fn comparison_html(
     sections_html(|rows| (headline(comparison), sections(comparison, rows)), before, after, language)
 }
 
-/// The page of the headline and the sections that `report` makes for a number of rows.
+/// Renders an HTML page from the headline and the sections that `report` builds for a given row limit.
 pub(crate) fn sections_html(
     report: impl FnOnce(usize) -> (Option<Text>, Vec<Section>),
     before: &Evidence,

@@ -42,12 +42,12 @@ impl Page {
         Self { out: String::new(), language }
     }
 
-    /// Markup of this program.
+    /// Writes the program's own markup without escaping it.
     pub(super) fn raw(&mut self, markup: &'static str) {
         self.out.push_str(markup);
     }
 
-    /// Text of any origin.
+    /// Writes text of any origin, escaped for HTML.
     pub(super) fn text(&mut self, text: &str) {
         push_escaped(&mut self.out, text);
     }

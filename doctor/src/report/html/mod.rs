@@ -50,10 +50,10 @@ pub fn html(evidence: &Evidence, dumps: &[Dump<'_>], findings: &[Finding], langu
     )
 }
 
-/// The top of the page.
+/// The summary at the top of the HTML report.
 pub(crate) struct Summary<'a> {
     pub(crate) headline: &'a Headline,
-    /// Labelled lines below the cause.
+    /// The labelled lines that the summary shows below the failure's cause.
     pub(crate) rows: Vec<(Text, Text)>,
     pub(crate) memory: Option<Section>,
     /// Used bytes and limit of the direct pool, for the chart of a report without a dump.
@@ -132,12 +132,12 @@ fn why_and_fixes(page: &mut Page, summary: &Summary<'_>) {
     }
 }
 
-/// The name of a dump's part of the page.
+/// The HTML anchor of one section of a dump's report.
 fn anchor(index: usize, id: &str) -> String {
     format!("dump-{}-{id}", index + 1)
 }
 
-/// The parts of the report and their names in the page.
+/// The table of contents: the anchor and the title of each part of the report.
 fn contents(models: &[Sections], evidence: &Text) -> Vec<(String, Text)> {
     let mut links = vec![("findings".to_owned(), findings_title())];
     for (index, model) in models.iter().enumerate() {
@@ -223,14 +223,14 @@ fn remedy(page: &mut Page, remedy: &Remedy) {
     page.raw("</li>");
 }
 
-/// The largest request that failed, if it failed at this limit.
+/// The largest direct memory allocation that failed, if it failed under this limit.
 fn asked(facts: &Facts<'_>, limit: Option<u64>) -> Option<Asked> {
     let failures = facts.failures(MemoryKind::Direct).map(|(_, failure)| failure);
     let here = failures.filter(|failure| failure.limit.is_none() || failure.limit == limit);
     here.filter_map(|failure| failure.requested).max().map(|bytes| Asked { bytes })
 }
 
-/// Where the memory of a dump stands, in a sentence and a picture.
+/// Writes the overview of a dump's direct memory use, as a sentence and a chart.
 fn overview(page: &mut Page, dump: &Dump<'_>, model: &Sections, index: usize, asked: Option<&Asked>) {
     page.raw("<p class=\"standing\">");
     page.say(&standing(dump.account));

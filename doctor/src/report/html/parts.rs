@@ -12,7 +12,7 @@ use super::escape::Page;
 /// Most evidence lines that are shown for one item.
 const PROOFS: usize = 50;
 
-/// Begins a page: what it is about, and what it says in a sentence. [`main`] ends what is in its header.
+/// Begins an HTML page and opens its header, which [`main`] closes.
 pub(super) fn begin(page: &mut Page, title: &Text) {
     head(page, title);
     page.raw("<body>\n<header><p class=\"kicker\">");
@@ -59,7 +59,7 @@ pub(super) fn open_section(page: &mut Page, id: &str, title: &Text) {
     page.raw("</h2>\n");
 }
 
-/// Numbers of things by kind, such as findings by severity; `class` is the colour.
+/// Writes badges with counts, such as findings by severity. Each comes with the CSS class of its colour.
 pub(super) fn badges(page: &mut Page, counts: impl IntoIterator<Item = (&'static str, Text)>) {
     let mut counts = counts.into_iter().peekable();
     if counts.peek().is_none() {
@@ -100,12 +100,12 @@ fn head(page: &mut Page, title: &Text) {
     page.raw("</style></head>\n");
 }
 
-/// The blocks of a section: what is drawn and listed, then what is said. `id` is the section's name in the page.
+/// Writes a section's blocks: charts and tables first, then the sentences. `id` is the section's anchor.
 pub(super) fn blocks(page: &mut Page, section: &Section, id: &str) {
     let name = section.title.get(page.language).to_owned();
     for block in &section.blocks {
         match block {
-            // The limit is drawn at the top of the page.
+            // The chart of the direct memory limit is skipped here, because it is drawn at the top of the page.
             Block::Note(_) | Block::Chart(Chart::Limit { .. }) => {}
             Block::Table(each) | Block::Details(each) => table(page, each, &name),
             Block::Chart(each) => chart(page, each, id, None),
@@ -171,7 +171,7 @@ pub(super) fn term(page: &mut Page, says: &Text) {
     page.raw("</dt><dd>");
 }
 
-/// Places of evidence, where there are any.
+/// Writes the citations of the evidence, if there are any.
 pub(super) fn places(page: &mut Page, proofs: &[Proof]) {
     if proofs.is_empty() {
         return;
@@ -181,7 +181,7 @@ pub(super) fn places(page: &mut Page, proofs: &[Proof]) {
     let mut before = None;
     for proof in proofs.iter().take(PROOFS) {
         page.raw("<li>");
-        // Several figures of one place stand under it together.
+        // Consecutive citations of the same file and line share one heading.
         if before.replace((&proof.file, proof.line)) != Some((&proof.file, proof.line)) {
             page.raw("<code class=\"place\"><bdi>");
             page.text(&proof.file.display().to_string());
@@ -320,7 +320,7 @@ fn ways(page: &mut Page, ways: &[Way], left: u64) {
     rest(page, left);
 }
 
-/// What each file was taken for, and what in it was not understood.
+/// Writes the section that lists each evidence file's recognized kinds and the parts that could not be parsed.
 pub(super) fn files(page: &mut Page, evidence: &Evidence, id: &str, title: &Text) {
     open_section(page, id, title);
     let heads = [

@@ -17,7 +17,7 @@ use crate::verify::{Options, verify};
 const HOSTILE: &str =
     "</title><script>alert(1)</script>\"'><img src=x onerror=y>&lt;\u{202e}\u{0}\u{1b}[2J]]>--!>";
 
-/// A broker with something of everything.
+/// A broker's heap with sample data for every part of the report.
 pub(in crate::report) fn heap() -> Heap {
     let mut heap = Heap::default();
     heap.condition.path = "heap.hprof".into();
@@ -110,7 +110,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
     for language in [Language::English, Language::Chinese] {
         let page = page_of(&texts(), std::slice::from_ref(&heap), language);
         let texts = harmless(&page);
-        // The name appears as that of a thread, a mapped file, the dump and another file.
+        // The hostile name must appear, escaped, as the name of a thread, a mapped file, the dump and another file.
         assert!(texts.iter().filter(|text| text.contains(SHOWN)).count() >= 4, "{texts:#?}");
     }
 }
@@ -119,7 +119,7 @@ fn nothing_from_outside_becomes_markup_or_hides() {
 const SHOWN: &str =
     "&lt;/title&gt;&lt;script&gt;alert(1)&lt;/script&gt;&quot;&#39;&gt;&lt;img src=x onerror=y&gt;&amp;lt;";
 
-/// Fails where a page has markup that is not this program's; gives its texts.
+/// Fails if a page has markup that the program did not write. Returns the page's texts.
 fn harmless(page: &str) -> Vec<String> {
     let (tags, texts) = parse(page);
     let known: BTreeSet<_> = "!DOCTYPE a article b bdi body code dd desc div dl dt figcaption figure footer h1 h2 h3 h4 head \
@@ -318,7 +318,8 @@ fn damage_is_said_at_the_dump() {
     }
 }
 
-/// Whether a text is a sentence in English: three plain words in a row of which at least one is of a sentence.
+/// Whether a text looks like an English sentence: it has three plain words in a row, at least one of which is typical of
+/// sentences.
 fn is_english(text: &str) -> bool {
     let words: Vec<_> = text.split_whitespace().collect();
     let plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase());

@@ -1,4 +1,4 @@
-//! Figures that no JVM at hand shows: redacted ones, Netty's own, arenas of JDKs between 22 and 24.
+//! Tests of figures that no installed JVM produces: redacted numbers, Netty's own counters, and arenas of JDK 22 to 24.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ fn nettys_own_counters_are_read_wherever_it_was_packed_into() {
     let fields =
         [("DIRECT_MEMORY_COUNTER", Value::Ref(counter)), ("DIRECT_MEMORY_LIMIT", Value::Long(67_890))];
     w.class("io/netty/util/internal/PlatformDependent", "java/lang/Object", &[], &fields);
-    // One that counts nothing, under another name.
+    // Add a shaded copy of Netty's class, which has no memory counter.
     let fields = [("DIRECT_MEMORY_COUNTER", Value::Ref(0)), ("DIRECT_MEMORY_LIMIT", Value::Long(u64::MAX))];
     w.class("org/shaded/io/netty/util/internal/PlatformDependent", "java/lang/Object", &[], &fields);
     let (heap, account) = read(w.finish(Shape::JDK_17));
@@ -95,7 +95,7 @@ fn arenas_of_other_jdks_are_accounted_for_and_closed_ones_are_not() {
         w.instance(cache, "app/Cache", &[Ref(segment)]);
         w.class(name, "java/lang/Object", &[], &[("CACHE", Ref(cache))]);
     };
-    // Two allocations, one of them of a size that the JDK's own memory has no books for; a slice; a circle in the list.
+    // Build an arena with two allocations, of which only one counts in the direct pool, and a slice of that one.
     let second = cleanup(&mut w, 0x50_0000, 4_096, 4_000, 0, 0);
     let first = cleanup(&mut w, 0x40_0000, 70_007, 70_000, 1, second);
     let open = session(&mut w, first, 0, "SharedSession");
@@ -105,7 +105,7 @@ fn arenas_of_other_jdks_are_accounted_for_and_closed_ones_are_not() {
     hold(&mut w, "app/Whole", whole);
     hold(&mut w, "app/Slice", slice);
     hold(&mut w, "app/Other", other);
-    // A closed one and what still looks at it; memory of native code.
+    // Add a closed arena with a segment that still refers to it, and memory that native code allocated.
     let closed = session(&mut w, 0, u32::MAX, "SharedSession");
     let dead = segment(&mut w, 0x60_0000, 500_000, closed);
     hold(&mut w, "app/Dead", dead);
@@ -128,6 +128,7 @@ fn arenas_of_other_jdks_are_accounted_for_and_closed_ones_are_not() {
         assert_eq!((holder.owner.as_str(), holder.complete), (owner, true));
     }
     assert_eq!(account.sum(Class::Foreign).count, 3);
-    // The broker's counters do not know the arena.
+    // The synthetic broker's direct pool counters do not include the arena, so they differ from the dump's sum by its
+    // allocation.
     assert_eq!(account.direct.difference(), Some((-70_007, -70_000, -1)));
 }

@@ -38,7 +38,8 @@ impl Jvm {
         Self { writer, objects: HashMap::new(), declared: HashSet::new(), roots: Vec::new() }
     }
 
-    /// The sizes are those of HotSpot with references of 4 bytes.
+    /// Records an object's size and references for the independent count. Sizes follow HotSpot's layout with 4-byte
+    /// references.
     fn record(&mut self, id: u64, bytes_after_header: usize, references: Vec<u64>) -> u64 {
         let header = if self.writer.id_bytes == 8 { 12 } else { 8 };
         self.objects.insert(id, ((header + bytes_after_header as u64).next_multiple_of(8), references));
@@ -98,7 +99,7 @@ impl Jvm {
         self.roots.push(object);
     }
 
-    /// Makes it the dump of a failure, in which the top method has `local` as a variable.
+    /// Turns the dump into one written on an OutOfMemoryError, in which the top method has `local` as a local variable.
     fn fail(&mut self, local: u64) {
         let thread = self.object("java/lang/Thread", &[]);
         self.roots.push(thread);
@@ -123,7 +124,7 @@ impl Jvm {
     }
 }
 
-/// The evidence with its holders, and what the user was told meanwhile.
+/// Reads a dump and a log. Returns the evidence with the heap's holders, and the messages that the user was shown meanwhile.
 fn read(dump: &[u8], log: &str, scope: Scope) -> (Bundle, Vec<String>) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("heap.hprof"), dump).unwrap();
@@ -150,7 +151,8 @@ fn why_and_fix(diagnosis: &Diagnosis) -> (&str, &str) {
     (&diagnosis.headline.why.as_ref().unwrap().en, &diagnosis.headline.cure.as_ref().unwrap().action.en)
 }
 
-/// Fills `Cache.entries` with entries that refer to each other, to their cache and to weakly held bytes. Others share some.
+/// Fills `Cache.entries` with entries that refer to each other, to their cache and to weakly held bytes. A second owner
+/// shares some of them.
 fn generate(random: &mut Rng) -> (Jvm, u64, usize) {
     let mut jvm = Jvm::new(random.choice([4, 8]).unwrap());
     let cache = jvm.writer.new_id();
@@ -233,7 +235,7 @@ fn held_by(class: &str, field: &str, entry: &str, others: &[&str]) -> Vec<u8> {
     jvm.dump()
 }
 
-/// The log blames a consumer's fetch, which was only the last to allocate.
+/// A log whose stack trace points at a consumer's fetch, although that was only the last code to allocate.
 const VICTIM: &str = "java.lang.OutOfMemoryError: Java heap space\n\
     \tat org.apache.kafka.common.network.NetworkReceive.readFrom(NetworkReceive.java:1)\n\
     \tat org.apache.kafka.clients.consumer.KafkaConsumer.poll(KafkaConsumer.java:1)\n\n\

@@ -50,10 +50,10 @@ fn a_chain_of_views_of_any_length_leads_to_what_owns_the_memory() {
     let mut broker = Broker::new(8);
     let (one, two) = (broker.buffer(5_001), broker.buffer(5_002));
     let mut w = broker.finish();
-    // JDK 11 and before: a slice of a slice has the slice.
+    // In JDK 11 and earlier, a slice of a slice refers to that slice and not to the original buffer, which makes a chain.
     let last = (0..3_000).fold(one, |of, _| plain(&mut w, of, 9));
     hold(&mut w, "app/Chain", last);
-    // A pool's buffer with more views than anybody looks at, one of which is held.
+    // A pooled buffer has more views than the search examines, and only one of them is held.
     let views: Vec<u64> = (0..3_000).map(|_| plain(&mut w, two, 9)).collect();
     hold(&mut w, "app/Pool", views[2_999]);
     let (heap, account) = read(&w);
@@ -82,7 +82,8 @@ fn a_soft_reference_holds_and_a_weak_one_does_not() {
 
 #[test]
 fn buffers_that_are_read_into_at_once_are_in_flight_in_their_thread() {
-    // What holds them lies in a variable of the thread, or, while it is in use, on the stack alone; a buffer may lie there, too.
+    // The holder of the I/O buffers is in a thread-local variable or, while in use, only on the stack. A buffer may be on
+    // the stack too.
     for (in_variable, on_stack) in [(true, true), (true, false), (false, true)] {
         let mut broker = Broker::new(8);
         let buffers = [broker.buffer(7_001), broker.buffer(7_002)];
@@ -136,7 +137,7 @@ fn buffers_that_were_given_back_are_no_memory() {
     assert_eq!(json["unheld"], serde_json::json!({"bytes": 8_001, "buffers": 1}));
     let text = report::text(&heap, &account, report::Layout::default());
     assert!(text.contains("not counted: 1 buffer of 8,001"), "{text}");
-    // A dump that was cut off does not prove that nothing holds it.
+    // A truncated dump does not prove that nothing holds a buffer.
     let mut cut = w.finish(Shape::JDK_17);
     cut.truncate(cut.len() - 5);
     let heap = Heap::read_origin(
@@ -149,7 +150,7 @@ fn buffers_that_were_given_back_are_no_memory() {
     assert_eq!(Account::of(&heap).sum(Class::Unknown).bytes, 8_001);
 }
 
-/// A virtual thread: object, what carries it.
+/// Writes a virtual thread with the given carrier thread, and returns its object id.
 fn virtual_thread(w: &mut Writer, carrier: u64) -> u64 {
     let fields = [("carrierThread", 2), ("state", 10)];
     w.class("java/lang/BaseVirtualThread", "java/lang/Thread", &[], &[]);

@@ -1,5 +1,5 @@
-//! Dumps that mean harm: numbers that no sum holds, tables that all threads share. What a hostile dump costs in memory is held to
-//! a bound in `tests/memory.rs`.
+//! Tests of malicious heap dumps, such as numbers that overflow any sum and tables that all threads share. `tests/memory.rs`
+//! checks that such a dump takes bounded memory.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ fn read(bytes: Vec<u8>) -> (Heap, Account) {
     (heap, account)
 }
 
-/// Every number of the broker's objects and counters is the largest that there is.
+/// A broker's dump in which every number in its objects and counters has the maximum value.
 fn with_largest_numbers() -> Writer {
     let mut w = Broker::with_largest_numbers(8);
     for (name, count) in [("A", 1), ("B", u32::MAX)] {
@@ -41,7 +41,7 @@ fn with_largest_numbers() -> Writer {
 fn numbers_that_no_sum_holds_break_no_report() {
     let bytes = with_largest_numbers().finish(Shape::JDK_17);
     let (heap, account) = read(bytes.clone());
-    // What cannot be is cut to what can.
+    // Impossible buffer sizes are clamped to 1 TiB.
     assert!(heap.allocations.iter().all(|each| each.bytes == 1 << 40));
     assert_eq!((account.direct.found.count, account.direct.found.bytes), (7, 7 << 40));
     assert_eq!(heap.statics.mapped.unwrap().used_bytes, u64::MAX);
@@ -76,7 +76,7 @@ fn what_all_threads_share_is_looked_at_once() {
         w.instance(thread, "java/lang/Thread", &[Value::Ref(0), Value::Ref(map)]);
     }
     let (heap, account) = read(w.finish(Shape { segment: Some(500), ..Shape::JDK_17 }));
-    // The broker's three, and those of the first thread.
+    // The expected caches are the synthetic broker's three, and the 2,000 that the first added thread gets.
     assert_eq!(heap.threads.iter().map(|thread| thread.caches).sum::<u32>(), 2_003);
     assert_eq!((heap.caches, heap.torn_caches), (2_003, 1_999));
     assert!(account.direct.is_exact());

@@ -16,28 +16,28 @@ use weir_doctor::report;
 
 use super::writer::{Bits, Broker, Shape, Value};
 
-/// The limit: the heap's, 16 GiB.
+/// The incident's direct memory limit, which equals its heap size of 16 GiB.
 const LIMIT: u64 = 17_179_869_184;
 /// The pool when the request failed: 595 buffers, one of them empty, for which the JVM reserves a byte.
 const POOL: Bits = Bits { limit: LIMIT, reserved: 17_134_924_451, capacity: 17_134_924_450, count: 595 };
 const REQUEST: u64 = 77_908_729;
-/// Buffers that have an owner, and their bytes.
+/// The number of the incident's direct buffers that have an owner, and their total bytes.
 const OWNERS: (u64, u64) = (592, 17_137_743_183);
-/// Those of them that threads keep.
+/// The number of the incident's direct buffers that are in threads' caches.
 const CACHED: u64 = 589;
-/// Threads with a cache, the empty ones too.
+/// The number of threads that have a buffer cache, including empty caches.
 const CACHES: u64 = 430;
-/// One produce request, where it was received and where its batch was written.
+/// The buffer sizes for one produce request: in the thread that received it, and in the thread that wrote its batch.
 const RECEIVED: u64 = 79_159_409;
 const WRITTEN: u64 = 79_159_345;
 const FETCH_MAX_BYTES: u64 = 57_671_680;
 
-/// Sizes from `low` on that come to `sum`, as even as whole numbers allow.
+/// Returns `count` sizes that add up to `sum` and are as equal as whole numbers allow.
 fn even(count: u64, sum: u64) -> Vec<u64> {
     (0..count).map(|at| sum / count + u64::from(at < sum % count)).collect()
 }
 
-/// The readers: a whole fetch less its first batch, of 612 to 1,824 bytes.
+/// The buffer sizes of the 200 remote log readers. Each is a whole fetch less its first batch, which has 612 to 1,824 bytes.
 fn readers() -> Vec<u64> {
     (0..200).map(|at| 57_669_856 + at * 1_212 / 199).collect()
 }
@@ -61,7 +61,7 @@ fn fetchers() -> Vec<u64> {
     even(76, 412_090_368)
 }
 
-/// The dump before the cure, or after it: half as many readers.
+/// Builds the incident's dump with these remote log reader buffers. After the fix, there are half as many readers.
 fn dump(readers: &[u64]) -> Vec<u8> {
     let mut broker = Broker::new(8);
     for (at, size) in readers.iter().enumerate() {
@@ -147,7 +147,7 @@ fn the_account_names_the_threads_and_the_bytes_of_the_incident() {
     let counted = account.direct.counted.unwrap();
     assert_eq!((counted.used_bytes, counted.count), (POOL.reserved, POOL.count));
     assert_eq!(LIMIT - counted.used_bytes, 44_944_733);
-    // A reservation is held against the capacity, which is a byte less.
+    // The JVM compares a reservation with the pool's capacity, which is one byte less than its reserved bytes.
     assert_eq!(LIMIT - counted.capacity_bytes, 44_944_734);
     // The pool was read at another moment than the dump was taken, and that is shown.
     assert!(!account.direct.is_exact());
@@ -215,7 +215,7 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
         kept.title.en.contains("15.95 GiB (17,125,746,763 bytes) of direct memory in 589 buffers"),
         "{kept:?}"
     );
-    // Why the sizes are what they are.
+    // The finding must explain the sizes of the cached buffers.
     assert!(
         kept.cause.en.contains("79,159,409 by the thread that received it")
             || kept.cause.en.contains("79,159,409 bytes by the thread that received it"),
@@ -233,14 +233,14 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
         ),
         "{says:?}"
     );
-    // The cure: what a cap frees, and what half the readers give back.
+    // The fixes must say how much a cap on cached buffers frees, and how much halving the remote log readers frees.
     let frees: Vec<_> = kept.remedies.iter().filter_map(|remedy| remedy.frees_bytes).collect();
     assert!(frees.contains(&(11_534_092_301 / 2)), "{frees:?}");
     assert!(frees[0] > 17_000_000_000, "{frees:?}");
-    // Nothing gives back more than there is.
+    // No fix may claim to free more than the direct pool holds.
     let most = findings.iter().map(weir_doctor::findings::Finding::frees_bytes).max().unwrap();
     assert!(most <= 17_134_924_451, "{most}");
-    // What the woken-up operator reads first.
+    // Check the first finding and the headline, which an on-call operator reads first.
     assert_eq!(findings[0].id, "direct-memory-exhausted", "{findings:#?}");
     let headline = weir_doctor::findings::Headline::of(&findings);
     assert_eq!((&headline.what, headline.why.as_ref()), (&exhausted.title, Some(&kept.title)));
@@ -260,7 +260,7 @@ fn the_report_comes_to_the_conclusions_of_the_incident() {
     }
 }
 
-/// The written report has 5.77 GiB here: bytes divided by a thousand millions, under the name of another unit.
+/// The published report gives 5.77 GiB for this figure, but it divided the bytes by 10^9, so the unit should be GB.
 #[test]
 fn the_re_check_is_5_767_168_000_bytes_which_are_5_37_gib() {
     let (heap, account) = read(dump(&[FETCH_MAX_BYTES; 100]));

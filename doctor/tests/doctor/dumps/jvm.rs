@@ -43,7 +43,7 @@ fn jdks() -> BTreeMap<u32, PathBuf> {
             found.entry(major).or_insert(home);
         }
     }
-    // What no compiler at hand compiles for cannot run the program.
+    // Drop the JDKs that are newer than the newest installed compiler, because the test program cannot be compiled for them.
     let newest = found.iter().filter(|(_, home)| has_compiler(home)).map(|(major, _)| *major).max();
     found.retain(|major, _| newest.is_some_and(|newest| *major <= newest));
     found
@@ -59,7 +59,7 @@ fn has_compiler(home: &Path) -> bool {
     home.join("bin/javac").exists()
 }
 
-/// Ends the program, whatever becomes of the test.
+/// Kills the Java test program when it is dropped, even if the test fails.
 struct Running(Child);
 
 impl Drop for Running {
@@ -142,7 +142,8 @@ fn numbers(value: &Value) -> Vec<u64> {
     sorted(value.as_array().unwrap().iter().map(|number| number.as_u64().unwrap()))
 }
 
-/// Every thread, buffer and byte is what the program says. Garbage is what it left, or less once its cleaners ran.
+/// Checks that every thread, buffer and byte in the dump matches what the Java test program reports. Garbage may be less,
+/// once its cleaners have run.
 fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
     let truth = &jvm.truth;
     let name = |index: Option<usize>| index.and_then(|index| heap.threads[index].name.clone());
@@ -163,7 +164,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
         .map(|(name, sizes)| (name.clone(), numbers(sizes)))
         .collect();
     assert!(expected.len() >= 12, "{truth}");
-    // The program's own threads; the JVM's may have done I/O, too.
+    // Only the test program's own threads are compared, because the JVM's threads may have done I/O too.
     for (thread, sizes) in &expected {
         assert_eq!(cached.get(thread), Some(sizes), "{thread}");
     }
@@ -238,7 +239,7 @@ fn check(jvm: &Jvm, heap: &Heap, account: &Account, page_aligned: bool) -> u64 {
     garbage.len() as u64
 }
 
-/// What two dumps of a program that does nothing have in common.
+/// The parts of a report that must be equal for two dumps of an idle program.
 fn essence(heap: &Heap, account: &Account) -> Value {
     let json = report::json(heap, account, Language::English);
     serde_json::json!({"threads": json["thread_buffers"], "groups": json["groups"], "owners": json["owners"]})
@@ -250,14 +251,14 @@ fn exact(flags: &[&str], page_aligned: bool) {
     for (major, home) in jdks {
         println!("JDK {major} at {}", home.display());
         let jvm = Jvm::start(&home, "Broker", flags);
-        // With all objects, the dropped ones too, which a collection during the start may have freed on a small heap.
+        // `-all` also dumps unreachable objects, although on a small heap a collection during startup may have freed them.
         let (heap, account) = jvm.dump("all", &["-all"]);
         check(&jvm, &heap, &account, page_aligned);
         assert!(heap.views >= jvm.truth["views"].as_u64().unwrap());
         let counted =
             account.lines.iter().filter(|line| matches!(line.class, Class::Cached | Class::InFlight));
         for line in counted {
-            // JDK-8344882: temporary buffers left the books.
+            // Since JDK 24 (JDK-8344882), temporary buffers no longer count in the direct pool.
             assert_eq!(line.books, if major < 24 { Books::Direct } else { Books::None }, "JDK {major}");
         }
 
@@ -353,7 +354,7 @@ fn a_jdk_8_dump_is_exact_and_its_holder_is_the_cause() {
             .args(["-XX:MaxDirectMemorySize=32m", "-cp", ".", "PagePool"])
             .current_dir(&dir),
     );
-    // As a stream, the way it comes out of an archive or a pipe.
+    // Read the dump as a stream, as if it came from an archive or a pipe.
     let path = dir.path().join("heap.hprof");
     let mut bundle = Bundle::of_reader(Path::new("-"), std::fs::File::open(&path).unwrap());
     let heap = bundle.read_dump(0, &Options::default(), &Progress::default()).unwrap();

@@ -7,7 +7,8 @@ use weir_doctor::hprof::Origin;
 
 use super::writer::Writer;
 
-/// One of each: records between dump records, roots, a class with constants, statics and fields of all types, and arrays of all.
+/// Builds a dump with one of everything: top-level records, GC roots, a class with constants, statics and fields of all
+/// types, and arrays of all types.
 fn everything(id_bytes: usize) -> Vec<u8> {
     let mut w = Writer::new(id_bytes);
     let thread = w.new_id();
@@ -78,7 +79,7 @@ fn everything(id_bytes: usize) -> Vec<u8> {
     subs.extend(w.class_dumps.clone());
     subs.extend(w.objects.clone());
     subs.extend(w.roots.clone());
-    // Twice, so that each kind begins, is in the middle of, and ends a record.
+    // Write the sub-records twice, so that each kind occurs at the beginning, in the middle and at the end of a record.
     for sub in &subs {
         out.extend(Writer::record(0x1c, sub));
     }
@@ -100,7 +101,7 @@ fn every_kind_of_record_is_known_and_can_be_cut_at_every_byte() {
         let heap = read(&whole);
         assert!(heap.condition.is_complete(), "{:?}", heap.condition);
         assert_eq!((heap.classes, heap.threads.len()), (3, 1));
-        // Eight kinds of roots and the thread, twice.
+        // The 18 GC roots are eight kinds of root and the thread, each written twice.
         assert_eq!(heap.condition.roots, 18);
         let header = Writer::new(id_bytes).header(2).len();
         for end in header..whole.len() {

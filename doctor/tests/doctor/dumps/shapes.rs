@@ -1,4 +1,4 @@
-//! Every shape gives the same account, and damage costs what it touches and no more.
+//! Tests that every layout of a heap dump gives the same result, and that corruption loses only the data that it touches.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -28,7 +28,7 @@ fn refused(bytes: &[u8]) -> DoctorError {
     Heap::read_origin(&origin, &Options::default(), &Progress::default()).unwrap_err()
 }
 
-/// What does not depend on the order of the records.
+/// The parts of a dump's report that do not depend on the order of its records.
 fn essence(heap: &Heap, account: &Account) -> Value {
     let json = report::json(heap, account, Language::English);
     let mut allocations: Vec<Value> = json["allocations"].as_array().unwrap().clone();
@@ -128,13 +128,15 @@ fn a_truncated_dump_is_read_to_its_end_and_reported() {
             assert!(!condition.is_complete(), "cut at {end}: {condition:?}");
             assert_eq!(held, 0, "cut at {end}: garbage is not proven");
             assert!(account.conclusions.iter().any(|conclusion| conclusion.holds != Holds::Yes));
-            // A buffer whose cleaner is cut off, and a view whose buffer is, are still what they are.
+            // Truncation must not change the category of a buffer whose cleaner is missing, or of a view whose buffer is
+            // missing.
             assert_eq!(account.sum(Class::Foreign).count, 0, "cut at {end}: {:?}", account.lines);
             assert!(account.mapped.found.bytes <= MAPPED, "cut at {end}: {:?}", account.mapped);
             assert!(account.direct.found.bytes <= all - MAPPED, "cut at {end}: {:?}", account.direct);
         }
     }
-    // Without the roots, which JDK 17 writes last, nothing is known to be in flight, and the rest stands.
+    // JDK 17 writes the GC roots last. If they are cut off, no buffer is known to be in flight, but the other results stay
+    // valid.
     let w = broker(8);
     let bytes = w.finish(Shape { segment: Some(1), ..Shape::JDK_17 });
     let roots: usize = w.roots.iter().map(|root| root.len() + 9).sum();
@@ -155,7 +157,7 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
     let (heap, account) = read(w.finish(shape));
     let expected = essence(&heap, &account);
 
-    // A record of 8 GiB and more: two arrays of bytes that are holes in the file, with the objects behind them.
+    // Write a record of over 8 GiB: two byte arrays that are holes in a sparse file, followed by the objects.
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("large");
     let file = File::create(&path).unwrap();
@@ -187,7 +189,8 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
     unwritten.extend(&w.front);
     unwritten.extend([0x0c, 0, 0, 0, 0, 0, 0, 0, 0]);
     unwritten.extend(&objects);
-    // What a killed writer leaves, or one whose disk was full: all that is there is read, and what is missing is not known.
+    // A killed writer or a full disk leaves a record without a length. All data that is present is read, but how much is
+    // missing is unknown.
     for bytes in [gzip(&unwritten, 1_000), unwritten] {
         let (heap, account) = read(bytes);
         assert!(account.direct.is_exact() && account.mapped.is_exact(), "{:?}", heap.condition);
@@ -195,7 +198,7 @@ fn lengths_that_were_cut_to_32_bits_or_never_written_are_seen_through() {
         assert!(heap.condition.problems[0].what.en.contains("never written"), "{:?}", heap.condition);
         assert!(account.conclusions.iter().any(|conclusion| conclusion.holds == Holds::AtLeast));
     }
-    // An empty segment is one.
+    // A segment that is really empty must be read as empty, not as a record whose length was never written.
     let mut bytes = w.header(2);
     bytes.extend(&w.front);
     bytes.extend([0x1c, 0, 0, 0, 0, 0, 0, 0, 0]);
@@ -261,7 +264,8 @@ fn declared_lengths_allocate_nothing() {
 #[test]
 fn circles_end() {
     let mut w = broker(8);
-    // Superclasses of each other, a list of cleaners and views that come back to themselves, and a map that holds itself.
+    // Write cycles: two classes that extend each other, circular lists of cleaners and of views, and a map that holds
+    // itself.
     w.class("a/One", "a/Two", &[("x", 2)], &[]);
     w.class("a/Two", "a/One", &[("y", 2)], &[]);
     let (one, two) = (w.new_id(), w.new_id());
@@ -390,7 +394,7 @@ fn a_long_list_is_one_owner_and_a_second_dump_in_the_file_counts_alone() {
     assert_eq!(account.direct.found.count, 3_007);
 }
 
-/// Writes the corpus of the fuzz entry. Not a check.
+/// Writes the corpus for the heap dump fuzz entry. It checks nothing.
 #[test]
 #[ignore = "writes tests/corpus/heap_dump"]
 fn write_the_corpus() {

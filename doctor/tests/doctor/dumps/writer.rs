@@ -29,7 +29,7 @@ impl Value {
 /// Collects records; sub-records one by one, so that they can be put into any order and cut anywhere.
 pub(crate) struct Writer {
     pub(crate) id_bytes: usize,
-    /// What is written for numbers: themselves, zeros as those do that redact a dump, or the largest that there are.
+    /// How numbers are written: unchanged, as zeros like in a redacted dump, or as their maximum values.
     numbers: Numbers,
     symbols: HashMap<String, u64>,
     classes: HashMap<String, u64>,
@@ -51,7 +51,8 @@ enum Numbers {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) id_bytes: usize,
-    /// One record 0C as of JDK 8, else segments 1C of so many sub-records.
+    /// The number of sub-records per heap dump segment (tag 0x1C). `None` writes a single heap dump record (tag 0x0C), as
+    /// JDK 8 does.
     pub(crate) segment: Option<usize>,
     pub(crate) roots_first: bool,
     pub(crate) classes_last: bool,
@@ -114,7 +115,7 @@ impl Writer {
         id
     }
 
-    /// A class whose id is known before it is written.
+    /// Returns a class's id, and assigns one if the class has not been written yet.
     pub(crate) fn class_id(&mut self, name: &str) -> u64 {
         if let Some(id) = self.classes.get(name) {
             return *id;
@@ -162,7 +163,7 @@ impl Writer {
         id
     }
 
-    /// Values in the order of a dump: the class's own fields first.
+    /// Writes an instance. `values` are in the order of a dump, with the class's own fields first.
     pub(crate) fn instance(&mut self, id: u64, class: &str, values: &[Value]) -> u64 {
         let class = self.class_id(class);
         let values: Vec<u8> = values.iter().flat_map(|value| self.value(*value)).collect();
@@ -221,7 +222,7 @@ impl Writer {
     }
 
     fn front_serial(&self, class: &str) -> u32 {
-        // Serials follow the order of making; ids do, too.
+        // Class serials and class ids both follow the order of creation, so the serial is the rank of the id.
         let id = self.classes[class];
         self.classes.values().filter(|other| **other < id).count() as u32
     }
@@ -242,7 +243,7 @@ impl Writer {
         out
     }
 
-    /// Sub-records in the order of the shape.
+    /// The heap's sub-records, in the order that `shape` asks for.
     pub(crate) fn sub_records(&self, shape: Shape) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         let (first, last) =
@@ -272,7 +273,7 @@ impl Writer {
     }
 }
 
-/// Gzip of members of `size` bytes.
+/// Compresses `bytes` as gzip, with one member for each `size` bytes.
 pub(crate) fn gzip(bytes: &[u8], size: usize) -> Vec<u8> {
     let member = |bytes: &[u8]| {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -282,7 +283,7 @@ pub(crate) fn gzip(bytes: &[u8], size: usize) -> Vec<u8> {
     bytes.chunks(size).flat_map(member).collect()
 }
 
-/// What the broker below holds.
+/// The threads of the synthetic broker, each with the sizes of its cached buffers.
 pub(crate) const CACHED: [(&str, &[u64]); 3] = [
     ("data-plane-kafka-network-thread-1-ListenerName(PLAINTEXT)-PLAINTEXT-0", &[79_159_409]),
     ("data-plane-kafka-request-handler-3", &[79_159_345, 4_096]),
@@ -312,7 +313,7 @@ pub(crate) struct Bits {
 pub(crate) struct Broker {
     pub(crate) w: Writer,
     address: u64,
-    /// Cleaner, what frees the memory, and the buffer.
+    /// For each allocation, the ids of its cleaner, of the action that frees its memory, and of its buffer.
     cleaners: Vec<(u64, u64, u64)>,
     pub(crate) bits: Bits,
     mapped: (u64, u32),
@@ -351,14 +352,15 @@ impl Broker {
         Self { w, address: 0x7f00_0000_0000, cleaners: Vec::new(), bits, mapped: (0, 0), serial: 0 }
     }
 
-    /// The whole broker with the largest of all numbers.
+    /// The complete synthetic broker, with every number at its maximum value.
     pub(crate) fn with_largest_numbers(id_bytes: usize) -> Writer {
         let mut w = fill(Self::of(Writer { numbers: Numbers::Largest, ..Writer::new(id_bytes) }));
         w.numbers = Numbers::Given;
         w
     }
 
-    /// Buffer, cleaner and what frees the memory; links of the cleaners' list come when all are known.
+    /// Writes a buffer with its cleaner and the action that frees its memory. The cleaners are linked into a list later,
+    /// when all are known.
     fn allocate(&mut self, size: u64, class: &str) -> u64 {
         use Value::{Int, Long, Ref};
         let w = &mut self.w;
@@ -386,7 +388,7 @@ impl Broker {
         self.allocate(size, UNMAPPER)
     }
 
-    /// A thread with a cache of so many buffers.
+    /// Writes a thread whose cache has buffers of these sizes.
     pub(crate) fn thread(&mut self, name: &str, sizes: &[u64]) {
         use Value::{Int, Ref};
         let buffers: Vec<u64> = sizes.iter().map(|size| self.buffer(*size)).collect();
@@ -446,12 +448,13 @@ impl Broker {
     }
 }
 
-/// A broker with caches of three threads, a call in flight, a leak with a view, a map, garbage in a circle.
+/// A synthetic broker with three threads' buffer caches, an I/O call in progress, a leaked buffer with a view, a mapped
+/// file, and a cycle of garbage.
 pub(crate) fn broker(id_bytes: usize) -> Writer {
     fill(Broker::new(id_bytes))
 }
 
-/// The same with zeros for all numbers.
+/// The complete synthetic broker with zeros for all numbers, as in a redacted dump.
 pub(crate) fn broker_without_numbers(id_bytes: usize) -> Writer {
     fill(Broker::of(Writer { numbers: Numbers::Zero, ..Writer::new(id_bytes) }))
 }
