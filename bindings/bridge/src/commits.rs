@@ -47,7 +47,7 @@ pub(crate) struct Commits {
 struct Progress {
     submitted: u64,
     ended: u64,
-    /// When a departure stops waiting for commits.
+    /// The time at which a running `unsubscribe` or `close` stops waiting for commits.
     deadline: Option<Instant>,
 }
 
@@ -100,7 +100,8 @@ impl Commits {
         Ok(())
     }
 
-    /// An automatic commit has ended. Its report leaves half of the queue to the application's own commits.
+    /// Reports the result of an automatic commit, unless the queue is half full. The other half is left to the application's
+    /// own commits.
     pub(crate) fn report_automatic(&self, offsets: Offsets, error: Option<Error>) {
         if self.reports_automatic && self.waiting.load(Ordering::Relaxed) < MAX_WAITING_OFFSETS / 2 {
             self.waiting.fetch_add(weight(&offsets), Ordering::Relaxed);
@@ -108,7 +109,7 @@ impl Commits {
         }
     }
 
-    /// The application has taken the result of a commit of `offsets`.
+    /// Frees the queue capacity of a commit of `offsets`, once the application has taken its result.
     pub(crate) fn release(&self, offsets: &Offsets) {
         self.waiting.fetch_sub(weight(offsets), Ordering::Relaxed);
     }
@@ -117,7 +118,7 @@ impl Commits {
         self.progress.send_modify(|progress| progress.deadline = deadline);
     }
 
-    /// Completes when the commits submitted so far have ended, or at a departure's deadline.
+    /// Completes when the commits submitted so far have ended, or at the deadline of a running `unsubscribe` or `close`.
     pub(crate) async fn flush(&self) {
         let mut progress = self.progress.subscribe();
         let submitted = progress.borrow().submitted;
@@ -180,7 +181,8 @@ impl Commits {
             }
             Recipient::Caller(sender, _) => {
                 self.release(&offsets);
-                // A callback that has committed must find the queue flushed.
+                // Count the commit as ended before waking its caller, so that a callback that has committed finds the queue
+                // flushed.
                 self.progress.send_modify(|progress| progress.ended += 1);
                 let _ = sender.send(result);
                 return;

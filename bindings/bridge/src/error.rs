@@ -57,7 +57,7 @@ pub enum Kind {
     CorruptRecord,
     /// A response exceeds `control.memory`, or the binding still holds the records that fill `buffer.memory`.
     OutOfMemory,
-    /// Too many commits wait.
+    /// Too many commits are waiting in the queue.
     QueueFull,
     /// The bridge or the client failed internally, for example by a panic.
     Internal,
@@ -136,7 +136,7 @@ impl From<weir_client::Error> for Error {
             Client::Protocol { .. } => of(Kind::Protocol),
             Client::Unsupported(_) => of(Kind::Unsupported),
             Client::ResponseTooLarge { .. } | Client::BudgetHeld { .. } => of(Kind::OutOfMemory),
-            // Applications match the broker's text, which lists the assignors.
+            // Keep the broker's message unchanged. It lists the supported assignors, and applications match its text.
             Client::Broker { code: ErrorCode::UNSUPPORTED_ASSIGNOR, message: Some(message), .. } => {
                 Self { message: message.clone(), ..of(Kind::Broker) }
             }

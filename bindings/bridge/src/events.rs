@@ -29,15 +29,17 @@ pub enum Event {
     Committed { id: Option<u64>, offsets: Offsets, error: Option<Error> },
     /// The partition has been read up to its end, `offset`.
     EndOfPartition { partition: TopicPartition, offset: i64 },
-    /// [`Consumer::set_token`](crate::Consumer::set_token) is due.
+    /// The consumer needs a new OAUTHBEARER token through [`Consumer::set_token`](crate::Consumer::set_token).
     Token,
-    /// Asks for [`Answer::Topics`]: which of the new `topics` match. Each comes with whether it is internal.
+    /// Asks which of the new `topics` match the subscription's pattern; respond with [`Answer::Topics`]. Each topic comes
+    /// with whether it is internal.
     MatchTopics { id: EventId, topics: Vec<(Arc<str>, bool)> },
-    /// Asks for [`Answer::Subscriptions`], to join with.
+    /// Asks for the encoded subscriptions to join the group with; respond with [`Answer::Subscriptions`].
     Join { id: EventId, topics: Vec<Arc<str>>, owned: Vec<TopicPartition>, generation: i32 },
     /// Asks the leader for [`Answer::Assignments`]. `cluster` has the topics of all `members`.
     Assign { id: EventId, assignor: String, members: Vec<GroupMember>, cluster: ClusterInfo },
-    /// This member's encoded assignment, which may be empty, between `Revoked` and `Assigned`.
+    /// Passes this member's encoded assignment, which may be empty, to the binding's assignor. It comes after `Revoked` and
+    /// before `Assigned`.
     Assignment { id: EventId, assignor: String, assignment: Vec<u8> },
 }
 
@@ -46,7 +48,7 @@ pub enum Event {
 pub enum Answer {
     /// The callback has run.
     Done,
-    /// The topics that match.
+    /// The topics that match the subscription's pattern.
     Topics(Vec<String>),
     /// An encoded subscription for each assignor, in their order.
     Subscriptions(Vec<Vec<u8>>),
@@ -56,7 +58,7 @@ pub enum Answer {
     Failed,
 }
 
-/// Which events a call returns. Each scope includes those before it.
+/// Which events a blocking call may return. Each variant also includes the events of the variants before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// The events that a request may depend on, and that run none of the application's listeners.

@@ -24,8 +24,8 @@ pub(crate) struct Relay {
     pub(crate) events: Arc<Events>,
     pub(crate) commits: Arc<Commits>,
     pub(crate) rebalances: Arc<AtomicU64>,
-    /// The match results for the current pattern. A late response about a former pattern goes to that
-    /// pattern's map.
+    /// Which topics match the current subscription pattern. Each pattern has its own map, so a late response about a former
+    /// pattern does not affect this one.
     verdicts: Arc<Mutex<Verdicts>>,
 }
 

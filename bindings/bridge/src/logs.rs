@@ -12,7 +12,7 @@ use tracing::subscriber::Interest;
 use tracing::{Level, Metadata, Subscriber};
 use weir_client::origin::{self, Entered};
 
-/// Lines beyond this many are only counted, until the binding drains the queue.
+/// The most log lines that are queued. Further lines are only counted, until the binding drains the queue.
 const MAX_WAITING_LINES: usize = 1000;
 const MAX_LINE_BYTES: usize = 2048;
 
@@ -40,7 +40,7 @@ pub struct LogLine {
 
 pub(crate) struct Logs {
     level: LogLevel,
-    /// The lines, and how many more were dropped.
+    /// The queued log lines, and the number of further lines that were dropped.
     waiting: Mutex<(Vec<LogLine>, u64)>,
     has_waiting: AtomicBool,
 }
@@ -48,7 +48,8 @@ pub(crate) struct Logs {
 impl Logs {
     pub(crate) fn new(level: LogLevel) -> Arc<Self> {
         static INSTALL: Once = Once::new();
-        // A binding is a library with its own copy of `tracing`, so only a test can have another subscriber.
+        // A failure to install the subscriber is ignored. A binding has its own copy of `tracing`, so only a test can have
+        // installed another.
         INSTALL.call_once(|| drop(tracing::subscriber::set_global_default(Collector)));
         Arc::new(Self { level, waiting: Mutex::default(), has_waiting: AtomicBool::new(false) })
     }
@@ -86,7 +87,7 @@ impl Logs {
     }
 }
 
-/// The thread's logs, if they keep lines of this level.
+/// The log queue of the consumer that the current thread works for, if it keeps lines of this level.
 fn destination(metadata: &Metadata<'_>) -> Option<(Arc<Logs>, LogLevel)> {
     let level = match *metadata.level() {
         Level::ERROR => LogLevel::Error,
@@ -125,7 +126,7 @@ impl Subscriber for Collector {
         logs.push(level, message + &fields);
     }
 
-    // No span is enabled.
+    // This subscriber enables no spans, so the id is a placeholder.
     fn new_span(&self, _: &Attributes<'_>) -> Id {
         Id::from_u64(1)
     }

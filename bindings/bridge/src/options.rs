@@ -7,9 +7,9 @@ use crate::{LogLevel, Result};
 /// Whose rules apply where Java's consumer and librdkafka differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// Topics, a pattern and a manual assignment exclude each other. A revocation ends a pause. The error of a partition that
-    /// waits for a seek is repeated by each poll that has no records. Only `poll` and `position` look up positions. A
-    /// synchronous commit waits for a missing topic.
+    /// The rules of Java's consumer. Topics, a pattern and a manual assignment exclude each other. A revocation ends a
+    /// pause. The error of a partition that waits for a seek is repeated by each poll that has no records. Only `poll` and
+    /// `position` look up positions. A synchronous commit waits for a missing topic.
     Java,
     /// The application may assign any partitions while it is subscribed, and a first subscription drops a manual assignment.
     /// A pause survives a rebalance, and a partition's error is returned once.
@@ -56,7 +56,8 @@ impl Options {
         let mut config = ConsumerConfig::default();
         for (name, value) in &self.properties {
             config.set(name, value)?;
-            // An empty value unsets a property, but Java's clients before 4.0 commit with an empty group id.
+            // An empty value normally unsets a property, but an empty `group.id` is kept, because Java's clients before 4.0
+            // commit with one.
             if self.dialect == Dialect::Java && name == "group.id" && value.is_empty() {
                 config = config.group_id("");
             }

@@ -14,7 +14,8 @@ use crate::runtime::Threads;
 use crate::{Error, Kind, Options, Result};
 
 const MIN_LIMIT_BYTES: usize = 2 << 20;
-/// If no poll finishes its copies for this long, a deserializer is blocked, and the next poll goes ahead without it.
+/// How long a poll waits for other polls to finish copying records into the language's heap. After that, a deserializer is
+/// assumed to be blocked and the poll proceeds.
 const STALLED_COPIES: Duration = Duration::from_secs(1);
 
 /// The threads and the memory limit of a process. A forked child needs a new one.
@@ -35,9 +36,9 @@ struct Limit {
 #[derive(Default)]
 struct Copied {
     bytes: usize,
-    /// The highest sum of `bytes` and the pools' use.
+    /// The peak of the memory charged for record copies plus the memory used by the consumers' pools.
     peak_bytes: usize,
-    /// Counts the times that stalled copies were written off.
+    /// How often the charges of stalled record copies were dropped, so that other polls could proceed.
     epoch: u64,
     releases: u64,
 }
@@ -48,7 +49,7 @@ struct Copied {
 pub struct ProcessMetrics {
     /// The limit, or 0 if there is none.
     pub limit_bytes: usize,
-    /// The consumers' pools, and the copies that polls are making.
+    /// The bytes used by the consumers' pools and by the record copies that polls are making.
     pub used_bytes: usize,
     /// The highest `used_bytes` so far.
     pub peak_bytes: usize,
@@ -72,7 +73,7 @@ impl Process {
         Ok(Self { limit: Some(limit), ..Self::default() })
     }
 
-    /// The gauges of the limit.
+    /// The current metrics of the process's memory limit.
     pub fn metrics(&self) -> ProcessMetrics {
         let consumers = self.consumers.load(Ordering::Relaxed);
         let Some(limit) = &self.limit else {
@@ -85,14 +86,15 @@ impl Process {
         ProcessMetrics { limit_bytes: limit.bytes, used_bytes, peak_bytes, consumers, waiters: pools.waiters }
     }
 
-    /// The size that the copies of one consumer's poll may have, so that all consumers can poll at once.
+    /// How many bytes of records one consumer's poll may copy into the language's heap, so that all consumers can poll at
+    /// once.
     pub fn copy_share_bytes(&self) -> usize {
         let consumers = self.consumers.load(Ordering::Relaxed).max(1);
         self.limit.as_ref().map_or(usize::MAX, |limit| limit.bytes / 4 / consumers)
     }
 
-    /// Charges the copies of one poll. It waits only if single records exceed their consumers' shares, and copies that
-    /// exceed all shares together are made alone.
+    /// Charges the memory for the records that one poll copies into the language's heap. It waits only if single records
+    /// exceed their consumers' shares. A copy that exceeds the sum of all shares runs while no other does.
     pub fn charge_copies(self: &Arc<Self>, bytes: usize) -> Option<Copies> {
         let limit = self.limit.as_ref()?;
         let mut copies = limit.copies.lock();
@@ -116,7 +118,8 @@ impl Process {
         Ok(threads)
     }
 
-    /// Puts the consumer under the limit. Without a `buffer.memory` of its own, it may use all of it.
+    /// Registers a new consumer under the process's memory limit. Without its own `buffer.memory`, the consumer may use the
+    /// whole limit.
     pub(crate) fn admit(self: &Arc<Self>, options: &Options) -> Result<(ConsumerConfig, Seat)> {
         let mut config = options.config()?;
         if let Some(limit) = &self.limit {
@@ -143,7 +146,7 @@ impl Drop for Seat {
     }
 }
 
-/// The charge for one poll's copies. Dropping it releases them.
+/// The memory charged for the records that one poll copies into the language's heap. Dropping it releases the charge.
 pub struct Copies {
     process: Arc<Process>,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! Work that runs in the background while the application waits for it in slices.
+//! A request that runs in the background while the application waits for it in short time slices.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use crate::events::Scope;
 use crate::{Error, Result};
 
-/// A call that has begun. [`Consumer::wait`](crate::Consumer::wait) returns its result.
+/// A consumer call that is running in the background. [`Consumer::wait`](crate::Consumer::wait) returns its result.
 ///
-/// Dropping it cancels a lookup, but neither a commit nor a departure.
+/// Dropping it cancels a lookup, but not a commit, an `unsubscribe` or a `close`.
 #[must_use]
 pub struct Request<T> {
     pub(crate) state: State<T>,

@@ -11,7 +11,8 @@ use weir_client::origin;
 
 use crate::{Error, Kind, Result};
 
-/// The threads only receive and check batches. The application's threads decompress and parse them.
+/// The most background threads that consumers share. They only receive and check batches; the application's threads
+/// decompress and parse them.
 const MAX_THREADS: usize = 8;
 
 /// A runtime that ends with its last consumer.
@@ -35,7 +36,7 @@ impl Threads {
     }
 }
 
-/// It does not wait, because a name lookup may hang.
+/// Shuts the runtime down without waiting for its threads, because a DNS lookup may hang.
 impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {

@@ -14,7 +14,8 @@ use crate::{Event, OAuthToken};
 const REFRESH_FACTOR: f64 = 0.8;
 /// The pause after the application failed to get a token, as in librdkafka.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Keeps tokens that have expired already from being asked for without a pause.
+/// The shortest lifetime that is assumed for a token, so that tokens that arrive already expired are not requested in a busy
+/// loop.
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -24,7 +25,7 @@ pub(crate) struct Tokens(watch::Sender<State>);
 struct State {
     /// The token, and when it expires.
     token: Option<(OAuthToken, Instant)>,
-    /// Why the last attempt failed.
+    /// Why the application's last attempt to get a token failed.
     failure: Option<String>,
     /// When the next token is due, or `None` before the application's first response.
     refresh_at: Option<Instant>,
@@ -57,7 +58,7 @@ impl Tokens {
         }
     }
 
-    /// Asks for each token after the first when it is due.
+    /// Asks the application for a new token whenever a refresh is due. It does not ask for the first token.
     pub(crate) async fn refresh(self: Arc<Self>, events: Arc<Events>) {
         let mut changes = self.0.subscribe();
         loop {

@@ -37,7 +37,8 @@ pub struct Consumer {
     subscribed: Mutex<Option<Subscribed>>,
     lifecycle: Arc<Lifecycle>,
     is_woken: AtomicBool,
-    /// Whether a poll has returned an error that stops a partition, and none has found all partitions running since.
+    /// Whether a partition may be stopped by an error. It is set when a poll returns such an error, and cleared when a poll
+    /// finds all partitions running.
     may_be_stopped: AtomicBool,
     runtime: Tasks,
     seat: Seat,
@@ -81,12 +82,13 @@ impl Consumer {
         guard(|| Self::start(options, process))
     }
 
-    /// What this consumer shares with others.
+    /// The threads and the memory limit that this consumer shares with others.
     pub fn process(&self) -> &Arc<Process> {
         &self.seat.0
     }
 
-    /// Prefetches by this rule and at most `bytes`, whatever `buffer.memory` allows.
+    /// Sets when partitions are prefetched (`rule`), and limits the prefetched data to `bytes` even if `buffer.memory`
+    /// allows more.
     pub fn limit_prefetch(&self, rule: Prefetch, bytes: usize) {
         self.control.limit_prefetch(rule, bytes);
     }
@@ -140,7 +142,7 @@ impl Consumer {
         self.call(|| Ok(self.control.set_credentials(username, password)?))
     }
 
-    /// The membership, for a transactional producer.
+    /// The consumer's group metadata, which a transactional producer needs to commit its offsets.
     pub fn group_metadata(&self) -> Result<GroupMetadata> {
         self.call(|| {
             self.check_group()?;

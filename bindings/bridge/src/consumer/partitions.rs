@@ -13,7 +13,8 @@ pub(super) enum Subscribed {
     Pattern,
 }
 
-/// Applications and tests match the text of Java's exception.
+/// The error for mixing topics, a pattern and a manual assignment. It has the text of Java's exception, because applications
+/// and tests match that.
 fn exclusive() -> Error {
     Error::new(Kind::IllegalState, "Subscription to topics, partitions and pattern are mutually exclusive")
 }
@@ -103,8 +104,8 @@ impl Consumer {
         })
     }
 
-    /// Has the next polls return `records` again, without a fetch, and moves the positions back before them. They must be the
-    /// last that the latest poll returned from their partitions, in its order.
+    /// Gives `records` back, so that the next polls return them again without a fetch, and moves the positions back before
+    /// them. They must be the last records that the latest poll returned from their partitions, in the same order.
     pub fn give_back(&self, records: Vec<Record>) -> Result<()> {
         self.call(|| {
             self.control.give_back(records);

@@ -1,4 +1,4 @@
-//! The calls that need a broker: commits, lookups and departures.
+//! The consumer's calls that need a broker: commits, lookups, `unsubscribe` and `close`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ impl Consumer {
         })
     }
 
-    /// Commits after all earlier commits, whose events come first. After a timeout it may still take effect, in its turn.
+    /// Commits `offsets` after all earlier commits, whose events are delivered first. A commit that times out may still take
+    /// effect, in the order of the calls.
     pub fn commit(&self, offsets: Offsets, timeout: Duration) -> Request<()> {
         self.request(|| {
             self.check_group()?;
@@ -145,10 +146,11 @@ impl Consumer {
     fn depart(&self, deadline: Instant) -> Departure {
         self.lifecycle.departures.fetch_add(1, Ordering::AcqRel);
         self.relay.events.changed.notify_waiters();
-        // A poll on another thread has to end first.
+        // Wait for the reader's lock, because a poll on another thread has to end first.
         drop(self.reader.lock());
         self.subscribed.lock().take();
-        // The call may come from a callback, which cannot be answered before it returns.
+        // Stop waiting for running callbacks. `unsubscribe` or `close` may be called from one, which cannot finish before
+        // that call returns.
         self.relay.events.abandon_taken();
         self.relay.commits.set_deadline(Some(deadline));
         Departure {
@@ -163,8 +165,8 @@ impl Consumer {
         self.call(begin).unwrap_or_else(|error| Request::ended(Err(error)))
     }
 
-    /// Runs a lookup in the background for up to `timeout`. An `attempt` that ends at
-    /// `default.api.timeout.ms` is repeated until then.
+    /// Runs a lookup in the background for up to `timeout`. If `attempt` gives up earlier, at `default.api.timeout.ms`, it
+    /// is repeated.
     fn look_up<T: Send + 'static, F: Future<Output = weir_client::Result<T>> + Send>(
         &self,
         operation: String,

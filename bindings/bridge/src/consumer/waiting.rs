@@ -16,7 +16,7 @@ use crate::{Answer, Dialect, Error, Event, EventId, Kind, Record, Request, Resul
 /// Extra time that lets the client's poll end first, because that poll may return an error at its timeout.
 const POLL_MARGIN: Duration = Duration::from_millis(2);
 
-/// What one poll may return. It ends with the record that reaches `bytes`.
+/// The limits of one poll. The poll ends with the record that reaches `bytes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The most records, up to 10,000.
@@ -150,12 +150,12 @@ impl Consumer {
         self.relay.events.changed.notify_waiters();
     }
 
-    /// Ends an event. An answer that nobody waits for any more is ignored.
+    /// Passes the application's response to the event `id`. It is ignored if nothing waits for it any more.
     pub fn answer(&self, id: EventId, answer: Answer) -> Result<()> {
         let _logs = self.logs.enter();
         guard(|| {
             self.relay.events.answer(id, answer);
-            // Revoked partitions go now, even if the callback's exception ends the application's poll.
+            // Remove revoked partitions right now, even if an exception from the callback ends the application's poll.
             if let Some(mut reader) = self.reader.try_lock().filter(|_| !self.is_departing()) {
                 let _runtime = self.runtime.enter();
                 reader.advance();
@@ -209,13 +209,14 @@ impl Consumer {
         }
     }
 
-    /// Runs `work` on this thread. It gets a chance even after the deadline, without the millisecond that a timer takes.
+    /// Runs `work` on this thread until `deadline`. After the deadline it is still polled briefly, without a timer, which
+    /// would take a millisecond.
     fn block_until<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
         if Instant::now() < deadline {
             return self.runtime.block_on(async { timeout_at(deadline, work).await.ok() });
         }
         let (_runtime, mut work) = (self.runtime.enter(), pin!(work));
-        // The client's poll may yield once before it begins.
+        // Poll the future twice, because the client's poll may yield once before it begins.
         (0..2).find_map(|_| match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(output) => Some(output),
             Poll::Pending => None,

@@ -6,7 +6,7 @@ use weir_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetCommitResponse}
 use crate::broker::{Action, Cluster, Gate, TIMEOUT};
 use crate::support::*;
 
-/// A consumer whose first commit waits for the gate.
+/// A consumer whose first commit is held at the broker until the test opens the returned gate.
 fn behind_a_commit(cluster: &Cluster) -> (Consumer, Gate) {
     let (consumer, gate) = (Consumer::new(options(cluster, Dialect::Java, &[])).unwrap(), Gate::default());
     let held = gate.clone();

@@ -1,4 +1,4 @@
-//! The loops that a binding runs.
+//! Test helpers that poll and wait in loops, as a language binding does.
 
 use std::time::{Duration, Instant};
 
@@ -67,13 +67,13 @@ pub(crate) fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The next poll that is not pending.
+/// Polls until the result is something other than `Step::Pending`.
 #[track_caller]
 pub(crate) fn poll(consumer: &Consumer, records: &mut Vec<Record>, limits: Limits) -> Result<Step<()>> {
     until(|| Some(consumer.poll(records, limits, SLICE)).filter(|step| *step != Ok(Step::Pending)))
 }
 
-/// Skips records.
+/// Polls until the next event, and discards any records before it.
 #[track_caller]
 pub(crate) fn next_event(consumer: &Consumer) -> Event {
     until(|| match consumer.poll(&mut Vec::new(), ALL, SLICE).unwrap() {
