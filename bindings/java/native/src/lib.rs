@@ -33,8 +33,8 @@ pub extern "system" fn Java_weir_jni_Native_call<'a>(
     respond(&env, handle, step)
 }
 
-/// Polls. The response is in `buffer` if it is records that fit, and `settle` must follow records. It returns null only with a
-/// pending Java exception.
+/// Polls the consumer. Records are returned in `buffer` if they fit, and Java must call `settle` after it has received
+/// records. It returns null only with a pending Java exception.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 pub extern "system" fn Java_weir_jni_Native_poll<'a>(
@@ -54,7 +54,8 @@ pub extern "system" fn Java_weir_jni_Native_poll<'a>(
         let mut polled = session.take_polled();
         match session.consumer.poll(&mut polled, limits, Duration::from_nanos(timeout_ns as u64))? {
             Step::Done(()) => {
-                // As in a fetch (KIP-74), a record that exceeds the limit by itself comes only as the first.
+                // As in a fetch (KIP-74), a record that alone exceeds the poll's size limit is returned only as the first
+                // record of a poll.
                 if polled.len() > 1
                     && let Some(last) = polled.pop_if(|last| records::payload_bytes(last) > limits.bytes)
                 {
@@ -85,7 +86,7 @@ pub extern "system" fn Java_weir_jni_Native_settle(
     handle: jlong,
     delivered: jint,
 ) {
-    // It fails only if a deserializer has closed the consumer.
+    // The result is ignored: releasing the records fails only if a deserializer has closed the consumer.
     let _ = guard(|| sessions::get(handle)?.settle(delivered as usize));
 }
 

@@ -8,7 +8,8 @@ use jni::sys::{jboolean, jint, jlong};
 use parking_lot::Mutex;
 use weir_bridge::{Allocator, Consumer, Options, Prefetch, Process, Result, parse_size};
 
-/// A poll is on the heap twice: in the array that Java reads it from, and as the deserialized records.
+/// The number of copies of a poll's records on the Java heap: the array that Java reads them from, and the deserialized
+/// records.
 pub(crate) const COPIES: usize = 2;
 
 #[global_allocator]
@@ -31,7 +32,7 @@ fn text(env: &JNIEnv<'_>, bytes: &JByteArray<'_>) -> Option<String> {
     String::from_utf8(env.convert_byte_array(bytes).ok()?).ok()
 }
 
-/// The bytes of a size such as `32MiB`, or -1.
+/// Parses a size such as `32MiB` into bytes. Returns -1 if it is invalid.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_parseSize(
@@ -42,7 +43,7 @@ extern "system" fn Java_weir_jni_Native_parseSize(
     text(&env, &size).and_then(|size| parse_size(&size)).map_or(-1, |bytes| bytes as jlong)
 }
 
-/// Sets the limit of later consumers, and returns whether it is valid.
+/// Sets the memory limit for consumers that are created later, and returns whether the size is valid.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_limitMemory(
@@ -55,7 +56,7 @@ extern "system" fn Java_weir_jni_Native_limitMemory(
     1
 }
 
-/// One gauge, in the order of Java's `MemoryMXBean`.
+/// Returns one metric of the memory limit, selected by its index in the order of Java's `MemoryMXBean`.
 #[expect(unsafe_code, reason = "the JVM finds it by this name")]
 #[unsafe(no_mangle)]
 extern "system" fn Java_weir_jni_Native_memory(_: JNIEnv<'_>, _: JClass<'_>, index: jint) -> jlong {

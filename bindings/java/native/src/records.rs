@@ -9,9 +9,10 @@ use crate::wire::Writer;
 
 /// Small fields are collected up to this size, because each copy into the array is a call into the JVM.
 const STAGE_BYTES: usize = 32 << 10;
-/// A field of this size is worth a call of its own.
+/// A record field of at least this size is copied into the Java array by its own JNI call, without being staged.
 const DIRECT_BYTES: usize = 2 << 10;
-/// The size of a run's header: the leader epoch and the timestamp type.
+/// The header size of a run, which is a sequence of records that share a partition, a leader epoch and a timestamp type. The
+/// header has the last two.
 const RUN_BYTES: usize = 5;
 /// The fixed size of a record: the offset, the timestamp, two lengths and the number of headers.
 const RECORD_BYTES: usize = 28;
@@ -27,7 +28,8 @@ pub(crate) fn copy<'a>(
     records: &[Record],
 ) -> Result<JByteArray<'a>> {
     let runs: Vec<_> = records.chunk_by(|left, right| run_of(left) == run_of(right)).collect();
-    // Log lines wait for another call, so that no appender's failure can cost these records.
+    // This response carries no log lines. They go with a later call, so that a failing Java log appender cannot lose these
+    // records.
     let mut stage = responses::step(&[], Ok(Step::Done(Writer::default())));
     stage.i32(runs.len() as i32);
     let mut size_bytes = 0;

@@ -18,7 +18,7 @@ pub(crate) struct Session {
     requests: Mutex<BTreeMap<i64, Request<Writer>>>,
     /// The records of the last poll, which are kept while Java deserializes their copies.
     polled: Mutex<Vec<Record>>,
-    /// The charge for those copies, if the process has a limit.
+    /// The memory charged for the Java heap copies of the last poll's records, if the process has a limit.
     copies: Mutex<Option<Copies>>,
 }
 
@@ -34,14 +34,14 @@ pub(crate) fn get(handle: i64) -> Result<Arc<Session>> {
     SESSIONS.read().get(&handle).cloned().ok_or_else(|| Error::new(Kind::Closed, "the consumer is closed"))
 }
 
-/// The consumer stops when the calls of other threads have returned.
+/// Unregisters the consumer `handle`. It stops once other threads' calls on it have returned.
 pub(crate) fn free(handle: i64) {
     let session = SESSIONS.write().remove(&handle);
     drop(session);
 }
 
 impl Session {
-    /// Keeps `request` until it is forgotten, and returns its encoded number.
+    /// Stores a background request until Java sends `forget` for it, and returns its number, encoded for Java.
     pub(crate) fn start<T: Send + 'static>(
         &self,
         request: Request<T>,
@@ -52,7 +52,8 @@ impl Session {
         Writer::of(|out| out.i64(number))
     }
 
-    /// Only the thread that has entered the Java consumer uses the requests, so the lock delays no other.
+    /// Waits for the request `number`. Holding the lock meanwhile delays nobody, because only the thread that is inside the
+    /// Java consumer uses its requests.
     pub(crate) fn wait(&self, number: i64, timeout: Duration) -> Result<Step<Writer>> {
         self.consumer.wait(self.requests.lock().get_mut(&number).expect("the request was forgotten"), timeout)
     }
@@ -62,7 +63,7 @@ impl Session {
         std::mem::take(&mut *self.polled.lock())
     }
 
-    /// Charges the copies of `records` on the Java heap until they are settled.
+    /// Charges the memory limit for the copies of `records` on the Java heap, until Java calls `settle`.
     pub(crate) fn charge_copies(&self, records: &[Record]) {
         let process = self.consumer.process();
         if process.copy_share_bytes() < usize::MAX {
@@ -75,8 +76,8 @@ impl Session {
         *self.polled.lock() = records;
     }
 
-    /// Releases the first `delivered` records of the last poll and gives back the others. Unlike a seek, that
-    /// needs no fetch, and it keeps an auto commit before the delivered records.
+    /// Releases the first `delivered` records of the last poll, and gives the others back to be polled again. Unlike a seek,
+    /// that needs no fetch, and an auto commit still does not cover the delivered records.
     pub(crate) fn settle(&self, delivered: usize) -> Result<()> {
         self.copies.lock().take();
         let mut records = self.take_polled();
