@@ -22,20 +22,21 @@ const ONE_RECORD: Limits = Limits { records: 1, bytes: usize::MAX };
 /// The memory that a message takes in addition to its record's bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
-/// See `_native.pyi`.
+/// The native consumer that the Python package wraps. `_native.pyi` documents its methods.
 #[pyclass(module = "weir._native", frozen)]
 pub(crate) struct Consumer {
     bridge: weir_bridge::Consumer,
-    /// Never locked across a call that may run Python code.
+    /// The state of delivering records to Python. This lock is never held across a call that may run Python code.
     delivery: Mutex<Delivery>,
-    /// One for each running `poll`, whose records may have moved the positions without being in its list yet.
+    /// One marker for each running `poll`. Such a poll may have advanced the positions for records that are not in its
+    /// result list yet.
     polls: Mutex<Vec<Weak<()>>>,
 }
 
 struct Delivery {
     /// From this instant `take` returns nothing, so that Python runs its timers and callbacks.
     due: Instant,
-    /// The topic of the last message. Records come in runs, which share one string.
+    /// The topic of the last message, with its Python string, which consecutive records of that topic share.
     topic: Option<(Arc<str>, Py<PyString>)>,
 }
 

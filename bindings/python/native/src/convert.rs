@@ -8,7 +8,7 @@ use weir_bridge::{
     ClusterInfo, Error, Event, OffsetAndMetadata, Offsets, PartitionState, Start, TopicPartition,
 };
 
-/// Stands for no timeout.
+/// The duration that stands for no timeout.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A topic and a partition.
@@ -55,7 +55,7 @@ pub(crate) fn start(offset: i64, leader_epoch: Option<i32>) -> Start {
     }
 }
 
-/// A negative time means no limit.
+/// Converts a Python timeout in seconds to a duration. A negative one means no limit.
 pub(crate) fn duration(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).map_or(FOREVER, |duration| duration.min(FOREVER))
 }
@@ -78,7 +78,7 @@ pub(crate) fn raise(error: Error) -> PyErr {
     })
 }
 
-/// `None` for the events of features that the package does not turn on.
+/// Converts an event to a Python object. Returns `None` for the events of features that the Python package does not enable.
 pub(crate) fn event(py: Python<'_>, event: Event) -> PyResult<Option<Py<PyAny>>> {
     let rebalance = |kind: &str, id, partitions: Vec<TopicPartition>| {
         build(py, "Rebalance", (kind, id, partitions.iter().map(key).collect::<Vec<_>>()))

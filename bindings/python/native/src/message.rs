@@ -126,12 +126,12 @@ impl Message {
         self.timestamp
     }
 
-    /// Only a producer's message has one.
+    /// Always `None`, because only a producer's message has a latency.
     fn latency(&self) -> Option<f64> {
         None
     }
 
-    /// Only a share consumer's message has one.
+    /// Always `None`, because only a share consumer's message has a delivery count.
     fn delivery_count(&self) -> Option<i32> {
         None
     }

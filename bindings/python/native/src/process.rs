@@ -10,7 +10,7 @@ use weir_bridge::Allocator;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// See `_native.pyi`.
+/// The threads and the memory limit that Python consumers share. `_native.pyi` documents its methods.
 #[pyclass(module = "weir._native", frozen)]
 pub(crate) struct Process(pub(crate) Arc<weir_bridge::Process>);
 

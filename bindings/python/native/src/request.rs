@@ -6,7 +6,7 @@ use pyo3::prelude::*;
 /// Makes the Python object for a result, once the thread is attached to the interpreter again.
 pub(crate) type Outcome = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
-/// See `Consumer.wait`.
+/// A running background operation. Python gets its result from `Consumer.wait`.
 #[pyclass(module = "weir._native", frozen, generic)]
 pub(crate) struct Request(pub(crate) Mutex<weir_bridge::Request<Outcome>>);
 
