@@ -55,6 +55,20 @@ impl Transport {
         self.tls.get()?.stalled_for()
     }
 
+    /// The cipher suite and the protocol of a TLS session, under Java's names.
+    pub fn tls_cipher(&self) -> Option<(String, String)> {
+        self.tls.get()?.cipher()
+    }
+
+    /// Whether the runtime has seen the peer close or reset the connection. Any thread may call it.
+    pub fn is_closed_by_peer(&self) -> bool {
+        let ready = std::pin::pin!(self.stream.ready(Interest::READABLE));
+        match ready.poll(&mut Context::from_waker(std::task::Waker::noop())) {
+            Poll::Ready(ready) => ready.map_or(true, tokio::io::Ready::is_read_closed),
+            Poll::Pending => false,
+        }
+    }
+
     /// Sizes the socket's buffers from `total` instead of leaving them to the kernel.
     pub fn with_buffers(mut self, total: &Arc<SocketBuffers>) -> Self {
         self.buffers = Some(Buffers::new(total, &self.stream));

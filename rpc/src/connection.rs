@@ -12,6 +12,7 @@ use weir_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, E
 use weir_protocol::wire::Reader;
 
 use crate::address::host_of;
+use crate::observer::Observed;
 use crate::{Address, Error, Options, Request, RequestWriter, ResponseReader, Result};
 
 /// The longest idle time before a keepalive probe. The kernel's default of two hours exceeds the idle timeouts of cloud load
@@ -33,7 +34,8 @@ pub struct Connection {
 impl Connection {
     /// Connects, runs the TLS handshake and negotiates versions.
     pub async fn open(address: &Address, options: &Options) -> Result<Self> {
-        let Options { tls, client_id, windows, chunks, responses, .. } = options;
+        let Options { tls, client_id, windows, chunks, responses, observer, .. } = options;
+        let observed = observer.clone().map(Observed);
         let (stream, peer) =
             connect(address, options).await.map_err(|cause| Error::connection(address, cause))?;
         let state = Arc::new(ConnectionState::new(0, peer, 0));
@@ -42,11 +44,15 @@ impl Connection {
             None => Transport::plaintext(stream),
         };
         let receiver = Receiver::new(transport, state, windows.clone(), chunks.clone());
+        if let Some(observer) = observer {
+            observer.connected(&receiver.transport);
+        }
         if let Some(tls) = tls {
             Box::pin(handshake(tls, address, &receiver)).await?;
         }
-        let writer = RequestWriter::new(address, client_id, &receiver);
-        let reader = ResponseReader { address: address.clone(), receiver, responses: responses.clone() };
+        let writer = RequestWriter::new(address, client_id, &receiver, observer.clone());
+        let reader =
+            ResponseReader { address: address.clone(), receiver, responses: responses.clone(), observed };
         let mut connection = Self { writer, reader };
         connection.negotiate().await.map_err(|error| match error {
             Error::Connection { cause, .. } if is_hangup(&cause) => {

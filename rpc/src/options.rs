@@ -6,7 +6,9 @@ use weir_budget::{Budget, ChunkPool};
 use weir_net::tls::ClientTls;
 use weir_net::{SocketBuffers, WINDOW_BYTES};
 
-/// The number of read buffers that connections share. A connection that gets none reads through 1 KiB of its own.
+use crate::Observer;
+
+/// Read windows that connections share. A connection that gets none reads through 1 KiB of its own.
 const WINDOWS: usize = 8;
 
 /// The settings of a connection. Connections that are opened with the same options share their memory.
@@ -23,6 +25,8 @@ pub struct Options {
     pub send_buffer_bytes: Option<usize>,
     /// A memory limit that this connection's kernel socket buffers share with those of other sockets.
     pub sockets: Option<Arc<SocketBuffers>>,
+    /// What is told of the connections' traffic.
+    pub observer: Option<Arc<dyn Observer>>,
     pub(crate) client_id: String,
     pub(crate) windows: Budget,
     pub(crate) chunks: ChunkPool,
@@ -47,6 +51,7 @@ impl Options {
             receive_buffer_bytes: None,
             send_buffer_bytes: None,
             sockets: None,
+            observer: None,
             client_id: client_id.to_owned(),
             windows,
             chunks,

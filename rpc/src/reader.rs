@@ -7,6 +7,7 @@ use weir_net::{Frame, FrameError, ReceiveError, Receiver, SMALL_BYTES};
 use weir_protocol::messages::ApiKey;
 use weir_protocol::wire::{DecodeError, Reader};
 
+use crate::observer::Observed;
 use crate::{Address, Error, Request, Result, Sent};
 
 /// A decoded response takes at most about this many times its size on the wire.
@@ -18,6 +19,7 @@ pub struct ResponseReader {
     pub(crate) address: Address,
     pub(crate) receiver: Receiver,
     pub(crate) responses: Budget,
+    pub(crate) observed: Option<Observed>,
 }
 
 impl ResponseReader {
@@ -59,6 +61,9 @@ impl ResponseReader {
         };
         match header.await {
             Ok((correlation_id, remaining)) if correlation_id == sent.correlation_id => {
+                if let Some(Observed(observer)) = &self.observed {
+                    observer.received(&self.address, sent.key, 4 + size, sent.at.elapsed());
+                }
                 Ok(Frame::new(&mut self.receiver, remaining))
             }
             Ok((other, _)) => {

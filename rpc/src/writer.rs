@@ -10,7 +10,7 @@ use weir_net::{ConnectionState, Receiver, Transport};
 use weir_protocol::messages::{ApiKey, RequestHeader};
 use weir_protocol::wire::EncodeError;
 
-use crate::{Address, Error, Request, Result};
+use crate::{Address, Error, Observer, Request, Result};
 
 /// A request that was sent. Responses arrive in the order of their requests.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +18,7 @@ pub struct Sent {
     pub(crate) key: ApiKey,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
+    pub(crate) at: Instant,
 }
 
 /// Sends requests.
@@ -31,10 +32,16 @@ pub struct RequestWriter {
     pub(crate) versions: HashMap<i16, RangeInclusive<i16>>,
     pub(crate) renew_at: Option<Instant>,
     used_at: Instant,
+    observer: Option<Arc<dyn Observer>>,
 }
 
 impl RequestWriter {
-    pub(crate) fn new(address: &Address, client_id: &str, receiver: &Receiver) -> Self {
+    pub(crate) fn new(
+        address: &Address,
+        client_id: &str,
+        receiver: &Receiver,
+        observer: Option<Arc<dyn Observer>>,
+    ) -> Self {
         Self {
             address: address.clone(),
             transport: receiver.transport.clone(),
@@ -44,7 +51,13 @@ impl RequestWriter {
             versions: HashMap::new(),
             renew_at: None,
             used_at: Instant::now(),
+            observer,
         }
+    }
+
+    /// The byte stream of the connection.
+    pub fn transport(&self) -> &Arc<Transport> {
+        &self.transport
     }
 
     /// When the last request began.
@@ -115,6 +128,9 @@ impl RequestWriter {
             .map_err(|_| Error::Encode(format!("the {} request exceeds 2 GiB", R::KEY.name())))?;
         frame[..4].copy_from_slice(&size.to_be_bytes());
         self.write(frame).await?;
+        if let Some(observer) = &self.observer {
+            observer.sent(&self.address, R::KEY, frame.len());
+        }
         Ok(sent)
     }
 
@@ -133,7 +149,7 @@ impl RequestWriter {
         header
             .encode(frame, key.request_header_version(version))
             .map_err(|error| unencodable(key, &error))?;
-        Ok(Sent { key, version, correlation_id: self.correlation_id })
+        Ok(Sent { key, version, correlation_id: self.correlation_id, at: self.used_at })
     }
 
     /// Writes part of a frame.

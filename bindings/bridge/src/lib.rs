@@ -21,6 +21,7 @@ mod request;
 mod runtime;
 mod tokens;
 
+pub use weir_client::embed::{Activity, Connections, Measure, Statistics, Subject};
 pub use weir_client::embed::{
     BrokerInfo, ClusterInfo, GroupMember, Leave, PartitionInfo, PartitionState, Prefetch,
     Selection as Subscription, Start, TopicInfo,

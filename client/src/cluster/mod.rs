@@ -3,6 +3,7 @@
 //! A control request has a connection to itself while it runs, so it never waits behind a fetch or a JoinGroup, and
 //! cancelling it only closes that connection. No method here retries, except where it says so.
 
+mod activity;
 mod bootstrap;
 mod identity;
 mod info;
@@ -12,7 +13,9 @@ mod retry;
 mod security;
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +25,7 @@ use weir_protocol::messages::{ErrorCode, FindCoordinatorRequest, MetadataRequest
 use weir_rpc::Options;
 pub(crate) use weir_rpc::{Address, Connection, Request, address_of};
 
+pub use self::activity::{Activity, Connections, Measure, Statistics, Subject};
 pub(crate) use self::bootstrap::parse_bootstrap;
 use self::identity::ClusterId;
 pub use self::info::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
@@ -46,6 +50,7 @@ pub(crate) struct Cluster(Arc<Inner>);
 struct Inner {
     config: ClientConfig,
     options: Options,
+    activity: Arc<Activity>,
     login: Mutex<Option<Arc<weir_net::sasl::client::Login>>>,
     bootstrap: Vec<Address>,
     id: ClusterId,
@@ -65,10 +70,16 @@ impl Cluster {
         options.keepalive = config.socket_keepalive;
         options.receive_buffer_bytes = config.receive_buffer_bytes;
         options.send_buffer_bytes = config.send_buffer_bytes;
+        let login = Mutex::new(security::load_login(&config)?.map(Arc::new));
+        let bootstrap = parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?;
+        let activity = Arc::<Activity>::default();
+        activity.name_nodes(&bootstrap, []);
+        options.observer = Some(activity.clone());
         Ok(Self(Arc::new(Inner {
             options,
-            login: Mutex::new(security::load_login(&config)?.map(Arc::new)),
-            bootstrap: parse_bootstrap(&config.bootstrap_servers, config.security_protocol)?,
+            activity,
+            login,
+            bootstrap,
             config,
             id: ClusterId::default(),
             metadata: Mutex::default(),
@@ -87,6 +98,10 @@ impl Cluster {
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.0.config
+    }
+
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.0.activity
     }
 
     /// Replaces `sasl.username` and `sasl.password` for later logins.
@@ -147,6 +162,7 @@ impl Cluster {
         }
         let mut current = self.0.metadata.lock();
         *current = Arc::new(current.updated(response, version, is_complete));
+        self.0.activity.name_nodes(&self.0.bootstrap, &current.brokers);
         let is_known = |address: &Address| {
             current.brokers.values().chain(&self.0.bootstrap).any(|known| known == address)
         };
@@ -181,6 +197,8 @@ impl Cluster {
             );
             Err(weir_rpc::Error::connection(address, io::Error::new(io::ErrorKind::TimedOut, cause)).into())
         });
+        let protocol = config.security_protocol;
+        self.0.activity.record_opened(&opened, protocol.uses_tls() || protocol.uses_sasl());
         opened.inspect_err(|error| self.warn_unreachable(address, error))
     }
 
@@ -225,7 +243,16 @@ impl Cluster {
             return None;
         }
         if connection.writer.is_renewal_due() {
-            timeout(self.0.config.connect_timeout, self.log_in(&mut connection, address)).await.ok()?.ok()?;
+            let began = std::time::Instant::now();
+            let renewed = timeout(self.0.config.connect_timeout, self.log_in(&mut connection, address)).await;
+            let is_ok = matches!(renewed, Ok(Ok(())));
+            self.0.activity.record_outcome(
+                is_ok,
+                began,
+                Measure::Reauthentication,
+                Measure::FailedReauthentication,
+            );
+            return is_ok.then_some(connection);
         }
         Some(connection)
     }
@@ -249,8 +276,11 @@ impl Cluster {
             Some(connection) => connection,
             None => self.open(address).await?,
         };
-        let response = timeout(limit, connection.call(build))
-            .await
+        let response = {
+            let mut call = pin!(connection.call(build));
+            timeout(limit, poll_fn(|context| self.0.activity.working(|| call.as_mut().poll(context)))).await
+        };
+        let response = response
             .map_err(|_| Error::timeout(format!("{} to {address}", R::KEY.name()), limit, None))
             .inspect_err(|error| self.warn_unreachable(address, error))??;
         let mut idle = self.0.idle.lock();

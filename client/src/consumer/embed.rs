@@ -18,6 +18,7 @@ use super::poll::{Limits, Polling};
 use super::{
     Consumer, ConsumerConfig, ConsumerHandle, MAX_POLL_RECORDS, MemoryPool, RebalanceListener, Record,
 };
+pub use crate::cluster::{Activity, Connections, Measure, Statistics, Subject};
 pub use crate::cluster::{BrokerInfo, ClusterInfo, PartitionInfo, TopicInfo};
 use crate::cluster::{Cluster, retry};
 use crate::group::Subscription;
@@ -352,7 +353,12 @@ impl Control {
         state.assignment.partitions.iter().map(|(id, partition)| PartitionState::new(id, partition)).collect()
     }
 
-    /// The consumer's totals of records, bytes and fetches, for metrics.
+    /// The measurements of connections and requests.
+    pub fn activity(&self) -> &Activity {
+        self.shared.cluster.activity()
+    }
+
+    /// The counts for metrics.
     pub fn totals(&self) -> Totals {
         let state = self.shared.state.lock();
         let consumed = state.assignment.consumed;

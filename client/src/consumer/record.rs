@@ -47,6 +47,7 @@ pub struct Record {
     value: Slice,
     headers: Slice,
     header_count: u32,
+    size_bytes: u32,
     leader_epoch: i32,
     timestamp_type: TimestampType,
 }
@@ -80,6 +81,7 @@ impl Record {
             timestamp_ms: parsed.timestamp,
             key: parsed.key.map_or(Slice::NULL, slice),
             value: parsed.value.map_or(Slice::NULL, slice),
+            size_bytes: parsed.headers.end as u32,
             headers: slice(parsed.headers),
             header_count: parsed.header_count,
             leader_epoch: header.partition_leader_epoch,
@@ -137,6 +139,11 @@ impl Record {
     /// The headers in order. A key may occur more than once.
     pub fn headers(&self) -> Headers<'_> {
         Headers::new(self.header_count, self.headers.of(&self.buffer).unwrap_or_default())
+    }
+
+    /// The size of the record in its batch, uncompressed.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes as usize
     }
 
     /// A copy of this record alone, which does not count toward `buffer.memory`.

@@ -222,6 +222,9 @@ async fn send(
 
 fn verdict(shared: &Shared, error: Error) -> End {
     let is_member = shared.generation().is_some();
+    if !is_member {
+        shared.cluster.activity().record(crate::cluster::Measure::FailedRebalance, 1);
+    }
     match error.code() {
         Some(
             code @ (ErrorCode::FENCED_MEMBER_EPOCH

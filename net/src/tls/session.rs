@@ -124,7 +124,15 @@ impl Destination<'_, '_> {
 }
 
 impl Session {
-    /// Creates a TLS session from a finished handshake.
+    /// The cipher suite and the protocol, under Java's names.
+    pub(crate) fn cipher(&self) -> Option<(String, String)> {
+        let state = self.state.lock();
+        let common = state.engine.common();
+        let (suite, protocol) = (common.negotiated_cipher_suite()?.suite(), common.protocol_version()?);
+        Some((format!("{suite:?}").replace("TLS13_", "TLS_"), format!("{protocol:?}").replace('_', ".")))
+    }
+
+    /// Takes over from a finished handshake.
     pub(super) fn new(engine: Box<Engine>, memory: &TlsMemory, connection: u64) -> Result<Self, TlsError> {
         let certificates = engine.common().peer_certificates().unwrap_or_default();
         let extra: usize = certificates.iter().map(|it| 64 + it.len() * 5 / 4).sum();

@@ -164,6 +164,11 @@ impl Consumer {
         }
     }
 
+    /// The measurements of connections and requests, which begin when they are enabled.
+    pub fn activity(&self) -> &crate::Activity {
+        self.control.activity()
+    }
+
     /// Why requests fail, and the consumer's place in its group.
     pub fn status(&self) -> ConsumerStatus {
         self.control.status()

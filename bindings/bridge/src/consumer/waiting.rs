@@ -213,7 +213,9 @@ impl Consumer {
     /// would take a millisecond.
     fn block_until<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
         if Instant::now() < deadline {
-            return self.runtime.block_on(async { timeout_at(deadline, work).await.ok() });
+            return self
+                .runtime
+                .block_on(self.activity().waiting(async { timeout_at(deadline, work).await.ok() }));
         }
         let (_runtime, mut work) = (self.runtime.enter(), pin!(work));
         // Poll the future twice, because the client's poll may yield once before it begins.

@@ -34,6 +34,9 @@ pub(super) struct BatchReader<'a, 'g> {
     end: Position,
     /// The offset after the last batch that was queued.
     queued_offset: i64,
+    /// The number of records in the batches that were not skipped, and their size as compressed.
+    pub(super) records: u64,
+    pub(super) record_bytes: u64,
 }
 
 /// Why the rest of a partition's records is not read.
@@ -76,6 +79,8 @@ impl<'a, 'g> BatchReader<'a, 'g> {
             open: None,
             end,
             queued_offset: wanted.offset,
+            records: 0,
+            record_bytes: 0,
         }
     }
 
@@ -134,11 +139,15 @@ impl<'a, 'g> BatchReader<'a, 'g> {
                 || header.last_offset() < self.end.offset
             {
                 self.skip(frame, &header).await?;
-            } else if is_compressed && header.size_bytes() > 4 * self.chunk_bytes {
+                continue;
+            }
+            if is_compressed && header.size_bytes() > 4 * self.chunk_bytes {
                 self.receive_in_parts(frame, &header).await?;
             } else {
                 self.receive(frame, &header, left).await?;
             }
+            self.records += u64::try_from(header.record_count).unwrap_or(0);
+            self.record_bytes += header.size_bytes().saturating_sub(HEADER_SIZE_BYTES) as u64;
         }
         Ok(())
     }

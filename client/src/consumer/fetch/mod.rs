@@ -9,6 +9,8 @@ pub(super) mod response;
 pub(super) mod session;
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -209,10 +211,15 @@ impl Fetcher<'_> {
             summary.map_err(|error| connection.reader.error(error))
         };
         let timeout = config.client.request_timeout.saturating_add(max_wait);
-        let summary = tokio::select! {
-            biased;
-            summary = exchange => summary?,
-            () = watchdog.expired(timeout) => return Err(Error::timeout(format!("Fetch from {}", self.address), timeout, None)),
+        let summary = {
+            let mut exchange = pin!(exchange);
+            let exchange =
+                poll_fn(|context| shared.cluster.activity().working(|| exchange.as_mut().poll(context)));
+            tokio::select! {
+                biased;
+                summary = exchange => summary?,
+                () = watchdog.expired(timeout) => return Err(Error::timeout(format!("Fetch from {}", self.address), timeout, None)),
+            }
         };
         self.connection = Some(connection);
         let code = self.session.epoch.advance(summary.error, summary.session_id);

@@ -1,6 +1,8 @@
 //! Applies a Fetch response of version 4 to 13 to the consumer as it arrives. Input is untrusted.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use weir_net::{Frame, FrameError};
 use weir_protocol::messages::ErrorCode;
@@ -9,6 +11,7 @@ use weir_rpc::fetch::{PartitionHeader, ResponseStream, Watchdog};
 use super::aborted::{Aborted, MAX_ABORTED};
 use super::batches::BatchReader;
 use super::session::{TOPIC_ID_VERSION, Wanted};
+use crate::cluster::Measure;
 use crate::consumer::memory::Grant;
 use crate::consumer::partition::Stop;
 use crate::consumer::shared::Shared;
@@ -38,6 +41,7 @@ impl ResponseParser<'_, '_> {
         let mut summary = Summary { throttle_time_ms, error, session_id, has_progress: false };
         let max_aborted = if self.is_committed() { MAX_ABORTED } else { 0 };
         let mut has_records = false;
+        let mut fetched = BTreeMap::<Arc<str>, (u64, u64)>::new();
         let mut names = BTreeMap::new();
         for (id, wanted) in self.wanted.iter().filter(|_| self.version >= TOPIC_ID_VERSION) {
             names.insert(wanted.topic_id, &id.topic);
@@ -48,10 +52,14 @@ impl ResponseParser<'_, '_> {
             let is_first = !has_records;
             has_records |= header.records_bytes > 0;
             if let Some((id, wanted)) = self.wanted.get_key_value(&id) {
-                summary.has_progress |= self.partition(frame, id, wanted, header, is_first).await?;
+                let fetched = fetched.entry(id.topic.clone()).or_default();
+                summary.has_progress |= self.partition(frame, id, wanted, header, is_first, fetched).await?;
             }
             stream.end_partition(frame, self.watchdog).await?;
         }
+        let activity = self.shared.cluster.activity();
+        activity.record_time(Measure::Throttle, Duration::from_millis(throttle_time_ms.max(0) as u64));
+        activity.record_fetched(fetched);
         Ok(summary)
     }
 
@@ -59,7 +67,8 @@ impl ResponseParser<'_, '_> {
         self.shared.config.isolation_level == IsolationLevel::ReadCommitted
     }
 
-    /// Returns whether the partition's fetch offset advanced. It may leave records unread.
+    /// Returns whether the partition's fetch offset advanced. It may leave records unread. It adds the bytes and
+    /// the number of the records to `fetched`.
     async fn partition(
         &mut self,
         frame: &mut Frame<'_>,
@@ -67,6 +76,7 @@ impl ResponseParser<'_, '_> {
         wanted: &Wanted,
         header: PartitionHeader,
         is_first: bool,
+        fetched: &mut (u64, u64),
     ) -> Result<bool, FrameError> {
         if !self.accept(id, wanted, &header) || header.records_bytes == 0 {
             return Ok(false);
@@ -74,7 +84,11 @@ impl ResponseParser<'_, '_> {
         let aborted = if self.is_committed() { header.aborted } else { Some(Vec::new()) };
         let mut reader = BatchReader::new(self.shared, id, wanted, self.grant, self.watchdog);
         match aborted.map(Aborted::new) {
-            Some(aborted) => reader.read(frame, header.records_bytes, aborted, is_first).await,
+            Some(aborted) => {
+                let result = reader.read(frame, header.records_bytes, aborted, is_first).await;
+                *fetched = (fetched.0 + reader.record_bytes, fetched.1 + reader.records);
+                result
+            }
             None => {
                 let reason = format!(
                     "the response lists over {MAX_ABORTED} aborted transactions; lower max.partition.fetch.bytes"

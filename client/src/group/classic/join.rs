@@ -8,6 +8,7 @@ use weir_protocol::messages::{
 };
 
 use super::{hosted, wire};
+use crate::cluster::Measure;
 use crate::config::millis;
 use crate::group::assignor::Subscriber;
 use crate::group::shared::{Partitions, Shared};
@@ -58,7 +59,11 @@ pub(super) async fn attempt(shared: &Shared, topics: &mut TopicWatch) -> Result<
         protocol_name: joined.protocol_name.clone(),
         ..Default::default()
     };
-    let synced = coordinator.call_within(rebalance_timeout(shared), |_| request).await?;
+    let began = std::time::Instant::now();
+    let synced = coordinator.call_within(rebalance_timeout(shared), |_| request).await;
+    let is_ok = synced.as_ref().is_ok_and(|synced| synced.error_code.is_ok());
+    shared.cluster.activity().record_outcome(is_ok, began, Measure::Sync, Measure::FailedRebalance);
+    let synced = synced?;
     coordinator.check(synced.error_code, "getting the assignment of", None)?;
     let assignment = match wire::decode_assignment(&synced.assignment) {
         Ok(assignment) => assignment,
@@ -117,7 +122,10 @@ async fn join_group(shared: &Shared, protocols: Vec<JoinGroupRequestProtocol>) -
         lacks_static_members = version < 5 && settings.instance_id.is_some();
         request
     };
+    let began = std::time::Instant::now();
     let result = shared.coordinator.call_within(rebalance_timeout(shared), build).await;
+    let is_ok = result.as_ref().is_ok_and(|joined| joined.error_code.is_ok());
+    shared.cluster.activity().record_outcome(is_ok, began, Measure::Join, Measure::FailedRebalance);
     if lacks_static_members {
         return Err(Error::Unsupported(
             "group.instance.id needs Kafka 2.3 or newer (JoinGroup v5)".to_owned(),

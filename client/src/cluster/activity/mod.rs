@@ -1,0 +1,331 @@
+//! Measures a client's connections and requests for the metrics of the Java binding. It records nothing until it is enabled.
+
+mod series;
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use weir_net::Transport;
+use weir_protocol::messages::ApiKey;
+use weir_rpc::{Address, Connection, Observer};
+
+pub use self::series::Statistics;
+use self::series::{Series, Window};
+use crate::{Error, Result};
+
+/// The most nodes that are measured separately. Any others count only for the whole client.
+const MAX_NODES: usize = 1000;
+/// The most topics that are measured separately. Those without a value in the window make way for others.
+const MAX_TOPICS: usize = 10_000;
+
+/// What is measured. Sizes are in bytes and times in nanoseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Measure {
+    /// An established connection.
+    Connect,
+    /// The end of a connection, or of an attempt to connect.
+    Close,
+    /// A new connection that has completed TLS, SASL or both.
+    Authentication,
+    /// A new connection that TLS or SASL refused.
+    FailedAuthentication,
+    /// The time to renew a SASL session.
+    Reauthentication,
+    /// A SASL session that could not be renewed.
+    FailedReauthentication,
+    /// The size of a request.
+    Request,
+    /// The size of a response.
+    Response,
+    /// The size of a request or a response.
+    Transfer,
+    /// The time that a request's task runs after one wake-up.
+    Io,
+    /// The time that a blocking call of the application sleeps until one wake-up.
+    IoWait,
+    /// The time until a Fetch response begins.
+    Fetch,
+    /// The size of the records in a Fetch response, as compressed.
+    FetchBytes,
+    /// The number of records in a Fetch response.
+    FetchRecords,
+    /// The throttle time of a Fetch response.
+    Throttle,
+    /// A heartbeat request.
+    HeartbeatSent,
+    /// The time until the response to a heartbeat.
+    Heartbeat,
+    /// The time of a successful JoinGroup.
+    Join,
+    /// The time of a successful SyncGroup.
+    Sync,
+    /// An attempt to join that the coordinator refused, or that got no response.
+    FailedRebalance,
+    /// The time until the response to a commit.
+    Commit,
+}
+
+/// Whose values a series has.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Subject {
+    /// The whole client.
+    Client,
+    /// A node, numbered as by Java's client: a broker by its id, a coordinator by `i32::MAX` minus its id, and the bootstrap
+    /// servers from -1 down.
+    Node(i32),
+    /// A topic.
+    Topic(Arc<str>),
+}
+
+/// The connections that neither side has closed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Connections {
+    /// How many are established.
+    pub open: usize,
+    /// How many have also negotiated versions and logged in.
+    pub ready: usize,
+    /// How many use each TLS cipher suite and protocol, under Java's names.
+    pub ciphers: BTreeMap<(String, String), usize>,
+}
+
+/// The measurements of one client.
+#[derive(Debug, Default)]
+pub struct Activity {
+    window: OnceLock<Window>,
+    /// A panic can lose no more than one value, so the state stays valid.
+    state: AssertUnwindSafe<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    client: Measures,
+    nodes: BTreeMap<i32, Measures>,
+    topics: BTreeMap<Arc<str>, Measures>,
+    node_ids: HashMap<Address, i32>,
+    /// Each connection, and whether it is ready.
+    connections: Vec<(Weak<Transport>, bool)>,
+}
+
+type Measures = BTreeMap<Measure, Series>;
+
+impl Activity {
+    /// Begins to record, in a window of `samples` times `sample`. Only the first call has an effect.
+    pub fn enable(&self, sample: Duration, samples: u32) {
+        self.window.get_or_init(|| Window::new(sample, samples));
+    }
+
+    /// The statistics of `measure`, which are empty if it has no value.
+    pub fn statistics(&self, subject: &Subject, measure: Measure) -> Statistics {
+        let found = self.update(|state, window, now| {
+            let measures = match subject {
+                Subject::Client => &mut state.client,
+                Subject::Node(id) => state.nodes.get_mut(id)?,
+                Subject::Topic(name) => state.topics.get_mut(name)?,
+            };
+            Some(measures.get_mut(&measure)?.statistics(window, now))
+        });
+        found.flatten().unwrap_or_default()
+    }
+
+    /// The nodes that were sent a request.
+    pub fn nodes(&self) -> Vec<i32> {
+        self.state.lock().nodes.keys().copied().collect()
+    }
+
+    /// The connections now. One that the broker has closed is left out, even if it is idle and no request has noticed.
+    pub fn connections(&self) -> Connections {
+        let known = self.state.lock().connections.clone();
+        let mut found = Connections::default();
+        for (transport, is_ready) in known {
+            let Some(transport) = transport.upgrade().filter(|it| !it.is_closed_by_peer()) else { continue };
+            found.open += 1;
+            found.ready += usize::from(is_ready);
+            if let Some(cipher) = transport.tls_cipher() {
+                *found.ciphers.entry(cipher).or_default() += 1;
+            }
+        }
+        found
+    }
+
+    /// Runs a blocking call of the application, and records how long it sleeps.
+    pub async fn waiting<T>(&self, work: impl Future<Output = T>) -> T {
+        let (mut work, mut asleep) = (pin!(work), None::<Instant>);
+        poll_fn(|context| {
+            if let Some(since) = asleep {
+                self.record_time(Measure::IoWait, since.elapsed());
+            }
+            let poll = work.as_mut().poll(context);
+            asleep = self.window.get().map(|_| Instant::now());
+            poll
+        })
+        .await
+    }
+
+    /// Polls a request's future, and records how long that takes.
+    pub(crate) fn working<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let began = self.window.get().map(|_| Instant::now());
+        let result = poll();
+        if let Some(began) = began {
+            self.record_time(Measure::Io, began.elapsed());
+        }
+        result
+    }
+
+    pub(crate) fn record(&self, measure: Measure, value: u64) {
+        self.update(|state, window, now| state.client.entry(measure).or_default().record(value, window, now));
+    }
+
+    pub(crate) fn record_time(&self, measure: Measure, time: Duration) {
+        self.record(measure, nanos(time));
+    }
+
+    /// Records the time since `began` as `success`, or else one `failure`.
+    pub(crate) fn record_outcome(&self, is_ok: bool, began: Instant, success: Measure, failure: Measure) {
+        self.record_time(if is_ok { success } else { failure }, began.elapsed());
+    }
+
+    /// Records the bytes and the number of records that one Fetch response had for each of its topics.
+    pub(crate) fn record_fetched(&self, topics: BTreeMap<Arc<str>, (u64, u64)>) {
+        self.update(|state, window, now| {
+            let record = |measures: &mut Measures, (bytes, records)| {
+                measures.entry(Measure::FetchBytes).or_default().record(bytes, window, now);
+                measures.entry(Measure::FetchRecords).or_default().record(records, window, now);
+            };
+            if let Some(all) = topics.values().copied().reduce(|all, one| (all.0 + one.0, all.1 + one.1)) {
+                record(&mut state.client, all);
+            }
+            if topics.keys().any(|name| !state.topics.contains_key(name)) {
+                let has_values = |series: &mut Series| series.statistics(window, now).count > 0;
+                state.topics.retain(|_, measures| measures.values_mut().any(has_values));
+            }
+            for (name, fetched) in topics {
+                if state.topics.len() < MAX_TOPICS || state.topics.contains_key(&name) {
+                    record(state.topics.entry(name).or_default(), fetched);
+                }
+            }
+        });
+    }
+
+    /// Records how the opening of a connection has ended.
+    pub(crate) fn record_opened(&self, opened: &Result<Connection>, is_secured: bool) {
+        match opened {
+            Ok(connection) => {
+                let transport = Arc::as_ptr(connection.writer.transport());
+                for (known, is_ready) in &mut self.state.lock().connections {
+                    *is_ready |= std::ptr::eq(known.as_ptr(), transport);
+                }
+                if is_secured {
+                    self.record(Measure::Authentication, 1);
+                }
+            }
+            Err(Error::Authentication { .. } | Error::Tls { .. }) => {
+                self.record(Measure::FailedAuthentication, 1)
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Replaces the ids of the nodes. A broker's id takes precedence over its place among the bootstrap servers.
+    pub(crate) fn name_nodes<'a>(
+        &self,
+        bootstrap: &'a [Address],
+        brokers: impl IntoIterator<Item = (&'a i32, &'a Address)>,
+    ) {
+        let bootstrap = (1..).zip(bootstrap).map(|(place, address): (i32, _)| (address.clone(), -place));
+        let brokers = brokers.into_iter().map(|(id, address)| (address.clone(), *id));
+        self.state.lock().node_ids = bootstrap.chain(brokers).collect();
+    }
+
+    /// Records a value for the client and for the node at `address`.
+    fn record_of_node(&self, address: &Address, key: ApiKey, measure: Measure, value: u64) {
+        self.update(|state, window, now| {
+            state.client.entry(measure).or_default().record(value, window, now);
+            let Some(&id) = state.node_ids.get(address) else { return };
+            let id = if id >= 0 && is_for_coordinator(key) { i32::MAX - id } else { id };
+            if state.nodes.len() < MAX_NODES || state.nodes.contains_key(&id) {
+                state.nodes.entry(id).or_default().entry(measure).or_default().record(value, window, now);
+            }
+        });
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut State, Window, Instant) -> T) -> Option<T> {
+        let window = *self.window.get()?;
+        let mut state = self.state.lock();
+        Some(change(&mut state, window, Instant::now()))
+    }
+}
+
+impl Observer for Activity {
+    fn connected(&self, transport: &Arc<Transport>) {
+        self.update(|state, _, _| {
+            state.connections.retain(|(known, _)| known.strong_count() > 0);
+            state.connections.push((Arc::downgrade(transport), false));
+        });
+        self.record(Measure::Connect, 1);
+    }
+
+    fn closed(&self) {
+        self.record(Measure::Close, 1);
+    }
+
+    fn sent(&self, address: &Address, key: ApiKey, size_bytes: usize) {
+        self.record_of_node(address, key, Measure::Request, size_bytes as u64);
+        self.record(Measure::Transfer, size_bytes as u64);
+        if matches!(key, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat) {
+            self.record(Measure::HeartbeatSent, 1);
+        }
+    }
+
+    fn received(&self, address: &Address, key: ApiKey, size_bytes: usize, latency: Duration) {
+        self.record_of_node(address, key, Measure::Response, size_bytes as u64);
+        self.record(Measure::Transfer, size_bytes as u64);
+        match key {
+            ApiKey::Fetch => self.record_of_node(address, key, Measure::Fetch, nanos(latency)),
+            ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat => {
+                self.record_time(Measure::Heartbeat, latency)
+            }
+            ApiKey::OffsetCommit => self.record_time(Measure::Commit, latency),
+            _ => {}
+        }
+    }
+}
+
+fn is_for_coordinator(key: ApiKey) -> bool {
+    use ApiKey::{
+        ConsumerGroupHeartbeat, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetFetch, SyncGroup,
+    };
+    matches!(
+        key,
+        ConsumerGroupHeartbeat | Heartbeat | JoinGroup | LeaveGroup | OffsetCommit | OffsetFetch | SyncGroup
+    )
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_and_topics_beyond_the_limits_count_only_for_the_client() {
+        let activity = Activity::default();
+        activity.enable(Duration::from_secs(3600), 2);
+        let addresses = Vec::from_iter((0..=MAX_NODES as i32).map(|port| weir_rpc::address_of("host", port)));
+        activity.name_nodes(&addresses, []);
+        addresses.iter().for_each(|address| activity.sent(address, ApiKey::Metadata, 1));
+        activity.record_fetched((0..=MAX_TOPICS).map(|number| (number.to_string().into(), (2, 1))).collect());
+        assert_eq!((activity.nodes().len(), activity.state.lock().topics.len()), (MAX_NODES, MAX_TOPICS));
+        let total = |measure| activity.statistics(&Subject::Client, measure).total_sum as usize;
+        assert_eq!((total(Measure::Request), total(Measure::FetchRecords)), (MAX_NODES + 1, MAX_TOPICS + 1));
+    }
+}
