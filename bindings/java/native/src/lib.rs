@@ -3,6 +3,7 @@
 //! Java names a consumer by a number, never by an address, so a call after `close` is an error and not a crash. No panic reaches
 //! the JVM, and nothing here calls Java code.
 
+mod activity;
 mod memory;
 mod operations;
 mod records;

@@ -110,11 +110,10 @@ fn read(consumer: &Consumer, name: &str, args: &mut Reader<'_>, out: &mut Writer
             Some(event) => responses::event(out.flag(true), &event),
             None => out.flag(false),
         },
-        "counters" => {
-            let metrics = consumer.metrics();
-            out.i64(metrics.fetches as i64).i64(metrics.commits as i64);
-            out.list(&metrics.partitions, |out, state| responses::partition_state(out, state))
+        "partitions" => {
+            out.list(&consumer.metrics().partitions, |out, state| responses::partition_state(out, state))
         }
+        "activity" => crate::activity::run(consumer.activity(), args, out),
         "pool" => responses::pool(out, &consumer.metrics().pool),
         _ => return Ok(false),
     };

@@ -35,7 +35,7 @@ pub(crate) fn copy<'a>(
     let mut size_bytes = 0;
     for run in &runs {
         responses::partition_state(&mut stage, &consumer.partition_state(run[0].topic_partition())?);
-        stage.i32(run.len() as i32);
+        stage.i32(run.len() as i32).i64(run.iter().map(Record::size_bytes).sum::<usize>() as i64);
         size_bytes += RUN_BYTES + run.len() * RECORD_BYTES + run.iter().map(payload_bytes).sum::<usize>();
     }
     size_bytes += stage.as_bytes().len();

@@ -25,7 +25,7 @@ import org.apache.kafka.common.metrics.stats.Min;
 import org.apache.kafka.common.metrics.stats.Rate;
 import org.apache.kafka.common.metrics.stats.Value;
 
-/** The consumer's metrics under Kafka's names, and those of the memory pool. */
+/** The consumer's metrics under Kafka's names, and those of the memory pool. {@link TrafficMetrics} has those of the network. */
 final class ConsumerMetrics {
     private static final String CONSUMER = "consumer-metrics";
     private static final String FETCH = "consumer-fetch-manager-metrics";
@@ -47,17 +47,15 @@ final class ConsumerMetrics {
 
     private final Metrics metrics;
     private final Session session;
+    private final TrafficMetrics traffic;
     private final Sensor bytes;
     private final Sensor records;
     private final Sensor lag;
     private final Sensor lead;
-    private final Sensor fetches;
-    private final Sensor commits;
     private final Sensor betweenPolls;
     private final Sensor pollIdle;
     private final Sensor commitSync;
     private final Sensor committed;
-    private final Sensor commitLatency;
     private final Sensor rebalances;
     private final Sensor rebalanceLatency;
     private final Map<String, Sensor> listeners = new HashMap<>();
@@ -69,23 +67,19 @@ final class ConsumerMetrics {
     private long rebalanceStartMs;
     private long betweenPollsMs;
     private long refreshedNs = System.nanoTime();
-    private long fetchCount;
-    private long commitCount;
 
-    ConsumerMetrics(Metrics metrics, Session session) {
+    ConsumerMetrics(Metrics metrics, Session session, TrafficMetrics traffic) {
+        this.traffic = traffic;
         this.metrics = metrics;
         this.session = session;
         bytes = meter(metrics.sensor("bytes-fetched"), FETCH, "bytes-consumed", NO_TAGS);
         records = meter(metrics.sensor("records-fetched"), FETCH, "records-consumed", NO_TAGS);
-        fetches = meter(metrics.sensor("fetches"), FETCH, "fetch", NO_TAGS);
         lag = sensor(FETCH, "records-lag-max", new Max());
         lead = sensor(FETCH, "records-lead-min", new Min());
         betweenPolls = averageAndMax(CONSUMER, "time-between-poll");
         pollIdle = sensor(CONSUMER, "poll-idle-ratio-avg", new Avg());
         commitSync = sensor(CONSUMER, "commit-sync-time-ns-total", new CumulativeSum());
         committed = sensor(CONSUMER, "committed-time-ns-total", new CumulativeSum());
-        commits = meter(metrics.sensor("commits"), COORDINATOR, "commit", NO_TAGS);
-        commitLatency = averageAndMax(COORDINATOR, "commit-latency");
         rebalances = sensor(COORDINATOR, "rebalance-total", new CumulativeSum());
         rebalances.add(metrics.metricName("rebalance-rate-per-hour", COORDINATOR), new Rate(TimeUnit.HOURS));
         rebalanceLatency = averageAndMax(COORDINATOR, "rebalance-latency");
@@ -171,7 +165,6 @@ final class ConsumerMetrics {
 
     void recordCommitSync(long durationNs) {
         commitSync.record(durationNs);
-        commitLatency.record(durationNs / 1e6);
     }
 
     void recordCommitted(long durationNs) {
@@ -213,16 +206,11 @@ final class ConsumerMetrics {
         }
     }
 
-    /** Records what happens in the background, and the lag of partitions that return no records. */
+    /** Adds the metrics of new nodes, and records the lag of partitions that return no records. */
     private void refresh() {
         refreshedNs = System.nanoTime();
-        Input in = session.call("counters");
-        long newFetchCount = in.int64();
-        long newCommitCount = in.int64();
-        fetches.record(newFetchCount - fetchCount);
-        commits.record(newCommitCount - commitCount);
-        fetchCount = newFetchCount;
-        commitCount = newCommitCount;
+        traffic.refresh();
+        Input in = session.call("partitions");
         long now = System.currentTimeMillis();
         retain(in.list(() -> {
             PartitionState state = new PartitionState(in);
@@ -246,10 +234,12 @@ final class ConsumerMetrics {
     }
 
     private Sensor[] topicSensors(String topic) {
-        Sensor[] sensors = {metrics.sensor("topic." + topic + ".bytes-fetched"), metrics.sensor("topic." + topic + ".records-fetched")};
+        Sensor[] sensors = {metrics.sensor("topic." + topic + ".bytes-fetched"), metrics.sensor("topic." + topic + ".records-fetched"),
+            metrics.sensor("topic." + topic + ".fetch-sizes")};
         for (Map<String, String> tags : topicTags(topic)) {
             meter(sensors[0], FETCH, "bytes-consumed", tags);
             meter(sensors[1], FETCH, "records-consumed", tags);
+            traffic.addTopic(sensors[2], topic, tags);
         }
         return sensors;
     }

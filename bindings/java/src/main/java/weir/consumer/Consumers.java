@@ -43,6 +43,11 @@ public final class Consumers {
             String message = "buffer.memory is set, but weir's consumer cannot be used: " + reason;
             throw new KafkaException(Settings.CONSTRUCTION_FAILED, new ConfigException(message));
         }
+        if (System.getProperty("weir.memory") != null) {
+            // The application's logging may hide a warning.
+            System.err.println("weir: -Dweir.memory does not apply to the consumer " + config.getString("client.id")
+                + ", so its memory is not bounded: " + reason);
+        }
         new Log(config).warn("Using Kafka's own consumer, whose memory is not bounded: " + reason, null);
     }
 }

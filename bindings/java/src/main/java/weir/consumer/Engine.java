@@ -14,6 +14,7 @@ import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.consumer.ConsumerInterceptor;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.internals.ConsumerInterceptors;
+import org.apache.kafka.clients.consumer.internals.ConsumerNetworkClient;
 import org.apache.kafka.clients.consumer.internals.ConsumerUtils;
 import org.apache.kafka.clients.consumer.internals.Deserializers;
 import org.apache.kafka.common.ClusterResourceListener;
@@ -39,9 +40,11 @@ final class Engine<K, V> {
     final Log log;
     final Session session;
     final Metrics registry;
+    final TrafficMetrics traffic;
     final ConsumerMetrics metrics;
     final Membership membership;
     final Commits commits;
+    final ConsumerNetworkClient networkClient;
 
     private final Sasl sasl;
     private final ConsumerInterceptors<K, V> interceptors;
@@ -72,7 +75,8 @@ final class Engine<K, V> {
             }
             List<MetricsReporter> reporters = CommonClientConfigs.metricsReporters(settings.clientId, config);
             registry = own(ConsumerUtils.createMetrics(config, Time.SYSTEM, reporters));
-            metrics = new ConsumerMetrics(registry, session);
+            traffic = own(new TrafficMetrics(registry, session, settings));
+            metrics = new ConsumerMetrics(registry, session, traffic);
             ProcessMemory.addMetrics(registry);
             List<ConsumerInterceptor<K, V>> interceptorList = ConsumerUtils.configuredConsumerInterceptors(config);
             interceptors = own(Releases.interceptors(interceptorList, registry));
@@ -82,6 +86,7 @@ final class Engine<K, V> {
             reader = new RecordReader<>(session, keys, values, metrics);
             membership = new Membership(session, settings, assignors, metrics, log);
             commits = new Commits(session, interceptors, settings.groupId, log);
+            networkClient = Frameworks.networkClient(session);
             for (List<?> plugins : List.of(reporters, interceptorList, List.of(keys, values))) {
                 plugins.stream().filter(ClusterResourceListener.class::isInstance)
                     .forEach(plugin -> clusterListeners.add((ClusterResourceListener) plugin));

@@ -38,10 +38,13 @@ final class RecordReader<K, V> {
     private static final class Run {
         final PartitionState state;
         final int count;
+        /** The size of the records in their batches, uncompressed. */
+        final long sizeBytes;
 
         Run(Input in) {
             state = new PartitionState(in);
             count = in.int32();
+            sizeBytes = in.int64();
         }
     }
 
@@ -55,7 +58,8 @@ final class RecordReader<K, V> {
             try {
                 for (Run run : in.list(() -> new Run(in))) {
                     List<ConsumerRecord<K, V>> list = records.computeIfAbsent(run.state.partition, unused -> new ArrayList<>(run.count));
-                    metrics.recordRecords(run.state, run.count, readRun(in, run, list));
+                    readRun(in, run, list);
+                    metrics.recordRecords(run.state, run.count, run.sizeBytes);
                     nextOffsets.put(run.state.partition, after(list, run.state.position));
                 }
             } catch (RecordDeserializationException e) {
@@ -80,13 +84,11 @@ final class RecordReader<K, V> {
         return new OffsetAndMetadata(Math.max(position, last.offset() + 1), last.leaderEpoch(), "");
     }
 
-    /** Returns the bytes of the keys and values. */
-    private long readRun(Input in, Run run, List<ConsumerRecord<K, V>> records) {
+    private void readRun(Input in, Run run, List<ConsumerRecord<K, V>> records) {
         TopicPartition partition = run.state.partition;
         String topic = partition.topic();
         Optional<Integer> epoch = in.epoch();
         TimestampType type = in.flag() ? TimestampType.LOG_APPEND_TIME : TimestampType.CREATE_TIME;
-        long bytes = 0;
         for (int left = run.count; left > 0; left--) {
             long offset = in.int64();
             long timestamp = in.int64();
@@ -106,12 +108,11 @@ final class RecordReader<K, V> {
                 records.add(new ConsumerRecord<>(
                     topic, partition.partition(), offset, timestamp, type, keySize, valueSize, key, value, headers, epoch));
             } catch (RuntimeException e) {
-                metrics.recordConsumed(run.state, run.count - left, bytes, System.currentTimeMillis());
+                int count = run.count - left;
+                metrics.recordConsumed(run.state, count, run.sizeBytes * count / run.count, System.currentTimeMillis());
                 throw failure(isKey, partition, offset, timestamp, type, in.copy(keyAt, keySize), in.copy(valueAt, valueSize), headers, e);
             }
-            bytes += Math.max(keySize, 0) + Math.max(valueSize, 0);
         }
-        return bytes;
     }
 
     @SuppressWarnings("unchecked")

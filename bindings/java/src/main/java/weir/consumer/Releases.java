@@ -4,6 +4,8 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Properties;
 import java.util.regex.Matcher;
@@ -18,6 +20,20 @@ import org.apache.kafka.common.serialization.Deserializer;
 
 /** The release of kafka-clients, and the internal classes that differ between the supported ones. */
 final class Releases {
+    /** It is joined at run time, because the loader for a relocated Kafka changes such strings. */
+    private static final String APACHE = String.join(".", "org", "apache", "kafka", "");
+    private static final String ROOT = "org.apache.kafka.";
+    /** Releases, newest first, each with a class that it introduced. None tells 4.3 from 4.2. */
+    private static final String[][] LANDMARKS = {
+        {"4.4", "clients.consumer.internals.GroupCoordinatorNode"},
+        {"4.2", "clients.consumer.internals.ShareFetchConfig"},
+        {"4.1", "clients.consumer.CloseOptions"},
+        {"4.0", "clients.consumer.SubscriptionPattern"},
+        {"3.9", "clients.consumer.internals.ClassicKafkaConsumer"},
+        {"3.8", "common.errors.RecordDeserializationException$DeserializationExceptionOrigin"},
+        {"3.7", "clients.consumer.internals.ConsumerDelegate"},
+    };
+
     static final String VERSION = version();
 
     /** 100 times the major version plus the minor version. */
@@ -38,6 +54,11 @@ final class Releases {
 
     static String unsupported() {
         return "kafka-clients " + VERSION + " is not supported; use 3.7 to 4.4";
+    }
+
+    /** The name that a class has in Apache Kafka's release, which is the one that weir-client knows. */
+    static String originalName(String name) {
+        return name.startsWith(ROOT) ? APACHE + name.substring(ROOT.length()) : name;
     }
 
     @SuppressWarnings("unchecked")
@@ -82,11 +103,12 @@ final class Releases {
         });
     }
 
-    private interface Reflection<T> {
+    /** Code that uses reflection. */
+    interface Reflection<T> {
         T run() throws ReflectiveOperationException;
     }
 
-    private static <T> T reflect(Reflection<T> call) {
+    static <T> T reflect(Reflection<T> call) {
         try {
             return call.run();
         } catch (InvocationTargetException e) {
@@ -97,6 +119,10 @@ final class Releases {
     }
 
     private static String version() {
+        if (!ROOT.equals(APACHE)) {
+            // A relocated copy has no version file of its own, and might find that of another copy.
+            return inferVersion();
+        }
         Properties properties = new Properties();
         try (InputStream in = ConsumerConfig.class.getResourceAsStream("/kafka/kafka-version.properties")) {
             if (in != null) {
@@ -105,7 +131,28 @@ final class Releases {
         } catch (IOException e) {
             return "of an unreadable version (" + e + ")";
         }
-        return properties.getProperty("version", "without kafka/kafka-version.properties").trim();
+        return properties.containsKey("version") ? properties.getProperty("version").trim() : inferVersion();
+    }
+
+    private static String inferVersion() {
+        for (String[] landmark : LANDMARKS) {
+            try {
+                Class.forName(ROOT + landmark[1], false, ConsumerConfig.class.getClassLoader());
+            } catch (ClassNotFoundException e) {
+                continue;
+            }
+            return landmark == LANDMARKS[0] && hasUnknownMethods() ? "after " + landmark[0] : landmark[0] + ".x";
+        }
+        return "before 3.7";
+    }
+
+    /** Whether Kafka's consumer has methods that weir's lacks. */
+    private static boolean hasUnknownMethods() {
+        try {
+            return Arrays.stream(WeirConsumer.class.getMethods()).anyMatch(method -> Modifier.isAbstract(method.getModifiers()));
+        } catch (LinkageError e) {
+            return true;
+        }
     }
 
     private static int number() {

@@ -120,7 +120,7 @@ final class Sasl implements AutoCloseable {
             throw new UnsupportedException("the JAAS section " + context.name() + " must have exactly one login module");
         }
         AppConfigurationEntry entry = context.configurationEntries().get(0);
-        StringBuilder text = new StringBuilder(entry.getLoginModuleName()).append(" required");
+        StringBuilder text = new StringBuilder(Releases.originalName(entry.getLoginModuleName())).append(" required");
         entry.getOptions().forEach((name, value) -> text.append(' ').append(quote(name)).append('=').append(quote(String.valueOf(value))));
         return text.append(';').toString();
     }

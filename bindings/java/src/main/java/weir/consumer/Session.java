@@ -2,6 +2,7 @@ package weir.consumer;
 
 import java.lang.ref.WeakReference;
 import java.util.function.Consumer;
+import java.util.function.LongFunction;
 import org.apache.kafka.common.errors.InterruptException;
 import weir.jni.Memory;
 import weir.jni.Native;
@@ -49,7 +50,7 @@ final class Session {
 
     /** The result of a started operation, or null after an event or a part of the timeout. */
     Input await(long request, long timeoutNs, Consumer<Input> events) {
-        return step(Native.call(handle, new Output("wait").int64(request).int64(Math.min(timeoutNs, SLICE_NS)).toArray()), events);
+        return step(block(sliceNs -> Native.call(handle, new Output("wait").int64(request).int64(sliceNs).toArray()), timeoutNs), events);
     }
 
     void forget(long request) {
@@ -60,7 +61,7 @@ final class Session {
     Input poll(int maxRecords, int maxBytes, long timeoutNs, Consumer<Input> events) {
         byte[] kept = pollBuffer.get();
         byte[] buffer = kept == null ? NO_BUFFER : kept;
-        byte[] response = Native.poll(handle, buffer, maxRecords, maxBytes, Math.min(timeoutNs, SLICE_NS));
+        byte[] response = block(sliceNs -> Native.poll(handle, buffer, maxRecords, maxBytes, sliceNs), timeoutNs);
         if (response != buffer) {
             // One huge record does not enlarge the buffer for good, and the share shrinks as consumers are added.
             byte[] larger = response.length > buffer.length ? response : buffer;
@@ -76,6 +77,18 @@ final class Session {
 
     void free() {
         call("free");
+    }
+
+    /** Makes a native call that waits for as long as its argument says. */
+    private static byte[] block(LongFunction<byte[]> call, long timeoutNs) {
+        long sliceNs = Math.min(timeoutNs, SLICE_NS);
+        return VirtualThreads.isCurrent() ? VirtualThreads.await(call, sliceNs, Session::isEmpty) : call.apply(sliceNs);
+    }
+
+    /** Whether a response has no log line, no result and no event. */
+    private static boolean isEmpty(byte[] response) {
+        Input in = new Input(response);
+        return in.int32() == 0 && in.int8() == PENDING;
     }
 
     private Input step(byte[] response, Consumer<Input> events) {

@@ -97,7 +97,7 @@ final class Settings {
         if (value instanceof Password) {
             return ((Password) value).value();
         }
-        return value instanceof Class ? ((Class<?>) value).getName() : value.toString();
+        return value instanceof Class ? Releases.originalName(((Class<?>) value).getName()) : value.toString();
     }
 
     /** weir-client reads fewer forms of a duration than Java. Rounding up skips no record. */

@@ -37,11 +37,16 @@ import org.apache.kafka.common.utils.Timer;
 /**
  * The methods of KafkaConsumer in all supported releases: checks their arguments and the consumer's state. Applications match on
  * Kafka's exception messages, so those are kept. A class that an older release lacks is loaded only by a method that it lacks too.
+ * It is not for applications, and is public only for {@link RenamedConsumer}.
  */
-final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
+public class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(30);
 
     private enum Mode { NONE, TOPICS, PATTERN, REGEX, ASSIGNED }
+
+    /** Frameworks read these by reflection, under the names that Kafka's consumers have for them. */
+    protected final Object client;
+    protected final boolean autoCommitEnabled;
 
     private final Engine<K, V> engine;
     private final Session session;
@@ -51,7 +56,9 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     private Mode mode = Mode.NONE;
     private volatile boolean isClosed;
 
-    private WeirConsumer(Engine<K, V> engine) {
+    protected WeirConsumer(Engine<K, V> engine) {
+        client = engine.networkClient;
+        autoCommitEnabled = Boolean.parseBoolean(engine.settings.properties.get("enable.auto.commit"));
         this.engine = engine;
         session = engine.session;
         lookups = new Lookups(engine);
@@ -59,8 +66,9 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
     }
 
     static Object create(ConsumerConfig config, Deserializer<?> keys, Deserializer<?> values) throws UnsupportedException {
-        WeirConsumer<?, ?> consumer = new WeirConsumer<>(new Engine<>(config, keys, values));
-        consumer.engine.freeWith(consumer);
+        Engine<?, ?> engine = new Engine<>(config, keys, values);
+        Object consumer = Frameworks.needsKafkasClassName() ? Frameworks.withKafkasClassName(engine) : new WeirConsumer<>(engine);
+        engine.freeWith(consumer);
         return consumer;
     }
 
@@ -466,6 +474,7 @@ final class WeirConsumer<K, V> implements ConsumerDelegate<K, V> {
 
     @Override
     public Map<MetricName, ? extends Metric> metrics() {
+        engine.traffic.refresh();
         return Collections.unmodifiableMap(engine.registry.metrics());
     }
 

@@ -5,10 +5,8 @@ import java.lang.instrument.ClassFileTransformer;
 import java.lang.instrument.Instrumentation;
 import java.security.ProtectionDomain;
 
-/** The entry point of {@code -javaagent}: makes the KafkaConsumer of every class loader call the {@link Hook}. */
+/** The entry point of {@code -javaagent}: makes the KafkaConsumer of every class loader and package call the {@link Hook}. */
 public final class Agent implements ClassFileTransformer {
-    private static final String CONSUMER = "org/apache/kafka/clients/consumer/KafkaConsumer";
-    private static final String CONFIG = "org/apache/kafka/clients/consumer/ConsumerConfig";
     private static final String HOOK = "weir/hook/Hook";
     private static final String OBJECT = "Ljava/lang/Object;";
 
@@ -22,15 +20,18 @@ public final class Agent implements ClassFileTransformer {
     @Override
     public byte[] transform(ClassLoader loader, String name, Class<?> redefined, ProtectionDomain domain, byte[] bytes) {
         try {
-            if (CONSUMER.equals(name) && seesHook(loader)) {
-                return redirect(new ClassFile(bytes));
+            Escapes.check(name);
+            Relocation consumer = Relocation.of(name, Relocation.CONSUMER);
+            if (consumer != null) {
+                return transformConsumer(loader, new ClassFile(bytes), consumer.kafka);
             }
-            if (Creators.NAME.equals(name) && !seesHook(loader)) {
-                return Creators.ownClassFile();
+            Relocation creator = Relocation.of(name, Creators.SUFFIX);
+            if (creator != null && !seesHook(loader)) {
+                return creator.apply(Creators.ownClassFile());
             }
         } catch (IOException | RuntimeException e) {
             // The JVM would drop the exception, and the application's logging may not be loaded yet.
-            System.err.println("weir: cannot change " + name + ", so its consumers ignore buffer.memory: " + e);
+            System.err.println("weir: cannot change " + name + ", so no memory limit applies to its consumers: " + e);
         }
         return null;
     }
@@ -39,13 +40,24 @@ public final class Agent implements ClassFileTransformer {
      * Changes the caller, not the creator: a loader that asks its parent first, such as Spring Boot's, finds this jar's creator in the
      * system class loader, which cannot see the application's Kafka.
      */
-    private static byte[] redirect(ClassFile consumer) throws IOException {
-        int create = consumer.findMethod(Creators.NAME, "create", "(L" + CONFIG + ";");
+    private static byte[] transformConsumer(ClassLoader loader, ClassFile consumer, String kafka) throws IOException {
+        String config = kafka + Relocation.CONFIG;
+        if (!consumer.hasText(config)) {
+            // This is an unrelated class with a similar name.
+            return null;
+        }
+        int create = consumer.findMethod(kafka + Creators.SUFFIX, "create", "(L" + config + ";");
+        if (!seesHook(loader)) {
+            if (create == 0) {
+                throw new IOException("its release is older than 3.7");
+            }
+            return null;
+        }
         if (create > 0) {
             return consumer.redirect(ClassFile.ALOAD_3, create, HOOK, "create", "(" + OBJECT.repeat(4) + ")" + OBJECT);
         }
         // Before 3.7 there is no creator, but the constructor ends with this call.
-        int logUnused = consumer.findMethod(CONFIG, "logUnused", "()V");
+        int logUnused = consumer.findMethod(config, "logUnused", "()V");
         return consumer.redirect(ClassFile.ALOAD_1, logUnused, HOOK, "checkOldRelease", "(" + OBJECT + ")V");
     }
 

@@ -2,13 +2,17 @@ package weir.hook;
 
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.URL;
 
-/** Links a copy of the package weir.consumer with the Kafka of another class loader. All copies share the native library. */
+/** Links a copy of the package weir.consumer with a Kafka in another class loader or package. All copies share the native library. */
 final class BindingLoader extends ClassLoader {
     static final String PACKAGE = "weir.consumer.";
 
-    BindingLoader(ClassLoader kafka) {
+    private final Relocation relocation;
+
+    BindingLoader(ClassLoader kafka, Relocation relocation) {
         super("weir", kafka);
+        this.relocation = relocation;
     }
 
     @Override
@@ -26,12 +30,17 @@ final class BindingLoader extends ClassLoader {
     }
 
     @Override
+    protected URL findResource(String name) {
+        return name.startsWith(PACKAGE.replace('.', '/')) ? Hook.class.getResource("/" + name) : null;
+    }
+
+    @Override
     protected Class<?> findClass(String name) throws ClassNotFoundException {
         try (InputStream in = name.startsWith(PACKAGE) ? Hook.class.getResourceAsStream("/" + name.replace('.', '/') + ".class") : null) {
             if (in == null) {
                 throw new ClassNotFoundException(name);
             }
-            byte[] bytes = in.readAllBytes();
+            byte[] bytes = relocation.apply(in.readAllBytes());
             return defineClass(name, bytes, 0, bytes.length, Hook.class.getProtectionDomain());
         } catch (IOException e) {
             throw new ClassNotFoundException(name, e);

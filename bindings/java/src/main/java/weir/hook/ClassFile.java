@@ -5,6 +5,7 @@ import java.io.DataOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.util.function.UnaryOperator;
 
 /** Two changes to a class file (JVMS chapter 4) that move no instruction. It reads only classes that the JVM is about to run. */
 final class ClassFile {
@@ -86,15 +87,22 @@ final class ClassFile {
         return file.toByteArray();
     }
 
-    /** The file with the ASCII text {@code from} replaced in all names by {@code to}, which must be as long. */
-    byte[] rename(String from, String to) {
+    /** The file with {@code change} applied to all names and strings. It may add and remove only ASCII. */
+    byte[] rename(UnaryOperator<String> change) throws IOException {
+        ByteArrayOutputStream file = new ByteArrayOutputStream();
+        DataOutputStream out = new DataOutputStream(file);
+        int copied = 0;
         for (int index = 1; index < constants.length; index++) {
             if (is(index, UTF8)) {
-                byte[] renamed = text(index).replace(from, to).getBytes(StandardCharsets.ISO_8859_1);
-                System.arraycopy(renamed, 0, bytes.array(), constants[index] + 3, renamed.length);
+                String renamed = change.apply(text(index));
+                out.write(bytes.array(), copied, constants[index] + 1 - copied);
+                out.writeShort(renamed.length());
+                out.writeBytes(renamed);
+                copied = constants[index] + 3 + field(index, 0);
             }
         }
-        return bytes.array();
+        out.write(bytes.array(), copied, bytes.limit() - copied);
+        return file.toByteArray();
     }
 
     boolean hasText(String wanted) {

@@ -11,15 +11,13 @@ import java.util.Collections;
 
 /** The two classes that are named ConsumerDelegateCreator: this jar's, and Kafka's, which it hides. */
 final class Creators {
-    static final String NAME = "org/apache/kafka/clients/consumer/internals/ConsumerDelegateCreator";
-
-    private static final String STOCK_NAME = "org/apache/kafka/clients/consumer/internals/StockKafkaDelegateMaker";
+    static final String SUFFIX = "/clients/consumer/internals/ConsumerDelegateCreator";
 
     private Creators() {
     }
 
     static byte[] ownClassFile() throws IOException {
-        return find(Creators.class.getClassLoader(), true);
+        return find(Creators.class.getClassLoader(), Relocation.NONE.kafka + SUFFIX, true);
     }
 
     /** Calls Kafka's creator. */
@@ -27,8 +25,9 @@ final class Creators {
         try {
             Class<?> configClass = Hook.configClass(config);
             ClassLoader kafka = configClass.getClassLoader();
-            Class<?> delegate = Class.forName("org.apache.kafka.clients.consumer.internals.ConsumerDelegate", false, kafka);
-            Class<?> deserializer = Class.forName("org.apache.kafka.common.serialization.Deserializer", false, kafka);
+            String root = Relocation.of(configClass).kafka.replace('/', '.');
+            Class<?> delegate = Class.forName(root + ".clients.consumer.internals.ConsumerDelegate", false, kafka);
+            Class<?> deserializer = Class.forName(root + ".common.serialization.Deserializer", false, kafka);
             MethodHandles.Lookup inKafka = MethodHandles.privateLookupIn(delegate, MethodHandles.lookup());
             Class<?> stock = defineStock(inKafka);
             MethodType type = MethodType.methodType(delegate, configClass, deserializer, deserializer);
@@ -44,22 +43,24 @@ final class Creators {
     /** Defines Kafka's creator under another name, in its own package, where it may call the consumers' constructors. */
     private static synchronized Class<?> defineStock(MethodHandles.Lookup inKafka) throws IOException, IllegalAccessException {
         ClassLoader kafka = inKafka.lookupClass().getClassLoader();
+        String name = inKafka.lookupClass().getName().replace('.', '/') + "Creator";
+        String stockName = name.replace("ConsumerDelegateCreator", "StockKafkaDelegateMaker");
         try {
-            Class<?> defined = Class.forName(STOCK_NAME.replace('/', '.'), false, kafka);
+            Class<?> defined = Class.forName(stockName.replace('/', '.'), false, kafka);
             if (defined.getClassLoader() == kafka) {
                 return defined;
             }
         } catch (ClassNotFoundException expected) {
             // This is the loader's first stock consumer.
         }
-        return inKafka.defineClass(new ClassFile(find(kafka, false)).rename(NAME, STOCK_NAME));
+        return inKafka.defineClass(new ClassFile(find(kafka, name, false)).rename(text -> text.replace(name, stockName)));
     }
 
-    private static byte[] find(ClassLoader loader, boolean isOwn) throws IOException {
+    private static byte[] find(ClassLoader loader, String name, boolean isOwn) throws IOException {
         // The stock class must be that of the loader's own release, and a parent loader may have another.
-        String sibling = String.valueOf(loader.getResource(NAME.replace("Creator", ".class")));
+        String sibling = String.valueOf(loader.getResource(name.replace("DelegateCreator", "Delegate.class")));
         byte[] found = null;
-        for (URL url : Collections.list(loader.getResources(NAME + ".class"))) {
+        for (URL url : Collections.list(loader.getResources(name + ".class"))) {
             try (InputStream in = url.openStream()) {
                 byte[] bytes = in.readAllBytes();
                 boolean isBetter = found == null || url.toString().equals(sibling.replace("Delegate.class", "DelegateCreator.class"));
@@ -69,7 +70,7 @@ final class Creators {
             }
         }
         if (found == null) {
-            throw new FileNotFoundException(NAME + ".class");
+            throw new FileNotFoundException(name + ".class");
         }
         return found;
     }

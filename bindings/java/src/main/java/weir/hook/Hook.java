@@ -14,7 +14,9 @@ public final class Hook {
         protected Class<?> computeValue(Class<?> config) {
             ClassLoader kafka = config.getClassLoader();
             try {
-                ClassLoader loader = kafka == Hook.class.getClassLoader() ? kafka : new BindingLoader(kafka);
+                Relocation relocation = Relocation.of(config);
+                boolean isLinked = kafka == Hook.class.getClassLoader() && relocation.isNone();
+                ClassLoader loader = isLinked ? kafka : new BindingLoader(kafka, relocation);
                 return loader.loadClass(BindingLoader.PACKAGE + "Consumers");
             } catch (ClassNotFoundException e) {
                 throw new IllegalStateException("weir-consumer.jar is incomplete", e);
@@ -48,7 +50,7 @@ public final class Hook {
     /** ConsumerConfig, also for an instance of a subclass. */
     static Class<?> configClass(Object config) {
         Class<?> type = config.getClass();
-        while (!type.getName().equals("org.apache.kafka.clients.consumer.ConsumerConfig")) {
+        while (!type.getName().endsWith(".clients.consumer.ConsumerConfig")) {
             type = type.getSuperclass();
         }
         return type;

@@ -1,0 +1,53 @@
+package weir.hook;
+
+import java.io.IOException;
+import java.lang.reflect.Field;
+
+/** Where one copy of kafka-clients has its classes. A shaded jar, such as Flink's SQL connector, moves them to another package. */
+final class Relocation {
+    static final String CONSUMER = "/clients/consumer/KafkaConsumer";
+    static final String CONFIG = "/clients/consumer/ConsumerConfig";
+    static final Relocation NONE = new Relocation("org/apache/kafka", "org/slf4j");
+
+    /** The packages that stand for org/apache/kafka and org/slf4j. */
+    final String kafka;
+    private final String slf4j;
+
+    private Relocation(String kafka, String slf4j) {
+        this.kafka = kafka;
+        this.slf4j = slf4j;
+    }
+
+    /** That of the class {@code name}, if it ends with {@code suffix}, and otherwise null. */
+    static Relocation of(String name, String suffix) {
+        boolean matches = name != null && name.endsWith(suffix);
+        return matches ? new Relocation(name.substring(0, name.length() - suffix.length()), NONE.slf4j) : null;
+    }
+
+    /** That of a ConsumerConfig class. The type of its superclass's logger tells whether SLF4J has moved too. */
+    static Relocation of(Class<?> config) {
+        String kafka = of(config.getName().replace('.', '/'), CONFIG).kafka;
+        for (Field field : config.getSuperclass().getDeclaredFields()) {
+            if (field.getType().getName().endsWith(".Logger")) {
+                return new Relocation(kafka, field.getType().getPackageName().replace('.', '/'));
+            }
+        }
+        return new Relocation(kafka, NONE.slf4j);
+    }
+
+    boolean isNone() {
+        return kafka.equals(NONE.kafka) && slf4j.equals(NONE.slf4j);
+    }
+
+    /** A class file of this jar, linked with this copy. Like a shading tool, it also changes class names in strings. */
+    byte[] apply(byte[] file) throws IOException {
+        if (isNone()) {
+            return file;
+        }
+        return new ClassFile(file).rename(text -> move(move(text, NONE.slf4j, slf4j), NONE.kafka, kafka));
+    }
+
+    private static String move(String text, String from, String to) {
+        return text.replace(from + "/", to + "/").replace(from.replace('/', '.') + ".", to.replace('/', '.') + ".");
+    }
+}
