@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs Kafka's own consumer tests and compiles their adapters. With --full, also Spring Kafka.
+# Installs Kafka's own consumer tests and compiles their adapters, and the Parallel Consumer and Flink's SQL connector.
+# With --full, also Spring Kafka, Camel, Flink and Quarkus.
 #
 # Idempotent. Everything lands in target/interop/java-acceptance (WEIR_INTEROP_DIR chooses another parent). Run tests/setup.sh first.
 set -euo pipefail
@@ -49,10 +50,24 @@ if ! done_with java-adapters "${inputs[@]}" || [ ! -d "$classes" ]; then
   mark_done java-adapters "${inputs[@]}"
 fi
 
+fetch parallel-consumer -DexcludeGroupIds=org.apache.kafka,org.slf4j,com.github.luben,org.xerial.snappy,org.lz4 \
+  io.confluent.parallelconsumer:parallel-consumer-core:0.5.3.3
+fetch flink-connector -DexcludeTransitive org.apache.flink:flink-sql-connector-kafka:4.0.1-2.0
+
 if [ "${1-}" = --full ]; then
   for version in 3.3.16 4.1.3; do
     fetch "spring-$version" -DexcludeGroupIds=org.apache.kafka,org.slf4j "org.springframework.kafka:spring-kafka:$version"
   done
+  fetch camel -DexcludeGroupIds=org.apache.kafka,org.slf4j org.apache.camel:camel-{core,health,kafka}:4.14.0
+  fetch flink -DexcludeGroupIds=org.apache.kafka org.apache.flink:flink-{clients,connector-base,table-api-java,table-planner-loader,table-runtime}:2.0.0
+  mapfile -t inputs < <(find "$root/tests/java/frameworks/quarkus" -type f | sort)
+  if ! done_with java-quarkus "${inputs[@]}" || [ ! -d "$home/quarkus" ]; then
+    say "building a Quarkus application"
+    rm -rf "$home/quarkus"
+    cp -r "$root/tests/java/frameworks/quarkus" "$home/"
+    again mvn -q -B -f "$home/quarkus" package >"$home/quarkus/mvn.log" 2>&1 || { tail -30 "$home/quarkus/mvn.log" >&2; die "cannot build Quarkus"; }
+    mark_done java-quarkus "${inputs[@]}"
+  fi
 fi
 
 say "the acceptance tests of the Java consumer are ready in $home"

@@ -27,20 +27,20 @@ PARTITIONS = 4
 class Deployment:
     """weir with a topic. `client` has the properties of its clients: for plaintext, or for SASL_SSL with the mechanism `security`."""
 
-    def __init__(self, test, security="plaintext"):
+    def __init__(self, test, security="plaintext", overrides=PROPERTIES, prefix="t"):
         self.test, self.security = test, security
         if security == "plaintext":
-            self.server = Weir(test, overrides=PROPERTIES)
+            self.server = Weir(test, overrides=overrides)
             self.client = {"bootstrap.servers": self.server.bootstrap}
         else:
             authority = Authority(test.scratch)
             secured = logins.Secured(test, identity=authority.issue("broker"))
-            self.server = secured.weir(PROPERTIES)
+            self.server = secured.weir(overrides)
             self.client = dict(line.split("=", 1) for line in secured.client(security).read_text().splitlines())
             if security == "PLAIN":
                 self.client |= {"ssl.truststore.type": "JKS", "ssl.truststore.location": authority.truststore("JKS"),
                                 "ssl.truststore.password": PASSWORD}
-        self.topic, self.values = topic_of(test, self.server, partitions=PARTITIONS), []
+        self.topic, self.values = topic_of(test, self.server, prefix, PARTITIONS), []
 
     def append(self, partition, batch):
         with contextlib.closing(frames.Client(self.server.bootstrap)) as client:

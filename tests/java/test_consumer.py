@@ -136,6 +136,15 @@ def test_a_password_over_mutual_tls(test, weir_jar, classes):
     test.prove("a consumer logs in with a client certificate and a password, and its debug log has neither")
 
 
+def test_kerberos(test, weir_jar, classes):
+    realm = logins.Realm(test)
+    setup = logins.Secured(test, realm=realm)
+    setup.weir(BROKER)
+    arguments = setup.client("GSSAPI").read_text().splitlines()
+    test.driver(*java(f"-Djava.security.krb5.conf={realm.conf}", *activated("agent", weir_jar, classes, "4.4.0")), "produce,limits,callbacks",
+                *arguments, timeout=500)
+
+
 @pytest.mark.full
 def test_tokens_are_renewed_while_the_application_is_busy(test, weir_jar, classes):
     server = {"listener.name.sasl.oauthbearer.sasl.jaas.config": logins.jaas("OAUTHBEARER", unsecuredLoginStringClaim_sub="broker"),
@@ -175,8 +184,8 @@ def test_a_library_that_cannot_be_loaded(test, weir_jar, classes):
     falls_back(test, "cannot load the native library", *arguments, "choice")
 
 
-def falls_back(test, reason, *arguments):
+def falls_back(test, reason, *arguments, refusal=REFUSAL):
     (seen,), out = choices(test, *arguments)
-    check(seen.startswith("stock, then " + REFUSAL) and reason in seen, seen)
+    check(seen.startswith("stock, then " + refusal) and reason in seen, seen)
     check(any("WARN" in line and "Using Kafka's own consumer" in line and reason in line for line in out.splitlines()), out)
     test.prove(f"{reason}: a warning and Kafka's consumer, or an error if buffer.memory is set")
