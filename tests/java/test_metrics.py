@@ -10,7 +10,7 @@ from java import test_consumer
 from java.test_applications import Deployment
 from java.test_consumer import class_path, java
 from weirtest import batches, brokers, logins
-from weirtest.kit import check, equal
+from weirtest.kit import check
 from weirtest.session import PROPERTIES
 
 pytestmark = pytest.mark.jvm
@@ -60,15 +60,16 @@ def test_names_and_values(test, weir_jar, classes, version, protocol, security):
     stock, ours = measure(*arguments), measure(*arguments, f"-javaagent:{weir_jar}")
     check(any(name == "buffer-total-bytes" for _, name, _ in ours), "the agent had no effect")
 
-    excused = documented_as_missing()
-    equal(sorted(key for key in stock.keys() - ours.keys() if not matches(key[1], excused)), [], "the metrics that are missing")
-    equal(sorted(key for key in ours if matches(key[1], excused)), [], "the metrics that the page calls missing")
-    shared = sorted(stock.keys() & ours.keys())
+    excused, shared = documented_as_missing(), sorted(stock.keys() & ours.keys())
     exact = EQUAL + EQUAL_IF_CLASSIC * (protocol == "classic")
-    equal([(key, stock[key], ours[key]) for key in shared if stock[key][0] != ours[key][0]], [], "the metrics of another class")
-    equal([(key, stock[key], ours[key]) for key in shared if key[1] in exact and stock[key] != ours[key]], [], "the values that differ")
-    equal([(key, stock[key], ours[key]) for key in shared if is_positive(stock[key]) and not is_positive(ours[key])
-           and not matches(key[1], MAY_BE_ZERO)], [], "the values that are positive only in Kafka's consumer")
+    problems = {
+        "missing": [key for key in stock.keys() - ours.keys() if not matches(key[1], excused)],
+        "present, although the page calls it missing": [key for key in ours if matches(key[1], excused)],
+        "of another class": [key for key in shared if stock[key][0] != ours[key][0]],
+        "different": [key for key in shared if key[1] in exact and stock[key] != ours[key]],
+        "not positive": [key for key in shared if is_positive(stock[key]) and not is_positive(ours[key]) and not matches(key[1], MAY_BE_ZERO)]}
+    lines = [f"{key} is {what}: Kafka has {stock.get(key)}, weir {ours.get(key)}" for what, keys in problems.items() for key in sorted(keys)]
+    check(not lines, "\n".join(lines))
 
     def total(metrics, group, name):
         return sum(float(value[1]) for key, value in metrics.items() if key[:2] == (group, name))

@@ -60,7 +60,10 @@ public final class Observed {
             while (metric(consumer, "heartbeat-total") < heartbeats + 2) {
                 Thread.sleep(20);
             }
-            consumer.poll(SHORT);
+            while (consumer.metrics().keySet().stream().filter(name -> name.name().equals("records-lag"))
+                    .map(name -> name.tags().get("partition")).distinct().count() < consumer.assignment().size()) {
+                consumer.poll(SHORT);
+            }
             consumer.metrics().forEach((name, metric) -> {
                 Map<String, String> tags = new TreeMap<>(name.tags());
                 tags.remove("client-id");

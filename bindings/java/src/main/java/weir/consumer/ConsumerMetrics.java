@@ -32,6 +32,7 @@ final class ConsumerMetrics {
     private static final String COORDINATOR = "consumer-coordinator-metrics";
     private static final Map<String, String> NO_TAGS = Map.of();
     private static final long REFRESH_NS = TimeUnit.SECONDS.toNanos(1);
+    private static final long FIRST_REFRESH_NS = TimeUnit.MILLISECONDS.toNanos(10);
     /** Beyond this number of topics, those that are no longer assigned lose their metrics. */
     private static final int MAX_TOPICS = 200;
     /** Names and descriptions, in the order of the operation "pool". */
@@ -67,6 +68,7 @@ final class ConsumerMetrics {
     private long rebalanceStartMs;
     private long betweenPollsMs;
     private long refreshedNs = System.nanoTime();
+    private long refreshIntervalNs = FIRST_REFRESH_NS;
 
     ConsumerMetrics(Metrics metrics, Session session, TrafficMetrics traffic) {
         this.traffic = traffic;
@@ -138,8 +140,15 @@ final class ConsumerMetrics {
         betweenPollsMs = pollStartMs == 0 ? 0 : now - pollStartMs;
         pollStartMs = now;
         betweenPolls.record(betweenPollsMs, now);
-        if (System.nanoTime() - refreshedNs >= REFRESH_NS) {
+        refreshIfDue();
+    }
+
+    /** The interval doubles after a change of the assignment, so that new partitions soon have metrics even without records. */
+    void refreshIfDue() {
+        if (System.nanoTime() - refreshedNs >= refreshIntervalNs) {
+            long nextNs = Math.min(2 * refreshIntervalNs, REFRESH_NS);
             refresh();
+            refreshIntervalNs = nextNs;
         }
     }
 
@@ -179,6 +188,10 @@ final class ConsumerMetrics {
         rebalanceStartMs = rebalanceStartMs == 0 ? System.currentTimeMillis() : rebalanceStartMs;
     }
 
+    void rebalanceAbandoned() {
+        rebalanceStartMs = 0;
+    }
+
     void rebalanceEnded() {
         rebalanceEndMs = System.currentTimeMillis();
         rebalances.record();
@@ -191,6 +204,7 @@ final class ConsumerMetrics {
 
     /** Removes the metrics of all other partitions. */
     void retain(Collection<TopicPartition> assigned) {
+        refreshIntervalNs = FIRST_REFRESH_NS;
         Set<TopicPartition> gone = new HashSet<>(partitions.keySet());
         assigned.forEach(gone::remove);
         gone.forEach(partition -> partitions.remove(partition).remove());
@@ -214,7 +228,10 @@ final class ConsumerMetrics {
         long now = System.currentTimeMillis();
         retain(in.list(() -> {
             PartitionState state = new PartitionState(in);
-            recordPosition(state, now);
+            // As in Kafka, the first values of a partition with records are those after the poll that returns some.
+            if (state.lag == 0 || state.isPaused || partitions.containsKey(state.partition)) {
+                recordPosition(state, now);
+            }
             return state.partition;
         }));
     }

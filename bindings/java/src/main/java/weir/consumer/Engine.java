@@ -143,6 +143,7 @@ final class Engine<K, V> {
     ConsumerRecords<K, V> poll(Duration timeout, boolean awaitsJoin) {
         Deadline deadline = new Deadline(timeout);
         commits.completeRefused();
+        membership.measureFirstJoin();
         membership.retryAssignment();
         while (true) {
             Session.checkInterrupt();
@@ -157,6 +158,7 @@ final class Engine<K, V> {
             } else {
                 awaitClusterId(waitNs);
             }
+            metrics.refreshIfDue();
             if (isJoining) {
                 deadline = new Deadline(timeout);
             } else if (!hadEvent && deadline.remainingNs() == 0 && membership.assigningNs() == 0) {

@@ -31,6 +31,7 @@ final class Membership {
     private ConsumerRebalanceListener listener;
     private Pattern pattern;
     private boolean hasJoined;
+    private boolean isSubscribed;
     /** Kafka calls onAssignment and onPartitionsAssigned in one poll, which Kafka Streams relies on. */
     private Deadline assigning = NOW;
     /** An exception of onAssignment, which is thrown after onPartitionsAssigned. */
@@ -53,6 +54,7 @@ final class Membership {
                 + "partition.assignment.strategy configuration property");
         }
         session.call(request);
+        isSubscribed = true;
         pattern = newPattern;
         listener = newListener;
     }
@@ -64,6 +66,8 @@ final class Membership {
     void unsubscribed() {
         removeListener();
         pattern = null;
+        isSubscribed = false;
+        metrics.rebalanceAbandoned();
         hasJoined = false;
         hasAssignmentFailed = false;
         assigning = NOW;
@@ -71,6 +75,13 @@ final class Membership {
 
     boolean hasJoined() {
         return hasJoined;
+    }
+
+    /** The consumer protocol has no event for joining, which begins with the first poll. */
+    void measureFirstJoin() {
+        if (isSubscribed && !hasJoined && !settings.isClassic) {
+            metrics.rebalanceStarted();
+        }
     }
 
     /** How long a poll goes on after its timeout, to finish a rebalance. */
@@ -99,6 +110,9 @@ final class Membership {
         Output answer = new Output("answer").int64(id);
         boolean isAnswered = false;
         assigning = NOW;
+        if (!settings.isClassic && !name.equals("match")) {
+            metrics.rebalanceStarted();
+        }
         try {
             run(name, event, answer);
             isAnswered = true;

@@ -148,7 +148,9 @@ final class TrafficMetrics implements AutoCloseable {
     }
 
     private void addNode(int id) {
-        Group group = new Group(NODE, Map.of("node-id", "node-" + id), () -> activity("node").int32(id), metrics::addMetric);
+        // Since 4.4 a coordinator has its broker's id with a plus sign, instead of the largest int minus that id.
+        String name = id > Integer.MAX_VALUE / 2 && Releases.isAtLeast(4, 4) ? "+" + (Integer.MAX_VALUE - id) : String.valueOf(id);
+        Group group = new Group(NODE, Map.of("node-id", "node-" + name), () -> activity("node").int32(id), metrics::addMetric);
         addRequests(group);
         // As in Kafka, only fetches count.
         group.averageAndMax("request-latency", Measure.FETCH, NS_PER_MS);
